@@ -77,7 +77,7 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         .chain(guard);
     let set = quote!(#core::HookSet::NONE #(.union(#core::HookSet::#constants))*);
     for item in &mut block.items {
-        // A trait cannot have two methods of one name, so the handler that takes a `Next` has its own.
+        // Rust has no overloading, so the handler that takes a `Next` maps to a separate trait method.
         if let ImplItem::Fn(ImplItemFn { sig, .. }) = item
             && sig.ident == "request_handler"
             && sig.inputs.len() == 4
@@ -91,7 +91,7 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     Ok(quote!(#block))
 }
 
-/// The path in `crate = PATH`.
+/// Parses the optional `crate = PATH` argument.
 fn crate_argument(arguments: Tokens) -> syn::Result<Option<Tokens>> {
     if arguments.is_empty() {
         return Ok(None);
@@ -185,7 +185,7 @@ impl Errors {
     }
 }
 
-/// Names of resources and plugins in configurations.
+/// Returns whether `name` is a valid plugin name in configurations.
 fn is_valid_name(name: &str) -> bool {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     name.bytes().all(is_allowed)

@@ -7,15 +7,15 @@ use swc_core::common::{DUMMY_SP, Span};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitMut, VisitMutWith, VisitWith};
 
-use crate::diagnostic::Fault;
+use crate::diagnostic::SpannedError;
 use crate::parse::fault;
 
 /// Compiles all accessors of a module. Returns whether there were any, or the errors.
-pub(crate) fn lower(module: &mut Module) -> Result<bool, Vec<Fault>> {
+pub(crate) fn lower(module: &mut Module) -> Result<bool, Vec<SpannedError>> {
     let mut finder = AccessorFinder::default();
     module.visit_with(&mut finder);
-    if !finder.faults.is_empty() {
-        return Err(finder.faults);
+    if !finder.errors.is_empty() {
+        return Err(finder.errors);
     }
     if finder.has_accessors {
         module.visit_mut_with(&mut AccessorLowering {
@@ -29,7 +29,7 @@ pub(crate) fn lower(module: &mut Module) -> Result<bool, Vec<Fault>> {
 struct AccessorFinder {
     has_accessors: bool,
     private_names: HashSet<String>,
-    faults: Vec<Fault>,
+    errors: Vec<SpannedError>,
 }
 
 impl Visit for AccessorFinder {
@@ -37,7 +37,7 @@ impl Visit for AccessorFinder {
         self.has_accessors = true;
         // The name would have to be evaluated once and stored for the setter. This is too rare to support.
         if let Key::Public(PropName::Computed(name)) = &node.key {
-            self.faults
+            self.errors
                 .push(fault(name, "an `accessor` can't have a computed name here"));
         }
         node.visit_children_with(self);

@@ -1,12 +1,11 @@
-//! Finds the properties that a function uses of its first argument, for `outline`.
+//! Determines which properties of its first argument a function accesses. Used by `outline`.
 //!
-//! `(ctx) => ctx.response.ok` uses only `response`, and `(ctx) => log(ctx)` may use any property. The gateway omits
-//! data that is not in the result, so every doubt counts as "any". Names are compared without their scopes for that reason.
+//! `(ctx) => ctx.response.ok` uses only `response`, while `(ctx) => log(ctx)` may use any property. The gateway omits data that is reported as unused, so the analysis is conservative. For the same reason, it compares names without regard to scope.
 
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-/// The properties that a function with these parameters and this body uses. `None` if it may use any.
+/// Returns the properties that a function accesses on its first argument, or `None` if it may access any.
 pub(crate) fn used_properties<B>(parameters: &[&Pat], body: &B) -> Option<Vec<String>>
 where
     B: VisitWith<PropertyCollector>,
@@ -39,7 +38,7 @@ fn key(property: &ObjectPatProp) -> Option<String> {
 
 #[derive(Default)]
 pub(crate) struct PropertyCollector {
-    /// The name of the argument. Empty if it has none.
+    /// The parameter's name. Empty if it is missing or destructured.
     argument: String,
     properties: Vec<String>,
     may_use_any: bool,
@@ -53,7 +52,7 @@ impl PropertyCollector {
         (*object.sym == *self.argument).then_some(&*property.sym)
     }
 
-    /// A method gets the whole argument as `this`.
+    /// Detects method calls on the argument, which expose the whole object as `this`.
     fn check_callee(&mut self, callee: &Expr) {
         let member = match callee.unwrap_parens() {
             Expr::OptChain(chain) => chain.base.as_member(),

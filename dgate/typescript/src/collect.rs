@@ -7,21 +7,21 @@ use swc_core::ecma::ast::*;
 use swc_core::ecma::utils::for_each_binding_ident;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use crate::diagnostic::Fault;
+use crate::diagnostic::SpannedError;
 use crate::module::{
     DefaultExport, DynamicImport, Export, ExportFrom, Import as StaticImport, ImportKind, Imported,
     ImportedName, Property, Transpiled,
 };
 use crate::namespaces::declaration;
 use crate::parse::{fault, range};
-use crate::position::{Lines, Position};
+use crate::position::{LineIndex, Position};
 
-/// Collects them. Errors are exports of undeclared names, and duplicate exports.
+/// Collects a module's imports and exports. Fails on duplicate exports and exports of undeclared names.
 pub(crate) fn collect(
     module: &Module,
     unresolved: Mark,
-    lines: &Lines<'_>,
-) -> Result<Transpiled, Vec<Fault>> {
+    lines: &LineIndex<'_>,
+) -> Result<Transpiled, Vec<SpannedError>> {
     let mut collector = Collector {
         lines,
         unresolved,
@@ -39,7 +39,7 @@ pub(crate) fn collect(
         },
         constants: constants(module),
         export_positions: HashMap::new(),
-        faults: Vec::new(),
+        errors: Vec::new(),
     };
     for item in &module.body {
         if let ModuleItem::ModuleDecl(declaration) = item {
@@ -50,10 +50,10 @@ pub(crate) fn collect(
         lines,
         found: &mut collector.transpiled.dynamic_imports,
     });
-    if collector.faults.is_empty() {
+    if collector.errors.is_empty() {
         Ok(collector.transpiled)
     } else {
-        Err(collector.faults)
+        Err(collector.errors)
     }
 }
 
@@ -74,12 +74,12 @@ fn constants(module: &Module) -> HashMap<Id, &ObjectLit> {
 }
 
 struct Collector<'a, 'm> {
-    lines: &'a Lines<'a>,
+    lines: &'a LineIndex<'a>,
     unresolved: Mark,
     transpiled: Transpiled,
     constants: HashMap<Id, &'m ObjectLit>,
     export_positions: HashMap<String, Position>,
-    faults: Vec<Fault>,
+    errors: Vec<SpannedError>,
 }
 
 impl<'m> Collector<'_, 'm> {
@@ -187,7 +187,7 @@ impl<'m> Collector<'_, 'm> {
             if let ModuleExportName::Ident(local) = &item.orig {
                 if local.ctxt.outer() == self.unresolved {
                     let message = format!("`{}` is exported but not declared", local.sym);
-                    self.faults.push(fault(local, message));
+                    self.errors.push(fault(local, message));
                 }
                 if name == "default" {
                     let kind = self.constant(local).unwrap_or(DefaultExport::Other);
@@ -228,7 +228,7 @@ impl<'m> Collector<'_, 'm> {
     fn export(&mut self, name: String, node: &impl Spanned, from: ExportFrom) {
         let position = self.position_of(node);
         if let Some(before) = self.export_positions.get(&name) {
-            self.faults.push(fault(
+            self.errors.push(fault(
                 node,
                 format!("`{name}` is already exported at {before}"),
             ));
@@ -313,7 +313,7 @@ fn property_name(key: &PropName) -> Option<String> {
 }
 
 struct DynamicImportFinder<'a> {
-    lines: &'a Lines<'a>,
+    lines: &'a LineIndex<'a>,
     found: &'a mut Vec<DynamicImport>,
 }
 

@@ -1,4 +1,4 @@
-//! Lists the imports and types of a project's file for tools. Unlike a module, the file may contain JSX or syntax errors.
+//! Lists a source file's imports and type names for command-line tools. Unlike a module, the file may contain JSX or syntax errors.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::{nesting, parse};
 
-/// What a file declares before its first syntax error.
+/// The declarations that precede a file's first syntax error.
 #[derive(Clone, Debug, Default)]
 pub struct Declarations {
     /// The specifiers of static and dynamic imports.
@@ -20,7 +20,7 @@ pub(crate) fn collect(source: &str) -> Declarations {
     let mut finder = DeclarationFinder(Declarations::default());
     // `<T>value` is valid only without JSX.
     for has_jsx in [false, true] {
-        let module = parse::valid_start(source, has_jsx);
+        let module = parse::valid_prefix(source, has_jsx);
         if nesting::check(&module).is_none() {
             module.visit_with(&mut finder);
         }

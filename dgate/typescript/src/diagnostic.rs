@@ -1,8 +1,8 @@
-//! Errors in a source, as one line or with an excerpt of the code.
+//! Compilation errors, and their rendering as a single line or a source excerpt.
 
 use std::fmt;
 
-use crate::position::{Lines, Position};
+use crate::position::{LineIndex, Position};
 
 /// Maximum number of errors reported per source.
 pub(crate) const MAX_DIAGNOSTICS: usize = 100;
@@ -43,16 +43,16 @@ impl fmt::Display for Diagnostic {
 
 impl std::error::Error for Diagnostic {}
 
-/// An error with a range of bytes, before its lines are known.
+/// An error whose byte range has not been converted to lines and columns yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct SpannedError {
     pub(crate) start: u32,
     pub(crate) end: u32,
     pub(crate) message: String,
 }
 
-impl Fault {
-    /// An error without a length. The offset of an error of the whole source is 0.
+impl SpannedError {
+    /// Creates an error with an empty range. Use offset 0 for errors that concern the whole file.
     pub(crate) fn at(offset: u32, message: impl Into<String>) -> Self {
         Self {
             start: offset,
@@ -61,7 +61,7 @@ impl Fault {
         }
     }
 
-    pub(crate) fn into_diagnostic(self, lines: &Lines<'_>) -> Diagnostic {
+    pub(crate) fn into_diagnostic(self, lines: &LineIndex<'_>) -> Diagnostic {
         let start = lines.position(self.start);
         let end = lines.position(self.end.max(self.start));
         Diagnostic {
@@ -76,10 +76,13 @@ impl Fault {
 
 /// Converts all errors, in the order of the source. If several have the same position, only the first one is kept,
 /// because the parser often reports the same problem twice. At most [`MAX_DIAGNOSTICS`] are returned.
-pub(crate) fn into_diagnostics(mut faults: Vec<Fault>, lines: &Lines<'_>) -> Vec<Diagnostic> {
-    faults.sort_by_key(|fault| fault.start);
-    faults.dedup_by_key(|fault| fault.start);
-    faults
+pub(crate) fn into_diagnostics(
+    mut errors: Vec<SpannedError>,
+    lines: &LineIndex<'_>,
+) -> Vec<Diagnostic> {
+    errors.sort_by_key(|fault| fault.start);
+    errors.dedup_by_key(|fault| fault.start);
+    errors
         .into_iter()
         .take(MAX_DIAGNOSTICS)
         .map(|fault| fault.into_diagnostic(lines))

@@ -9,10 +9,10 @@ use swc_core::ecma::codegen::{Config, Emitter};
 
 use crate::SourceMap;
 use crate::parse::BASE;
-use crate::position::Lines;
+use crate::position::LineIndex;
 
-/// Writes the module. The error comes from swc, for a tree that it cannot write.
-pub(crate) fn emit(module: &Module, lines: &Lines<'_>) -> std::io::Result<(String, SourceMap)> {
+/// Generates the module's code and source map. Fails if swc cannot emit the syntax tree.
+pub(crate) fn emit(module: &Module, lines: &LineIndex<'_>) -> std::io::Result<(String, SourceMap)> {
     let mut writer = CodeWriter {
         source_end: BASE + lines.text().len() as u32,
         ..CodeWriter::default()
@@ -52,13 +52,13 @@ pub(crate) fn emit(module: &Module, lines: &Lines<'_>) -> std::io::Result<(Strin
 #[derive(Default)]
 struct CodeWriter {
     code: String,
-    /// Offsets in `code` and in the source.
+    /// Source mappings, as pairs of output offset and source offset.
     marks: Vec<(usize, u32)>,
     /// The last position of the source in swc's numbering.
     source_end: u32,
     indent: usize,
     mid_line: bool,
-    /// The mark for the text after the indentation.
+    /// A source position to record once the line's indentation has been written.
     pending: Option<BytePos>,
 }
 

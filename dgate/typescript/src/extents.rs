@@ -1,8 +1,6 @@
-//! Finds where the functions and classes of the compiled code begin and end, for their `toString`.
+//! Records the source ranges of functions and classes, to implement `Function.prototype.toString`.
 //!
-//! The engine knows a function by its position, and a class without a constructor by that of its last brace. But it takes
-//! the column of punctuation from the word or space before it, so both functions of `f(()=>1,()=>2)` would be at `f`. The
-//! engine therefore gets the code with a space, a *gap*, before such punctuation.
+//! QuickJS identifies a function by its position, and a class without a constructor by the position of its closing brace. However, it assigns punctuation the column of the preceding word or space, so both functions in `f(()=>1,()=>2)` would have the position of `f`. To make positions unique, a space (a *gap*) is inserted before such punctuation.
 
 use std::ops::Range;
 
@@ -12,22 +10,21 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::parse::range;
 
-/// The source ranges of functions and classes. Constructors have no entry, because they use their
-/// class's source text.
+/// The source ranges of functions and classes, used by `dgate-js`. Constructors have no entry, because they use their class's source text.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Extents {
     /// Ranges of bytes, sorted by their start.
     ranges: Vec<Range<u32>>,
-    /// In the order of the code.
+    /// The inserted spaces, sorted by offset.
     gaps: Vec<Gap>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Gap {
-    /// In the code without gaps.
+    /// The byte offset in the original code.
     offset: u32,
-    /// In the code with gaps. Lines start at 1, and columns count bytes from 0.
+    /// The position after gaps are inserted. Lines start at 1, and columns count bytes from 0.
     line: u32,
     column: u32,
 }
@@ -54,7 +51,7 @@ impl Extents {
         }
     }
 
-    /// The code for the engine.
+    /// Returns `code` with the gaps inserted.
     #[must_use]
     pub fn with_gaps(&self, code: &str) -> String {
         let mut spaced = String::with_capacity(code.len() + self.gaps.len());
@@ -68,7 +65,7 @@ impl Extents {
         spaced
     }
 
-    /// The number of gaps in a line before a column of the code with gaps. Columns count from 0.
+    /// Counts the gaps on `line` before `column`, a zero-based position in the code with gaps.
     #[must_use]
     pub fn gaps_before(&self, line: u32, column: u32) -> u32 {
         let first = self.gaps.partition_point(|gap| gap.line < line);
@@ -76,7 +73,7 @@ impl Extents {
         self.gaps[first..].partition_point(is_before) as u32
     }
 
-    /// The innermost function or class around this offset in the code without gaps.
+    /// Returns the range of the innermost function or class that contains `offset` in the original code.
     #[must_use]
     pub fn around(&self, offset: usize) -> Option<Range<usize>> {
         let begun = self
@@ -96,7 +93,7 @@ fn needs_gap(code: &[u8], offset: usize) -> bool {
     is_punctuation && offset > 0 && !code[offset - 1].is_ascii_whitespace()
 }
 
-/// The gaps at these ascending offsets.
+/// Computes the line and column of a gap at each of the sorted offsets.
 fn locate(code: &[u8], offsets: &[u32]) -> Vec<Gap> {
     let mut gaps = Vec::with_capacity(offsets.len());
     let mut line = 1;
@@ -124,7 +121,7 @@ fn locate(code: &[u8], offsets: &[u32]) -> Vec<Gap> {
 struct ExtentFinder<'a> {
     code: &'a str,
     extents: Vec<Range<u32>>,
-    /// The offsets of the last braces of classes.
+    /// The offset of each class's closing brace.
     class_ends: Vec<u32>,
 }
 
@@ -134,7 +131,7 @@ impl ExtentFinder<'_> {
         self.extents.push(start..end);
     }
 
-    /// The text of a method does not include `static`.
+    /// Records a method, excluding the `static` keyword as `toString` does.
     fn add_method(&mut self, node: &impl Spanned, is_static: bool) {
         let (mut start, end) = range(node);
         let text = self.code.get(start as usize..end as usize);

@@ -1,19 +1,19 @@
-//! Checks for valid syntax that modules of the gateway do not support, before the code is transformed.
+//! Rejects syntax that swc accepts but gateway modules do not support. Runs before any transformation.
 
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use crate::diagnostic::Fault;
+use crate::diagnostic::SpannedError;
 use crate::parse::fault;
 
-/// Returns all such errors.
-pub(crate) fn check(module: &Module) -> Vec<Fault> {
+/// Returns an error for each use of unsupported syntax.
+pub(crate) fn check(module: &Module) -> Vec<SpannedError> {
     let mut finder = UnsupportedSyntaxFinder(Vec::new());
     module.visit_with(&mut finder);
     finder.0
 }
 
-struct UnsupportedSyntaxFinder(Vec<Fault>);
+struct UnsupportedSyntaxFinder(Vec<SpannedError>);
 
 impl UnsupportedSyntaxFinder {
     fn check_import_phase(&mut self, node: &impl swc_core::common::Spanned, phase: ImportPhase) {

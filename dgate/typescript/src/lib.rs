@@ -44,12 +44,13 @@ mod position;
 mod scope;
 mod script;
 mod source_map;
+// The hidden items are used by `dgate-js` and the command line.
 #[doc(hidden)]
 pub mod usage;
 
 #[doc(hidden)]
 pub use declarations::Declarations;
-use diagnostic::Fault;
+use diagnostic::SpannedError;
 pub use diagnostic::{Diagnostic, frame};
 #[doc(hidden)]
 pub use extents::Extents;
@@ -103,7 +104,7 @@ pub fn transpile(
     transpile_with(name, source, language, None)
 }
 
-/// Like [`transpile`], for the engine of the gateway. It accepts scripts, finds the text of functions, and answers a query.
+/// Like [`transpile`], but also accepts scripts, records function source ranges and runs a usage analysis. Used by `dgate-js`.
 #[doc(hidden)]
 pub fn transpile_for_engine(
     name: &str,
@@ -114,14 +115,14 @@ pub fn transpile_for_engine(
     transpile_with(name, source, language, Some(query))
 }
 
-/// Estimates the memory for compiling a source, in bytes. The estimate is the same on every machine.
+/// Estimates the memory needed to compile a source, in bytes. The estimate is the same on every machine. Used by `dgate-js`.
 #[doc(hidden)]
 pub fn memory_to_compile(source: &str) -> u64 {
     let literals = nesting::long_literals(source);
     nesting::memory_for(&literals::blank(source, &literals))
 }
 
-/// Lists the imports and types of a file. They are empty if the file is too large or too deeply nested to parse.
+/// Lists a file's imports and types for the command line. The result is empty if the file is too large or too deeply nested to parse.
 #[doc(hidden)]
 pub fn declarations(source: &str) -> Declarations {
     let Some(stack) = nesting::measure(source)
@@ -164,11 +165,11 @@ fn transpile_with(
         literals: &literals,
         ..whole
     };
-    // The errors may come from a wrong guess of a literal.
+    // Retry with the original source, in case the scanner misidentified a literal.
     compile(&without_literals).or_else(|errors| compile(&whole).map_err(|_| errors))
 }
 
-/// Checks what a source needs, and compiles it in a thread with enough stack.
+/// Compiles a source on a thread whose stack is sized for it.
 fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
     let Input {
         name,
@@ -176,23 +177,23 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
         language,
         ..
     } = *input;
-    let lines = position::Lines::new(input.source);
+    let lines = position::LineIndex::new(input.source);
     let requirements =
         nesting::measure(source).map_err(|fault| vec![fault.into_diagnostic(&lines)])?;
     let stack = choose_stack(source, language, &requirements)
-        .map_err(|faults| diagnostic::into_diagnostics(faults, &lines))?;
-    let whole_file = |message: String| vec![Fault::at(0, message).into_diagnostic(&lines)];
+        .map_err(|errors| diagnostic::into_diagnostics(errors, &lines))?;
+    let whole_file = |message: String| vec![SpannedError::at(0, message).into_diagnostic(&lines)];
     let panicked = || {
-        // swc's debug assertions fail for a class that ends in the middle.
+        // swc's debug assertions fail on an unterminated class.
         if requirements.unclosed {
             let end = source.trim_end().len() as u32;
-            vec![Fault::at(end, "unexpected end of file").into_diagnostic(&lines)]
+            vec![SpannedError::at(end, "unexpected end of file").into_diagnostic(&lines)]
         } else {
             whole_file(format!("the compiler failed on `{name}`"))
         }
     };
 
-    // The stack for parts is not enough for guesses in other languages, which may see other statements.
+    // A stack sized for individual parts is unsafe for reparsing in another language, whose statement boundaries may differ.
     on_stack(stack.size, || {
         pipeline::run(input, &lines, stack.fits_whole_source)
     })
@@ -207,21 +208,20 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
 /// The stack of the thread that compiles a source.
 struct Stack {
     size: usize,
-    /// False if the size was measured for each part of the source alone.
+    /// False if the size is based only on the source's largest part.
     fits_whole_source: bool,
 }
 
-/// Chooses the smaller stack for the parts of a large source if all of them are valid, and otherwise the stack for the
-/// whole source. Fails if that would be too large.
+/// Sizes the stack for the largest part if every part of a large source parses separately, and otherwise for the whole source. Fails if the stack would be too large.
 fn choose_stack(
     source: &str,
     language: Language,
     requirements: &nesting::Requirements,
-) -> Result<Stack, Vec<Fault>> {
+) -> Result<Stack, Vec<SpannedError>> {
     // After a panic, the invalid part stays unknown.
     let mut invalid_part = None;
     if let Some(parts) = &requirements.parts {
-        let find_invalid = || parse::first_invalid(source, &parts.ends, language);
+        let find_invalid = || parse::first_invalid_part(source, &parts.ends, language);
         if let Ok(Some(found)) = on_stack(parts.stack, find_invalid) {
             if found.is_none() {
                 return Ok(Stack {
@@ -241,15 +241,15 @@ fn choose_stack(
     if let Some(parts) = &requirements.parts
         && let Some(index) = invalid_part
     {
-        let find_faults = || parse::faults_of_part(source, &parts.ends, index, language);
-        if let Ok(Some(Some(faults))) = on_stack(parts.stack.saturating_mul(2), find_faults) {
-            return Err(faults);
+        let find_errors = || parse::errors_in_part(source, &parts.ends, index, language);
+        if let Ok(Some(Some(errors))) = on_stack(parts.stack.saturating_mul(2), find_errors) {
+            return Err(errors);
         }
     }
     Err(vec![nesting::too_large()])
 }
 
-/// Runs work in a thread with a stack of this size. A panic of swc ends only that thread, and gives `None`.
+/// Runs `work` on a thread with the given stack size. Returns `None` if it panics.
 fn on_stack<T: Send>(size: usize, work: impl FnOnce() -> T + Send) -> std::io::Result<Option<T>> {
     std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("dgate-typescript".into());

@@ -1,7 +1,6 @@
-//! Keeps long strings and templates away from the parser, so that their text does not count as code.
+//! Blanks out long string and template literals before parsing, so that they do not inflate the stack size estimate.
 //!
-//! `nesting` can only guess what is a string, and a wrong guess must not overflow the stack. The parser therefore gets
-//! spaces in their place. If it finds a literal exactly there, the guess was right, and the literal gets its text back.
+//! `nesting` finds literals heuristically, and a mistake must not cause a stack overflow. The parser therefore receives spaces instead of their contents. If it finds a literal at exactly the same range, the original content is restored.
 
 use std::ops::Range;
 
@@ -10,7 +9,7 @@ use swc_core::ecma::visit::{VisitMut, VisitMutWith};
 
 use crate::parse::{self, range};
 
-/// The source with spaces in these ranges.
+/// Replaces the given ranges of `source` with spaces.
 pub(crate) fn blank(source: &str, contents: &[Range<usize>]) -> String {
     let mut blanked = String::with_capacity(source.len());
     for content in contents {
@@ -21,7 +20,7 @@ pub(crate) fn blank(source: &str, contents: &[Range<usize>]) -> String {
     blanked
 }
 
-/// Puts the texts back into the tree. Returns whether each range is the content of a valid literal.
+/// Restores the original contents in the syntax tree. Returns whether every range was a valid literal.
 pub(crate) fn restore(module: &mut Module, source: &str, contents: &[Range<usize>]) -> bool {
     if contents.is_empty() {
         return true;
@@ -38,7 +37,7 @@ pub(crate) fn restore(module: &mut Module, source: &str, contents: &[Range<usize
 struct LiteralRestorer<'a> {
     source: &'a str,
     contents: &'a [Range<usize>],
-    /// By the index in `contents`.
+    /// Whether each range in `contents` has been restored.
     restored: Vec<bool>,
 }
 

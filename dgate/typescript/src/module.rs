@@ -19,16 +19,16 @@ pub struct Transpiled {
     pub default_export: Option<DefaultExport>,
     /// Every `import(…)` expression.
     pub dynamic_imports: Vec<DynamicImport>,
-    /// The functions at the top level. Empty for a bundle.
+    /// The top-level functions, or an empty list for a bundle. Used by `dgate-js`.
     #[doc(hidden)]
     pub functions: Vec<crate::Outline>,
-    /// Whether it is a script with `addEventListener`, which does not run in strict mode.
+    /// Whether the source is a non-strict script that uses `addEventListener`. Used by `dgate-js`.
     #[doc(hidden)]
     pub is_script: bool,
-    /// Where the functions and classes are in `code`.
+    /// The ranges of the functions and classes in `code`. Used by `dgate-js`.
     #[doc(hidden)]
     pub extents: crate::Extents,
-    /// How the code uses the names that the engine has asked for.
+    /// The result of the usage analysis. Used by `dgate-js`.
     #[doc(hidden)]
     pub usage: crate::usage::Usage,
 }

@@ -1,7 +1,6 @@
-//! Removes the calls of `__name` from a bundle that change nothing.
+//! Removes redundant `__name` calls from esbuild bundles.
 //!
-//! esbuild wraps every function in such a call, in case it has renamed its variable. The call runs whenever the function is
-//! created, which is a quarter of the work of a request in Hono. Spaces take its place, so the source map stays valid.
+//! esbuild wraps every function in such a call to preserve its name if its variable is renamed. The call runs whenever the function is created, which accounts for a quarter of a Hono request's work. The calls are replaced with spaces, so the source map stays valid.
 
 use swc_core::common::{BytePos, Spanned};
 use swc_core::ecma::ast::*;
@@ -9,7 +8,7 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::parse::BASE;
 
-/// The source without those calls.
+/// Returns the source with redundant `__name` calls blanked out.
 pub(crate) fn without_calls(source: &str, module: &Module) -> String {
     let mut remover = NameCallRemover {
         code: source.to_owned(),
@@ -40,7 +39,7 @@ impl NameCallRemover {
         let range =
             |start: BytePos, end: BytePos| (start.0 - BASE) as usize..(end.0 - BASE) as usize;
         let rest = range(function.expr.span_hi(), name_argument.expr.span_hi());
-        // Without line breaks and characters of several bytes, no position moves.
+        // Positions are preserved only if the text contains no line breaks or multi-byte characters.
         if self
             .code
             .get(rest.clone())
@@ -53,7 +52,7 @@ impl NameCallRemover {
         }
     }
 
-    /// An anonymous function takes the name of what it is assigned to.
+    /// Removes the call around an assigned anonymous function, which infers its name from the target.
     fn remove_from_assignment(&mut self, name: &str, value: Option<&Expr>) {
         let is_anonymous = |function: &Expr| {
             matches!(

@@ -1,6 +1,4 @@
-//! Connects merged namespaces. The exports of one block are also in scope in the other blocks, and have to be read as
-//! `N.a` there: `namespace N { export const a = 1 } namespace N { export const b = a }`. swc resolves each block
-//! separately.
+//! Implements TypeScript namespace merging. In `namespace N { export const a = 1 } namespace N { export const b = a }`, the second block must read `a` as `N.a`, but swc resolves each block separately.
 //!
 //! Temporary declarations of these names are added to the other blocks, so that swc's resolver finds the uses that
 //! refer to them. Afterwards, the declarations are removed, and these uses become members of the namespace.

@@ -7,8 +7,7 @@
 //! it has to guess what is a regular expression. Chains that the parser builds in a loop (`a + a + …`), but over which
 //! later passes recurse, are detected by [`check`] after parsing.
 //!
-//! For a large source, such as a bundle, that stack would be larger than the memory. It is divided into [`Parts`], and
-//! needs only the stack of the largest one.
+//! For a large source, such as a bundle, that stack would exceed the available memory. The source is then split into [`Parts`], and the stack is sized for the largest part.
 
 use std::ops::Range;
 
@@ -16,7 +15,7 @@ use swc_core::common::{Span, Spanned};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use crate::diagnostic::Fault;
+use crate::diagnostic::SpannedError;
 
 /// Maximum depth of brackets. Hand-written code stays below 30, and generated data is rarely deeper.
 const MAX_BRACKETS: usize = 256;
@@ -24,7 +23,7 @@ const MAX_BRACKETS: usize = 256;
 /// level.
 const MAX_ANGLE_PARENS: usize = 8;
 /// Maximum number of labels on one statement, and of consecutive `<T>`. swc compares each of them with all before it.
-const MAX_IN_A_ROW: usize = 64;
+const MAX_CONSECUTIVE: usize = 64;
 /// Maximum nesting of statements, expressions and types in the syntax tree.
 const MAX_TREE_DEPTH: usize = 2000;
 
@@ -66,7 +65,7 @@ const MEMORY_PER_TOKEN: u64 = 160;
 pub(crate) struct Requirements {
     /// Stack size in bytes. `None` if it is above the maximum.
     pub(crate) stack: Option<usize>,
-    /// A division with a smaller stack, if the source is large.
+    /// For a large source, a split into parts that need a smaller stack.
     pub(crate) parts: Option<Parts>,
     /// Whether a bracket seems to be unclosed at the end.
     pub(crate) unclosed: bool,
@@ -82,7 +81,7 @@ pub(crate) struct Parts {
 }
 
 /// Determines the requirements of a source. Fails if it is too large or too deeply nested.
-pub(crate) fn measure(source: &str) -> Result<Requirements, Fault> {
+pub(crate) fn measure(source: &str) -> Result<Requirements, SpannedError> {
     if u32::try_from(source.len()).is_err() {
         return Err(too_large());
     }
@@ -93,7 +92,7 @@ pub(crate) fn measure(source: &str) -> Result<Requirements, Fault> {
     }
     let stack = stack_for(bytes);
     let parts = if is_large(stack) {
-        divide(bytes, scanner.ends)
+        split_into_parts(bytes, scanner.ends)
     } else {
         None
     };
@@ -107,7 +106,7 @@ pub(crate) fn measure(source: &str) -> Result<Requirements, Fault> {
     })
 }
 
-/// The contents of what seems to be long strings and templates, if the source is large.
+/// Returns the content ranges of probable long string and template literals, if the source is large.
 pub(crate) fn long_literals(source: &str) -> Vec<Range<usize>> {
     if !is_large(stack_for(source.as_bytes())) {
         return Vec::new();
@@ -149,7 +148,7 @@ fn stack_for(bytes: &[u8]) -> Option<usize> {
     usize::try_from(stack).ok()
 }
 
-fn divide(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
+fn split_into_parts(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
     // These continue the statement, or have another meaning at the start of a source.
     let continues = |rest: &[u8]| {
         ["else", "while", "#"]
@@ -167,12 +166,12 @@ fn divide(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
     (ends.len() > 1).then_some(Parts { ends, stack })
 }
 
-pub(crate) fn too_large() -> Fault {
-    Fault::at(0, "the module is too large to compile")
+pub(crate) fn too_large() -> SpannedError {
+    SpannedError::at(0, "the module is too large to compile")
 }
 
-fn too_deep(start: u32, end: u32) -> Fault {
-    Fault {
+fn too_deep(start: u32, end: u32) -> SpannedError {
+    SpannedError {
         start,
         end,
         message: "nested too deeply".into(),
@@ -188,14 +187,14 @@ fn is_word(byte: u8) -> bool {
 enum TokenKind {
     Operator,
     Value,
-    /// A `>` whose `<` was at the position of a value.
+    /// A `>` whose `<` was in expression position.
     AngleClosed,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum OpenBracket {
     Bracket,
-    /// A parenthesis directly after `<…>` at the position of a value.
+    /// A parenthesis directly after `<…>` in expression position.
     AngleParen,
     /// `${`. Its `}` continues the template.
     Template,
@@ -206,7 +205,7 @@ struct Scanner<'a> {
     at: usize,
     open: Vec<OpenBracket>,
     previous: TokenKind,
-    /// The offsets after some semicolons outside of brackets.
+    /// Candidate split points: the offsets after top-level semicolons, at least `MIN_PART_BYTES` apart.
     ends: Vec<usize>,
     /// The contents of long strings, and of long parts of templates.
     literals: Vec<Range<usize>>,
@@ -235,7 +234,7 @@ impl<'a> Scanner<'a> {
         self.bytes.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    /// The offset of the first bracket that is too deep.
+    /// Scans the source, and returns the offset of the first token that exceeds a nesting limit.
     fn too_deep(&mut self) -> Option<usize> {
         let mut angle_parens = 0;
         let mut labels = 0;
@@ -319,7 +318,7 @@ impl<'a> Scanner<'a> {
             };
             if self.open.len() > MAX_BRACKETS
                 || angle_parens > MAX_ANGLE_PARENS
-                || labels.max(angles) > MAX_IN_A_ROW
+                || labels.max(angles) > MAX_CONSECUTIVE
             {
                 return Some(start);
             }
@@ -393,7 +392,7 @@ impl<'a> Scanner<'a> {
         self.at += 1;
     }
 
-    /// Reads after a `<` at the position of a value: `<T>` or `<T,>` of a type assertion or a generic arrow function.
+    /// Skips the `<T>` or `<T,>` of a type assertion or generic arrow function, starting after the `<`.
     fn skip_angle_brackets(&mut self) {
         let mut depth = 1;
         let limit = (self.at + 200).min(self.bytes.len());
@@ -428,7 +427,7 @@ impl<'a> Scanner<'a> {
 }
 
 /// Finds a syntax tree that is too deep for recursive passes.
-pub(crate) fn check(module: &Module) -> Option<Fault> {
+pub(crate) fn check(module: &Module) -> Option<SpannedError> {
     let mut depth = DepthChecker::default();
     module.visit_with(&mut depth);
     depth.found.map(|(start, end)| too_deep(start, end))
@@ -487,29 +486,34 @@ impl Visit for DepthChecker {
 mod tests {
     use super::*;
 
-    fn fits(source: &str) -> bool {
+    fn is_within_limits(source: &str) -> bool {
         measure(source).is_ok()
     }
 
     #[test]
     fn counts_brackets_of_code_only() {
-        assert!(!fits(&"(".repeat(300)));
-        assert!(!fits(&"`${".repeat(300)));
-        assert!(fits(&"({[`${1}`]})".repeat(300)));
-        assert!(fits(
+        assert!(!is_within_limits(&"(".repeat(300)));
+        assert!(!is_within_limits(&"`${".repeat(300)));
+        assert!(is_within_limits(&"({[`${1}`]})".repeat(300)));
+        assert!(is_within_limits(
             &"x = '('; y = \"{\"; z = /[(/{]\\//g; // (\n /* [ */ a = b / c; `(`;".repeat(300)
         ));
-        assert!(fits(
+        assert!(is_within_limits(
             &"a(b)! / 2 + c[0] / d; e = x ? /\\(/ : 1;\n".repeat(300)
         ));
     }
 
     #[test]
     fn counts_type_assertions_before_parentheses() {
-        assert!(!fits(&"<T>(".repeat(20)));
-        assert!(!fits(&format!("x = {}", "<Map<string, T>>(".repeat(20))));
-        assert!(fits(&"f(<T,>(x: T) => x); a<b>(c); ".repeat(100)));
-        assert!(fits(&"a<b>(".repeat(20)));
+        assert!(!is_within_limits(&"<T>(".repeat(20)));
+        assert!(!is_within_limits(&format!(
+            "x = {}",
+            "<Map<string, T>>(".repeat(20)
+        )));
+        assert!(is_within_limits(
+            &"f(<T,>(x: T) => x); a<b>(c); ".repeat(100)
+        ));
+        assert!(is_within_limits(&"a<b>(".repeat(20)));
     }
 
     #[test]
@@ -518,13 +522,13 @@ mod tests {
             let parts = measure(source).unwrap().parts.unwrap();
             assert!((parts.stack as u64) < MAX_STACK / 4);
             let check = || {
-                crate::parse::first_invalid(source, &parts.ends, crate::Language::JavaScript)
+                crate::parse::first_invalid_part(source, &parts.ends, crate::Language::JavaScript)
                     .is_none()
             };
             crate::on_stack(parts.stack, check).unwrap().unwrap()
         };
         assert!(valid(&"if (a) f([1]); else g({});\n".repeat(20_000)));
-        // The scan takes the regular expression for a division, and so misses the comment.
+        // The scanner mistakes the regular expression for a division, and so misses the comment.
         assert!(!valid(&"if (a) /'/.b //';\n".repeat(30_000)));
     }
 

@@ -8,9 +8,9 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 use crate::argument::used_properties;
 use crate::namespaces::declaration;
 use crate::parse::range;
-use crate::position::{Lines, Position};
+use crate::position::{LineIndex, Position};
 
-/// A function at the top level.
+/// A summary of a top-level function. Used by `dgate-js`.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Outline {
@@ -20,14 +20,13 @@ pub struct Outline {
     pub is_used: bool,
     /// The methods that the function calls on its first argument.
     pub calls: Vec<(String, Position)>,
-    /// The properties of its first argument that it uses. `None` if it may use any. Also `None` if the function is not
-    /// exported, or if other code may replace it.
+    /// The properties accessed on the first argument. `None` if the function may access any, is not exported, or may be reassigned.
     pub first: Option<Vec<String>>,
-    /// The properties of its second argument that it uses. `None` if it may use any.
+    /// The properties accessed on the second argument. `None` if the function may access any.
     pub second: Option<Vec<String>>,
 }
 
-pub(crate) fn outline(module: &Module, lines: &Lines<'_>) -> Vec<Outline> {
+pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
     let mut uses = UsageCollector::default();
     module.visit_with(&mut uses);
     let mut outlines = Vec::new();
@@ -92,7 +91,7 @@ struct UsageCollector(HashMap<Id, Usage>);
 
 #[derive(Default)]
 struct Usage {
-    /// How often the name occurs, with its declaration.
+    /// The number of occurrences, including the declaration.
     count: usize,
     members: Vec<MemberAccess>,
 }

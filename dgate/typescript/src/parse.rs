@@ -7,13 +7,13 @@ use swc_core::ecma::parser::{EsSyntax, Lexer, Parser, StringInput, Syntax, TsSyn
 use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::Language;
-use crate::diagnostic::Fault;
+use crate::diagnostic::SpannedError;
 use crate::nesting;
 
 /// swc's positions start here. 0 marks code that the compiler has added.
 pub(crate) const BASE: u32 = 1;
 
-/// The range of bytes of a node, for a [`Fault`].
+/// Returns a node's byte range in the source.
 pub(crate) fn range(node: &impl Spanned) -> (u32, u32) {
     let span = node.span();
     (
@@ -23,18 +23,21 @@ pub(crate) fn range(node: &impl Spanned) -> (u32, u32) {
 }
 
 /// An error at a node.
-pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> Fault {
+pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> SpannedError {
     let (start, end) = range(node);
-    Fault {
+    SpannedError {
         start,
         end,
         message: message.into(),
     }
 }
 
-/// The first part of a source that does not consist of whole statements. The parts end at these offsets. If there is
-/// none, the parser of the whole source goes no deeper than that of one part.
-pub(crate) fn first_invalid(source: &str, ends: &[usize], language: Language) -> Option<usize> {
+/// Splits `source` at `ends`, and returns the index of the first part that does not consist of complete statements. If all parts are valid, parsing the whole source recurses no deeper than parsing one part.
+pub(crate) fn first_invalid_part(
+    source: &str,
+    ends: &[usize],
+    language: Language,
+) -> Option<usize> {
     let mut start = 0;
     ends.iter().position(|&end| {
         let part = &source[start..end];
@@ -48,36 +51,35 @@ pub(crate) fn first_invalid(source: &str, ends: &[usize], language: Language) ->
     })
 }
 
-/// The syntax errors in one part, if it has any. It is parsed together with the next part, so that a division in the
-/// middle of a statement causes none.
-pub(crate) fn faults_of_part(
+/// Returns one part's syntax errors. The next part is parsed with it, so that a split inside a statement causes no false errors.
+pub(crate) fn errors_in_part(
     source: &str,
     ends: &[usize],
     index: usize,
     language: Language,
-) -> Option<Vec<Fault>> {
+) -> Option<Vec<SpannedError>> {
     let start = index.checked_sub(1).map_or(0, |before| ends[before]);
     let next = ends.get(index + 1).copied();
     let two_parts = &source[start..next.unwrap_or(source.len())];
-    let mut faults = parse_as(two_parts, syntax(language, false)).err()?;
-    for fault in &mut faults {
+    let mut errors = parse_as(two_parts, syntax(language, false)).err()?;
+    for fault in &mut errors {
         fault.start += start as u32;
         fault.end += start as u32;
     }
-    faults.retain(|fault| next.is_none() || (fault.start as usize) < ends[index]);
-    (!faults.is_empty()).then_some(faults)
+    errors.retain(|fault| next.is_none() || (fault.start as usize) < ends[index]);
+    (!errors.is_empty()).then_some(errors)
 }
 
-/// Parses a module, or returns all its errors. With `guess_language`, an error may name the language that the source is in.
+/// Parses a module, or returns all its errors. With `guess_language`, unexpected JSX or TypeScript syntax gets a specific error message.
 pub(crate) fn parse(
     source: &str,
     language: Language,
     guess_language: bool,
-) -> Result<Module, Vec<Fault>> {
-    let mut faults = match parse_as(source, syntax(language, false)) {
+) -> Result<Module, Vec<SpannedError>> {
+    let mut errors = match parse_as(source, syntax(language, false)) {
         Ok(module) => return nesting::check(&module).map_or(Ok(module), |fault| Err(vec![fault])),
-        Err(faults) if !guess_language => return Err(faults),
-        Err(faults) => faults,
+        Err(errors) if !guess_language => return Err(errors),
+        Err(errors) => errors,
     };
     // Code in another language may be misread as comparisons or type assertions, which causes errors far from the real
     // problem. If the whole source is valid in the other language, that is reported instead.
@@ -95,12 +97,12 @@ pub(crate) fn parse(
         && parse_as(source, syntax(Language::TypeScript, false)).is_ok()
     {
         // The last error stopped the parser. The ones before it are usually consequences of a wrong guess.
-        faults.drain(..faults.len().saturating_sub(1));
-        for fault in &mut faults {
+        errors.drain(..errors.len().saturating_sub(1));
+        for fault in &mut errors {
             fault.message = "this is TypeScript, and the module is JavaScript".into();
         }
     }
-    Err(faults)
+    Err(errors)
 }
 
 /// Parses JavaScript that is valid only outside strict mode, such as `with` or `010`.
@@ -117,7 +119,7 @@ pub(crate) fn script(source: &str) -> Option<Module> {
 }
 
 /// Parses the TypeScript statements before the first one with a syntax error.
-pub(crate) fn valid_start(source: &str, has_jsx: bool) -> Module {
+pub(crate) fn valid_prefix(source: &str, has_jsx: bool) -> Module {
     if let Ok(module) = parser(source, syntax(Language::TypeScript, has_jsx)).parse_module() {
         return module;
     }
@@ -131,7 +133,7 @@ pub(crate) fn valid_start(source: &str, has_jsx: bool) -> Module {
     }
 }
 
-/// Parses code that the compiler has written.
+/// Parses generated code.
 pub(crate) fn output(code: &str) -> Option<Module> {
     parse_as(code, syntax(Language::JavaScript, false)).ok()
 }
@@ -170,24 +172,24 @@ fn parser(source: &str, syntax: Syntax) -> Parser<Lexer<'_>> {
     Parser::new_from(Lexer::new(syntax, EsVersion::latest(), input, None))
 }
 
-fn parse_as(source: &str, syntax: Syntax) -> Result<Module, Vec<Fault>> {
+fn parse_as(source: &str, syntax: Syntax) -> Result<Module, Vec<SpannedError>> {
     let mut parser = parser(source, syntax);
     let result = parser.parse_module();
-    // If the end is missing, the error is reported after the last token and not after trailing blank lines.
+    // Report an unexpected end of file after the last token, ignoring trailing blank lines.
     let end = source.trim_end().len() as u32;
     let describe = |error: &Error| describe(error, end);
-    let mut faults: Vec<Fault> = parser.take_errors().iter().map(describe).collect();
+    let mut errors: Vec<SpannedError> = parser.take_errors().iter().map(describe).collect();
     match result {
-        Ok(module) if faults.is_empty() => Ok(module),
-        Ok(_) => Err(faults),
+        Ok(module) if errors.is_empty() => Ok(module),
+        Ok(_) => Err(errors),
         Err(error) => {
-            faults.push(describe(&error));
-            Err(faults)
+            errors.push(describe(&error));
+            Err(errors)
         }
     }
 }
 
-fn describe(error: &Error, end: u32) -> Fault {
+fn describe(error: &Error, end: u32) -> SpannedError {
     let mut fault = fault(error, message(error.kind()));
     fault.start = fault.start.min(end);
     // An empty range would have no space for the caret.
@@ -249,7 +251,7 @@ fn normalize_message(text: &str) -> String {
 }
 
 /// Finds the outermost JSX elements.
-struct JsxFinder(Vec<Fault>);
+struct JsxFinder(Vec<SpannedError>);
 
 impl JsxFinder {
     fn report(&mut self, node: &impl Spanned) {

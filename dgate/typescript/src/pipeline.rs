@@ -1,5 +1,4 @@
-//! The order of the steps: checks, transformations, collection and output. Runs on the thread of
-//! [`transpile`](crate::transpile) with swc's globals.
+//! Runs the compiler passes in order: validation, transformation, analysis and code generation. It runs on the thread spawned by [`transpile`](crate::transpile), with swc's globals set.
 
 use std::ops::Range;
 
@@ -12,8 +11,8 @@ use swc_core::ecma::transforms::base::resolver;
 use swc_core::ecma::transforms::proposal::decorators::{self, decorators};
 use swc_core::ecma::transforms::typescript::{Config, typescript};
 
-use crate::diagnostic::{Fault, into_diagnostics};
-use crate::position::Lines;
+use crate::diagnostic::{SpannedError, into_diagnostics};
+use crate::position::LineIndex;
 use crate::{
     Diagnostic, Extents, Language, Transpiled, accessor, collect, emit, is_bundle, legality,
     literals, names, namespaces, nesting, outline, parse, scope, script, usage,
@@ -24,17 +23,17 @@ use crate::{
 pub(crate) struct Input<'a> {
     pub(crate) name: &'a str,
     pub(crate) source: &'a str,
-    /// The text for the parser. It has spaces in the ranges of `literals`.
+    /// The parser's input: `source` with the `literals` ranges replaced by spaces.
     pub(crate) blanked: &'a str,
     pub(crate) literals: &'a [Range<usize>],
     pub(crate) language: Language,
-    /// Set for the engine, which also accepts scripts and needs the extents of functions.
+    /// Set when compiling for `dgate-js`, which also enables scripts and function source ranges.
     pub(crate) engine_query: Option<usage::Query>,
 }
 
 pub(crate) fn run(
     input: &Input<'_>,
-    lines: &Lines<'_>,
+    lines: &LineIndex<'_>,
     guess_language: bool,
 ) -> Result<Transpiled, Vec<Diagnostic>> {
     GLOBALS
@@ -44,23 +43,23 @@ pub(crate) fn run(
                 compile(input, lines, guess_language)
             })
         })
-        .map_err(|faults| into_diagnostics(faults, lines))
+        .map_err(|errors| into_diagnostics(errors, lines))
 }
 
 fn compile(
     input: &Input<'_>,
-    lines: &Lines<'_>,
+    lines: &LineIndex<'_>,
     guess_language: bool,
-) -> Result<Transpiled, Vec<Fault>> {
+) -> Result<Transpiled, Vec<SpannedError>> {
     let source = input.source;
     let is_for_engine = input.engine_query.is_some();
     let mut is_typescript = input.language == Language::TypeScript;
     let mut module = match parse::parse(input.blanked, input.language, guess_language) {
-        Err(faults) if is_for_engine && guess_language => {
+        Err(errors) if is_for_engine && guess_language => {
             is_typescript = false;
             parse::script(input.blanked)
                 .filter(script::is_script)
-                .ok_or(faults)?
+                .ok_or(errors)?
         }
         parsed => parsed?,
     };
@@ -69,18 +68,18 @@ fn compile(
     }
     let is_script = is_for_engine && script::is_script(&module);
 
-    let mut faults = legality::check(&module);
+    let mut errors = legality::check(&module);
     // A script may declare a function twice. The engine reports its other redeclarations.
     if !is_script {
-        faults.extend(scope::check(&module));
+        errors.extend(scope::check(&module));
     }
     // Before the resolver, which determines the scopes of the new names, and before the decorators.
     let has_accessors = accessor::lower(&mut module).unwrap_or_else(|more| {
-        faults.extend(more);
+        errors.extend(more);
         false
     });
-    if !faults.is_empty() {
-        return Err(faults);
+    if !errors.is_empty() {
+        return Err(errors);
     }
 
     if is_typescript {
@@ -129,8 +128,12 @@ fn compile(
     program.mutate(inject_helpers(unresolved));
     program.mutate(hygiene());
     program.mutate(fixer(None));
-    let (code, map) = emit::emit(module_of(&program)?, lines)
-        .map_err(|error| vec![Fault::at(0, format!("the code can't be written: {error}"))])?;
+    let (code, map) = emit::emit(module_of(&program)?, lines).map_err(|error| {
+        vec![SpannedError::at(
+            0,
+            format!("the code can't be written: {error}"),
+        )]
+    })?;
     drop(program);
     if is_for_engine && let Some(written) = parse::output(&code) {
         transpiled.extents = Extents::new(&code, &written);
@@ -140,8 +143,8 @@ fn compile(
     Ok(transpiled)
 }
 
-fn module_of(program: &Program) -> Result<&Module, Vec<Fault>> {
+fn module_of(program: &Program) -> Result<&Module, Vec<SpannedError>> {
     program
         .as_module()
-        .ok_or_else(|| vec![Fault::at(0, "not a module")])
+        .ok_or_else(|| vec![SpannedError::at(0, "not a module")])
 }

@@ -19,7 +19,7 @@ impl fmt::Display for Position {
 
 /// An index of a source text. A lookup is a binary search. Counting characters would take quadratic time for a minified
 /// module, which has only one line.
-pub(crate) struct Lines<'a> {
+pub(crate) struct LineIndex<'a> {
     text: &'a str,
     /// The byte offset of each line's start.
     starts: Vec<u32>,
@@ -29,7 +29,7 @@ pub(crate) struct Lines<'a> {
     extra_bytes: Vec<u32>,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LineIndex<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
         let mut lines = Self {
             text,
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     fn at(text: &str, offset: usize) -> (u32, u32) {
-        let Position { line, column } = Lines::new(text).position(offset as u32);
+        let Position { line, column } = LineIndex::new(text).position(offset as u32);
         (line, column)
     }
 

@@ -10,17 +10,17 @@ use swc_core::ecma::atoms::Atom;
 use swc_core::ecma::utils::for_each_binding_ident;
 use swc_core::ecma::visit::{Visit, VisitWith, noop_visit_type};
 
-use crate::diagnostic::Fault;
+use crate::diagnostic::SpannedError;
 use crate::parse::fault;
 
 /// Returns all redeclarations in a module.
-pub(crate) fn check(module: &Module) -> Vec<Fault> {
+pub(crate) fn check(module: &Module) -> Vec<SpannedError> {
     let mut scopes = Scopes {
         stack: vec![Scope::new(ScopeKind::Module)],
-        faults: Vec::new(),
+        errors: Vec::new(),
     };
     module.visit_children_with(&mut scopes);
-    scopes.faults
+    scopes.errors
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -59,7 +59,7 @@ impl Scope {
 
 struct Scopes {
     stack: Vec<Scope>,
-    faults: Vec<Fault>,
+    errors: Vec<SpannedError>,
 }
 
 impl Scopes {
@@ -100,7 +100,7 @@ impl Scopes {
     }
 
     fn report_redeclaration(&mut self, name: &Ident) {
-        self.faults
+        self.errors
             .push(fault(name, format!("`{}` is already declared", name.sym)));
     }
 

@@ -1,4 +1,4 @@
-//! The fuzz target for request paths, and for the URLs of upstreams.
+//! Fuzzes request path normalization and upstream URL parsing.
 
 use super::interpretation::{
     alternatives, climbs_above_root, interpret, is_ambiguous, normalize_keeping_dots,
@@ -50,7 +50,7 @@ fn check(input: &[u8]) {
     assert_eq!(normalize(&normal), normal);
     let path = format!("/{}", text.strip_prefix('/').unwrap_or(&text));
     check_normal(&path);
-    check_readings(&path);
+    check_interpretations(&path);
 }
 
 fn check_decoding(text: &str) {
@@ -66,7 +66,7 @@ fn segments(path: &str) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The model: decodes the segments, and then removes the dot segments as in RFC 3986 §5.2.4.
+/// The reference implementation: decodes the segments, and then removes dot segments as in RFC 3986 §5.2.4.
 fn resolved(path: &str) -> Vec<Vec<u8>> {
     let all = segments(path);
     let mut kept = Vec::new();
@@ -96,18 +96,18 @@ fn check_normal(path: &str) {
     if is_plain(path) {
         assert!(normal == path && alternatives(path).count() == 0 && !is_ambiguous(path));
     }
-    // A path that does not climb stays below the base path of an upstream.
+    // A path that stays within the root also stays within an upstream's base path.
     if !climbs_above_root(path) {
         assert_eq!(normalize(&format!("/base{path}")), format!("/base{normal}"));
     }
 }
 
-fn check_readings(path: &str) {
+fn check_interpretations(path: &str) {
     for flags in alternatives(path).chain([0]) {
-        let reading = interpret(path, flags);
-        assert_eq!(normalize(&reading.path), reading.path);
-        assert!(!reading.path.contains("//") && reading.path.len() <= 3 * path.len());
-        assert!(reading.had_dot_segments || !reading.is_unresolvable);
+        let interpreted = interpret(path, flags);
+        assert_eq!(normalize(&interpreted.path), interpreted.path);
+        assert!(!interpreted.path.contains("//") && interpreted.path.len() <= 3 * path.len());
+        assert!(interpreted.had_dot_segments || !interpreted.is_unresolvable);
     }
     if !is_ambiguous(path) && !path.contains("//") {
         assert_eq!(interpret(path, 0).path, normalize(path));
@@ -126,7 +126,7 @@ fn check_url(text: &str) {
     let Ok(target) = text.parse::<Target>() else {
         return;
     };
-    // Text beside brackets is accepted as released, with a warning.
+    // Skip hosts with text outside the IPv6 brackets, which are accepted with a warning for compatibility.
     let is_odd = |(before, after): (&str, &str)| {
         !before.starts_with('[')
             || before[1..].contains('[')

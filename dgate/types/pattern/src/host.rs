@@ -1,4 +1,4 @@
-//! Host patterns of domains.
+//! Parses and matches a domain's host patterns: exact names, wildcards and regular expressions.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -10,9 +10,10 @@ use super::matcher::{self, PatternError};
 /// A host pattern.
 #[derive(Debug, Clone)]
 pub struct DomainPattern {
-    /// The pattern in lower case. A regex is unchanged.
+    /// The pattern, lowercased unless it is a regex. Used by DGate's inner crates.
     #[doc(hidden)]
     pub text: String,
+    /// The parsed pattern. Used by DGate's inner crates.
     #[doc(hidden)]
     pub kind: Kind,
 }
@@ -97,7 +98,7 @@ impl DomainPattern {
 // For inner crates only.
 #[doc(hidden)]
 impl DomainPattern {
-    /// Whether a certificate can name it: `example.com`, `*.example.com` or an IP address.
+    /// Returns whether the pattern is a valid certificate name: `example.com`, `*.example.com` or an IP address.
     pub fn is_certificate_name(&self) -> bool {
         let name = self.text.strip_prefix("*.").unwrap_or(&self.text);
         let is_label = |label: &str| {

@@ -1,5 +1,4 @@
-//! Finds the different ways in which servers interpret a path. An upstream could otherwise serve a path that DGate
-//! protects, because both read it differently.
+//! Enumerates the ways in which upstream servers may interpret a path. If DGate and an upstream disagreed, a request could bypass a route's access control.
 //!
 //! | request path | some servers read | |
 //! | --- | --- | --- |
@@ -14,7 +13,7 @@
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use std::borrow::Cow;
 
-use super::path::{escape, is_dot_segment, normalize, push_normal};
+use super::path::{decode_escape, is_dot_segment, normalize, push_normalized};
 
 /// An encoded slash separates segments.
 pub const SLASH: u8 = 1;
@@ -24,10 +23,10 @@ pub(crate) const BACKSLASH: u8 = 2;
 pub const PARAMETERS: u8 = 4;
 /// Escapes are decoded twice.
 pub(crate) const DECODED_TWICE: u8 = 8;
-/// The escape of a character that is also valid without one means that character.
+/// Percent-encoded reserved characters are equivalent to their literal forms.
 pub const RESERVED: u8 = 16;
 
-/// The characters for [`RESERVED`]: those of `pchar` (RFC 3986 §3.3) that normalizing does not decode, except `;`.
+/// The characters for [`RESERVED`]: the `pchar` characters (RFC 3986 §3.3) that normalization does not decode, except `;`.
 const DELIMITERS: &str = "!$&'()*+,=:@";
 
 /// A possible interpretation of a path.
@@ -40,7 +39,7 @@ pub struct Interpretation {
     pub is_unresolvable: bool,
 }
 
-/// The alternative readings of a path, each as a combination of the flags above.
+/// Returns a path's alternative interpretations, each as a combination of the flags above.
 pub fn alternatives(path: &str) -> impl Iterator<Item = u8> {
     let decoded = decode_percent_signs(path);
     let mut all = if decoded.len() < path.len() {
@@ -49,7 +48,7 @@ pub fn alternatives(path: &str) -> impl Iterator<Item = u8> {
         0
     };
     for (at, byte) in decoded.bytes().enumerate() {
-        all |= match escape(decoded.as_bytes(), at).unwrap_or(byte) {
+        all |= match decode_escape(decoded.as_bytes(), at).unwrap_or(byte) {
             b'/' if byte == b'%' => SLASH,
             b'\\' => BACKSLASH,
             b';' => PARAMETERS,
@@ -57,12 +56,12 @@ pub fn alternatives(path: &str) -> impl Iterator<Item = u8> {
             _ => 0,
         };
     }
-    (1..=all).filter(move |reading| reading & !all == 0)
+    (1..=all).filter(move |flags| flags & !all == 0)
 }
 
-/// Interprets the path in one of its [alternative readings](alternatives).
-pub fn interpret(path: &str, reading: u8) -> Interpretation {
-    let path = match reading & DECODED_TWICE {
+/// Applies one of the path's [alternative interpretations](alternatives).
+pub fn interpret(path: &str, flags: u8) -> Interpretation {
+    let path = match flags & DECODED_TWICE {
         0 => Cow::Borrowed(path),
         _ => decode_percent_signs(path),
     };
@@ -70,20 +69,20 @@ pub fn interpret(path: &str, reading: u8) -> Interpretation {
     let mut is_in_name = true;
     let mut remaining = &*path;
     while let Some(first) = remaining.chars().next() {
-        let value = escape(remaining.as_bytes(), 0);
+        let value = decode_escape(remaining.as_bytes(), 0);
         let (part, rest) = remaining.split_at(value.map_or(first.len_utf8(), |_| 3));
         remaining = rest;
         match value.map_or(first, char::from) {
-            '/' if value.is_none() || reading & SLASH != 0 => {
+            '/' if value.is_none() || flags & SLASH != 0 => {
                 text.push('/');
                 is_in_name = true;
             }
-            '\\' if reading & BACKSLASH != 0 => {
+            '\\' if flags & BACKSLASH != 0 => {
                 text.push('/');
                 is_in_name = true;
             }
-            ';' if reading & PARAMETERS != 0 => is_in_name = false,
-            value if is_in_name && reading & RESERVED != 0 && DELIMITERS.contains(value) => {
+            ';' if flags & PARAMETERS != 0 => is_in_name = false,
+            value if is_in_name && flags & RESERVED != 0 && DELIMITERS.contains(value) => {
                 text.push(value)
             }
             _ if is_in_name => text.push_str(part),
@@ -101,11 +100,11 @@ pub fn interpret(path: &str, reading: u8) -> Interpretation {
 /// Whether servers interpret the dot segments of a path differently. This concerns `..` after a double slash, which
 /// removes either the empty segment or the one before it, and `..;`, which is either a name or `..`.
 pub fn is_ambiguous(path: &str) -> bool {
-    // Two encoded dots have six bytes.
+    // `%2e%2e` is six bytes long.
     let is_dots_with_semicolon = |segment: &str| {
         let ends = |at: usize| {
             let byte = segment.as_bytes().get(at).copied();
-            byte == Some(b';') || escape(segment.as_bytes(), at) == Some(b';')
+            byte == Some(b';') || decode_escape(segment.as_bytes(), at) == Some(b';')
         };
         (1..=6).any(|at| ends(at) && segment.get(..at).is_some_and(is_dot_segment))
     };
@@ -137,15 +136,14 @@ pub fn climbs_above_root(path: &str) -> bool {
     false
 }
 
-/// Normalizes a path whose dot segments are ordinary names, as in keys of S3. Dot segments at the start are removed,
-/// because no name starts with them.
+/// Normalizes a path whose dot segments are ordinary names, as in S3 keys. Leading dot segments are removed, because no name starts with them.
 pub fn normalize_keeping_dots(path: &str) -> String {
     let mut segments = path.split('/').filter(|segment| !segment.is_empty());
     let mut out = String::with_capacity(path.len());
     let first = segments.by_ref().find(|segment| !is_dot_segment(segment));
     for segment in first.into_iter().chain(segments) {
         out.push('/');
-        push_normal(&mut out, segment);
+        push_normalized(&mut out, segment);
     }
     if out.is_empty() || path.ends_with('/') {
         out.push('/');
@@ -161,7 +159,7 @@ pub fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
         let name = remaining.trim_start_matches('/');
         let end = name.find('/').unwrap_or(name.len());
         out.push('/');
-        push_normal(&mut out, &name[..end]);
+        push_normalized(&mut out, &name[..end]);
         remaining = &name[end..];
     }
     if path.starts_with(&out) && path.len() == out.len() + remaining.len() {
@@ -170,8 +168,7 @@ pub fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
     Cow::Owned(out + remaining)
 }
 
-/// The path for `normalize_path`, as nginx passes it on: decoded, without doubled slashes and dot segments, and encoded
-/// again. The result does not change when it is normalized again.
+/// Implements the `normalize_path` setting as nginx does: decodes the path, removes repeated slashes and dot segments, and encodes it again. This is idempotent.
 pub fn normalize_fully(path: &str) -> String {
     const ENCODED: &AsciiSet = &CONTROLS
         .add(b' ')
@@ -243,8 +240,8 @@ fn decode_percent_signs(path: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    fn readings(path: &str) -> Vec<String> {
-        let all = alternatives(path).map(|reading| interpret(path, reading).path);
+    fn interpretations(path: &str) -> Vec<String> {
+        let all = alternatives(path).map(|flags| interpret(path, flags).path);
         let mut all: Vec<String> = all.filter(|other| *other != normalize(path)).collect();
         all.sort();
         all.dedup();
@@ -252,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_all_readings_of_a_path() {
+    fn finds_all_interpretations_of_a_path() {
         for (path, expected) in [
             ("/a%20b/%C3%BC", &[][..]),
             ("/admin%2Fx", &["/admin/x"]),
@@ -268,7 +265,7 @@ mod tests {
             ("/a;b%2Fc", &["/a", "/a/c", "/a;b/c"]),
             ("/ü;ü/%2F", &["/%C3%BC/", "/%C3%BC/%2F", "/%C3%BC;%C3%BC/"]),
         ] {
-            assert_eq!(readings(path), expected, "{path}");
+            assert_eq!(interpretations(path), expected, "{path}");
         }
     }
 

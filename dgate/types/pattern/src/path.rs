@@ -54,7 +54,7 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
         }
         previous = byte;
     }
-    if path == "*" || (path.starts_with('/') && (plain || is_normal(path))) {
+    if path == "*" || (path.starts_with('/') && (plain || is_normalized(path))) {
         return Cow::Borrowed(path);
     }
     Cow::Owned(rewrite(path))
@@ -83,7 +83,7 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
     }
 }
 
-/// The part of the path `sent` that has become `part` of `normal`. It has no dot segments.
+/// Maps `part`, a slice of the normalized path `normal`, back to the original path `sent`, which must not contain dot segments.
 pub fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s str> {
     let start = part.as_ptr().addr().checked_sub(normal.as_ptr().addr())?;
     let mut sent_offset = 0;
@@ -91,8 +91,8 @@ pub fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s str> {
     // Walks both paths up to an offset in `normal`, and returns the offset in `sent`.
     let mut advance_to = |target: usize| {
         while normal_offset < target {
-            sent_offset += escape(sent.as_bytes(), sent_offset).map_or(1, |_| 3);
-            normal_offset += escape(normal.as_bytes(), normal_offset).map_or(1, |_| 3);
+            sent_offset += decode_escape(sent.as_bytes(), sent_offset).map_or(1, |_| 3);
+            normal_offset += decode_escape(normal.as_bytes(), normal_offset).map_or(1, |_| 3);
         }
         sent_offset
     };
@@ -106,15 +106,15 @@ pub fn decode_query(text: &str) -> Cow<'_, str> {
     dgate_core::query::decode(text)
 }
 
-/// Appends the normalized form of a text without `/`. The caller handles dot segments.
-pub(super) fn push_normal(out: &mut String, text: &str) {
+/// Appends the normalized form of a string without `/`. The caller handles dot segments.
+pub(super) fn push_normalized(out: &mut String, text: &str) {
     let bytes = text.as_bytes();
     // Number of hex digits that would complete an earlier, invalid `%`. Decoding `%32` in `%%32e` would create `%2e`,
     // which the upstream would read as a dot that DGate has not checked.
     let mut missing_digits = 0;
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
-        if let Some(value) = escape(bytes, at) {
+        if let Some(value) = decode_escape(bytes, at) {
             if is_unreserved(value) && !(missing_digits > 0 && value.is_ascii_hexdigit()) {
                 out.push(char::from(value));
             } else {
@@ -142,8 +142,8 @@ pub(super) fn push_normal(out: &mut String, text: &str) {
     }
 }
 
-/// The byte of the escape `%XX` at this position.
-pub(super) fn escape(bytes: &[u8], at: usize) -> Option<u8> {
+/// Decodes the `%XX` escape at `at`, if there is one.
+pub(super) fn decode_escape(bytes: &[u8], at: usize) -> Option<u8> {
     let [b'%', high, low, ..] = bytes.get(at..)? else {
         return None;
     };
@@ -156,7 +156,7 @@ const fn is_unreserved(byte: u8) -> bool {
 }
 
 pub(super) fn is_dot_segment(segment: &str) -> bool {
-    // Two encoded dots have six bytes.
+    // `%2e%2e` is six bytes long.
     if segment.is_empty() || segment.len() > 6 {
         return false;
     }
@@ -166,7 +166,7 @@ pub(super) fn is_dot_segment(segment: &str) -> bool {
     rest.is_empty() || strip_dot(rest).is_some_and(str::is_empty)
 }
 
-/// The text after its leading dot, which may be encoded.
+/// Strips a leading dot, which may be percent-encoded.
 fn strip_dot(text: &str) -> Option<&str> {
     text.strip_prefix('.')
         .or_else(|| text.strip_prefix("%2e"))
@@ -175,17 +175,19 @@ fn strip_dot(text: &str) -> Option<&str> {
 
 /// Whether a path with escapes or dots is already normalized, so that `/a%20b` needs no allocation. The result may be
 /// `false` for unusual paths (`%%32`) that are normalized.
-fn is_normal(path: &str) -> bool {
+fn is_normalized(path: &str) -> bool {
     let bytes = path.as_bytes();
-    let has_normal_bytes = bytes
-        .iter()
-        .enumerate()
-        .all(|(at, &byte)| match escape(bytes, at) {
-            Some(value) => {
-                !is_unreserved(value) && !bytes[at + 1..at + 3].iter().any(u8::is_ascii_lowercase)
-            }
-            None => byte == b'%' || ALLOWED_UNENCODED[byte as usize],
-        });
+    let has_normal_bytes =
+        bytes
+            .iter()
+            .enumerate()
+            .all(|(at, &byte)| match decode_escape(bytes, at) {
+                Some(value) => {
+                    !is_unreserved(value)
+                        && !bytes[at + 1..at + 3].iter().any(u8::is_ascii_lowercase)
+                }
+                None => byte == b'%' || ALLOWED_UNENCODED[byte as usize],
+            });
     has_normal_bytes && !has_dot_segments(path)
 }
 
@@ -205,7 +207,7 @@ fn rewrite(path: &str) -> String {
             continue;
         }
         out.push('/');
-        push_normal(&mut out, segment);
+        push_normalized(&mut out, segment);
         debug_assert!(
             !is_dot_segment(&out[start + 1..]),
             "dot segments are found before decoding"

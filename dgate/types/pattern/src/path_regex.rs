@@ -1,20 +1,19 @@
-//! Regular expressions in paths. They see a path as nginx does: decoded, and with repeated slashes merged. `%2F` and `%25`
-//! stay encoded, so a slash always separates segments.
+//! Regular expressions in route paths. As in nginx, they match the decoded path with repeated slashes merged. `%2F` and `%25` stay encoded, so a slash always separates segments.
 //!
-//! They match bytes, so `\d` and `\w` are ASCII. `.` also matches a line break, because `%0A` must not get past `~^/admin/.*$`.
+//! Matching is byte-based, so `\d` and `\w` are ASCII. `.` also matches a line break, so that `%0A` cannot bypass `~^/admin/.*$`.
 
 use std::borrow::Cow;
 
 use regex::bytes::{Regex, RegexBuilder, RegexSet, RegexSetBuilder};
 
 use super::matcher::{PatternError, REGEX_SIZE, regex_error};
-use super::path::escape;
+use super::path::decode_escape;
 
-/// A compiled regex. Two are equal if their texts are.
+/// A compiled regex. Equality compares the source.
 #[derive(Debug, Clone)]
 pub struct PathRegex {
     regex: Regex,
-    /// The numbers of the groups that are parameters. Without any, the whole subject is one.
+    /// The indexes of the capture groups that are parameters. If this is empty, the whole input is the parameter.
     groups: Vec<usize>,
 }
 
@@ -27,7 +26,7 @@ impl PartialEq for PathRegex {
 impl Eq for PathRegex {}
 
 impl PathRegex {
-    /// Compiles a regex that is searched in a path, and that begins at `column` of its pattern. Named groups are parameters.
+    /// Compiles a regex that may match anywhere in a path. Named groups become parameters. `column` is the regex's position in the pattern, for errors.
     pub(super) fn unanchored(text: &str, column: usize) -> Result<Self, PatternError> {
         let regex = compile(&source(text, column)?, column)?;
         let names = regex.capture_names().enumerate();
@@ -35,8 +34,7 @@ impl PathRegex {
         Ok(Self { regex, groups })
     }
 
-    /// Compiles a whole segment, or the rest of a path. There is one literal more than parameters, and each parameter
-    /// may have a [`source`].
+    /// Compiles a regex for a whole segment or the rest of a path. Parameters lie between the literals, and each may be constrained by a regex from [`source`].
     pub(super) fn anchored(
         literals: &[String],
         parameters: &[Option<String>],
@@ -67,7 +65,7 @@ impl PathRegex {
         Ok(Self { regex, groups })
     }
 
-    /// Compiles several into one automaton. `None` if that would be too large.
+    /// Compiles several regexes into one automaton. Returns `None` if it would be too large.
     pub fn set<'r>(all: impl Iterator<Item = &'r Self>) -> Option<RegexSet> {
         let mut builder = RegexSetBuilder::new(all.map(Self::as_str));
         builder
@@ -94,7 +92,7 @@ impl PathRegex {
         self.regex.is_match(&subject.bytes)
     }
 
-    /// The values of the parameters, still encoded. That of a group which took no part is empty.
+    /// Returns the parameter values, still percent-encoded. A group that did not participate in the match yields an empty string.
     pub fn capture<'p>(&self, subject: &RegexInput<'p>) -> Option<impl Iterator<Item = &'p str>> {
         let captures = self.regex.captures(&subject.bytes)?;
         let path_offset = |at: usize| subject.offsets.get(at).copied().unwrap_or(at);
@@ -108,11 +106,11 @@ impl PathRegex {
     }
 }
 
-/// A normalized path, or a part of one, as a regex sees it.
+/// A normalized path or path segment, decoded for regex matching.
 pub struct RegexInput<'p> {
     path: &'p str,
     pub bytes: Cow<'p, [u8]>,
-    /// The position in `path` of each byte and of the end. Empty if they are the same.
+    /// Maps each decoded byte, and the end, to its offset in `path`. Empty if decoding changed nothing.
     offsets: Vec<usize>,
 }
 
@@ -143,10 +141,10 @@ impl<'p> RegexInput<'p> {
 }
 
 fn decoded_at(text: &str, at: usize) -> Option<u8> {
-    escape(text.as_bytes(), at).filter(|byte| !matches!(byte, b'/' | b'%'))
+    decode_escape(text.as_bytes(), at).filter(|byte| !matches!(byte, b'/' | b'%'))
 }
 
-/// Checks the text of a regex, and makes its escapes, such as `%20`, match what they stand for.
+/// Validates a regex, and rewrites percent escapes such as `%20` to match the decoded bytes.
 pub(super) fn source(text: &str, column: usize) -> Result<String, PatternError> {
     if text.is_empty() {
         return Err(PatternError::new(column, "the regular expression is empty"));
@@ -155,7 +153,7 @@ pub(super) fn source(text: &str, column: usize) -> Result<String, PatternError> 
     let mut source = String::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let length = escape(rest.as_bytes(), 0).map_or(first.len_utf8(), |_| 3);
+        let length = decode_escape(rest.as_bytes(), 0).map_or(first.len_utf8(), |_| 3);
         match decoded_at(rest, 0) {
             Some(byte) => source += &format!("\\x{byte:02X}"),
             None if first == '%' => source += &rest[..length].to_ascii_uppercase(),
@@ -194,7 +192,7 @@ fn compile(text: &str, column: usize) -> Result<Regex, PatternError> {
     })
 }
 
-/// Whether the text of a path pattern has a regular expression.
+/// Returns whether a path pattern contains a regular expression.
 pub fn has_regex(pattern: &str) -> bool {
     let mut parameters = pattern
         .split('{')
@@ -203,8 +201,7 @@ pub fn has_regex(pattern: &str) -> bool {
     pattern.starts_with('~') || parameters.any(|inner| inner.contains(':'))
 }
 
-/// The position of the brace that closes the one at the start of `text`. In `{name:regex}`, the regex may have slashes,
-/// and braces of its own.
+/// Finds the brace that closes the one at the start of `text`. In `{name:regex}`, the regex may contain slashes and nested braces.
 pub(super) fn closing_brace(text: &str) -> Option<usize> {
     let colon = text.find([':', '}', '/'])?;
     if !text[colon..].starts_with(':') {

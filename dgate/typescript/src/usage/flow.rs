@@ -1,6 +1,6 @@
-//! Follows the context from the parameter of a hook through assignments and calls of named functions.
+//! A data flow analysis that tracks a hook's context parameter through assignments and calls to named functions.
 //!
-//! A context that is stored in an object, or passed to a method, is not followed. Its variables remain unknown.
+//! Tracking stops when the context is stored in an object or passed to a method. Variables that receive it that way are reported as unknown objects.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,27 +9,27 @@ use swc_core::ecma::ast::{Expr, ExprOrSpread, Function, Id, Ident, Pat};
 use super::Parameter;
 use super::syntax::without_default;
 
-/// A place that holds a value.
+/// A node in the data flow graph.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) enum Place {
+pub(super) enum FlowNode {
     /// The source of all contexts.
     Gateway,
     Variable(Id),
-    /// The argument with this index, in calls of the function in this variable.
+    /// An argument of a named function, identified by the function's binding and the argument's index.
     Argument(Id, usize),
 }
 
-/// The ways in which values move between places.
+/// The data flow graph.
 #[derive(Default)]
 pub(super) struct Flow {
-    targets: HashMap<Place, Vec<Place>>,
+    targets: HashMap<FlowNode, Vec<FlowNode>>,
     /// For each parameter of a named function, that function and the parameter's index.
     parameters: HashMap<Id, (Id, usize)>,
 }
 
 /// The parameters of a function, as patterns.
 pub(super) fn patterns(function: &Function) -> Vec<&Pat> {
-    function.params.iter().map(|one| &one.pat).collect()
+    function.params.iter().map(|item| &item.pat).collect()
 }
 
 /// The parameters of a function expression. esbuild wraps each one in a call of `__name`.
@@ -52,7 +52,7 @@ fn variable(pattern: &Pat) -> Option<Id> {
 }
 
 impl Flow {
-    fn connect(&mut self, from: Place, to: Place) {
+    fn connect(&mut self, from: FlowNode, to: FlowNode) {
         self.targets.entry(from).or_default().push(to);
     }
 
@@ -63,7 +63,10 @@ impl Flow {
                 continue;
             };
             self.parameters.insert(id.clone(), (name.to_id(), index));
-            self.connect(Place::Argument(name.to_id(), index), Place::Variable(id));
+            self.connect(
+                FlowNode::Argument(name.to_id(), index),
+                FlowNode::Variable(id),
+            );
         }
     }
 
@@ -71,8 +74,8 @@ impl Flow {
     pub(super) fn add_assignment(&mut self, name: &Ident, value: &Expr) {
         match value.unwrap_parens() {
             Expr::Ident(source) => self.connect(
-                Place::Variable(source.to_id()),
-                Place::Variable(name.to_id()),
+                FlowNode::Variable(source.to_id()),
+                FlowNode::Variable(name.to_id()),
             ),
             other => self.add_function(name, &parameters_of(other)),
         }
@@ -83,26 +86,26 @@ impl Flow {
         for (index, argument) in arguments.iter().enumerate() {
             if let Expr::Ident(source) = argument.expr.unwrap_parens() {
                 self.connect(
-                    Place::Variable(source.to_id()),
-                    Place::Argument(callee.to_id(), index),
+                    FlowNode::Variable(source.to_id()),
+                    FlowNode::Argument(callee.to_id(), index),
                 );
             }
         }
     }
 
-    /// The function in this variable is a hook, whose parameter `index` receives the context.
+    /// Marks a named function as a hook whose parameter at `index` receives the context.
     pub(super) fn add_named_hook(&mut self, name: &Ident, index: usize) {
-        self.connect(Place::Gateway, Place::Argument(name.to_id(), index));
+        self.connect(FlowNode::Gateway, FlowNode::Argument(name.to_id(), index));
     }
 
-    /// The function with these parameters is a hook.
+    /// Marks the parameter at `index` as receiving the context.
     pub(super) fn add_hook_parameters(&mut self, parameters: &[&Pat], index: usize) {
         if let Some(id) = parameters.get(index).copied().and_then(variable) {
-            self.connect(Place::Gateway, Place::Variable(id));
+            self.connect(FlowNode::Gateway, FlowNode::Variable(id));
         }
     }
 
-    /// This value is a hook. In `withLogging(handler)`, the wrapped function counts as one.
+    /// Marks an expression as a hook. In `withLogging(handler)`, the wrapped function is treated as the hook.
     pub(super) fn add_hook(&mut self, value: &Expr, index: usize) {
         match value.unwrap_parens() {
             Expr::Ident(name) => self.add_named_hook(name, index),
@@ -115,14 +118,14 @@ impl Flow {
         }
     }
 
-    /// The places that a context reaches.
-    pub(super) fn contexts(&self) -> HashSet<&Place> {
+    /// Returns all nodes that a context can reach.
+    pub(super) fn contexts(&self) -> HashSet<&FlowNode> {
         let mut reached = HashSet::new();
-        let mut waiting = Vec::from_iter(self.targets.get(&Place::Gateway));
-        while let Some(places) = waiting.pop() {
-            for place in places {
-                if reached.insert(place) {
-                    waiting.extend(self.targets.get(place));
+        let mut pending = Vec::from_iter(self.targets.get(&FlowNode::Gateway));
+        while let Some(nodes) = pending.pop() {
+            for node in nodes {
+                if reached.insert(node) {
+                    pending.extend(self.targets.get(node));
                 }
             }
         }

@@ -62,34 +62,34 @@ pub struct Parameter {
 pub struct Use {
     /// One of [`Query::names`].
     pub name: &'static str,
-    /// What the name belongs to.
+    /// The object or scope that the name belongs to.
     pub owner: Owner,
     /// For a property, the name of its object: `b` in `a.b.name`. Empty if the object has none.
     pub object: String,
-    /// What the code does.
+    /// The operation performed on the name.
     pub action: Action,
 }
 
-/// What a name belongs to.
+/// The object or scope that a name belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// It is a property of a hook's context.
+    /// A hook's context.
     Context,
-    /// It is a property of a parameter, to which another module may pass a context.
+    /// A function parameter, to which another module may pass a context.
     Parameter(Parameter),
-    /// It is a property of an object that may be a context.
+    /// An object that may be a context.
     UnknownObject,
-    /// It is a property of a global, of `this`, or of an object that the module creates.
+    /// A global object, `this`, or an object that the module creates.
     OtherObject,
-    /// It is a global variable.
+    /// The global scope.
     GlobalScope,
-    /// It is a variable of the module.
+    /// A scope within the module.
     LocalScope,
-    /// It is a whole string literal, which may become a computed key.
+    /// The name occurs as a string literal, which may be used as a computed key.
     Literal,
 }
 
-/// What code does with a name.
+/// An operation on a property or variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     /// Checks whether there is a value, as in `if (a.name)`, `a.name ?? b` or `"name" in a`.

@@ -1,4 +1,4 @@
-//! Reads the parts of expressions that have several spellings.
+//! Extracts names and values from equivalent syntax forms, such as `a.b`, `a?.b` and `a["b"]`.
 
 use swc_core::ecma::ast::{Expr, Lit, MemberExpr, MemberProp, Pat, PropName};
 

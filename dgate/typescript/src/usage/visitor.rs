@@ -1,5 +1,4 @@
-//! The pass over the syntax tree. A node records what it does with its operands before it visits them. A name for which no
-//! parent has recorded an action counts as [`Action::Read`].
+//! The syntax tree visitor for the usage analysis. Each node records the action on its operands before visiting them. A name without a recorded action counts as [`Action::Read`].
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,10 +6,10 @@ use swc_core::common::{Mark, Span};
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-use super::flow::{Flow, Place, patterns};
+use super::flow::{Flow, FlowNode, patterns};
 use super::{Action, NamespaceMember, Owner, Parameter, Query, Usage, Use, syntax};
 
-/// Answers a query. The module must have resolved scopes and no types.
+/// Runs a usage query. The module's scopes must be resolved and its types stripped.
 pub(crate) fn collect(module: &Module, unresolved: Mark, query: Query) -> Usage {
     let mut collector = Collector {
         query,
@@ -51,7 +50,7 @@ struct Collector {
     /// The variables that hold a new object or a global, with the name to report.
     other_objects: HashMap<Id, String>,
     namespaces: HashMap<Id, String>,
-    /// The nodes that have an action.
+    /// The nodes whose action has already been recorded.
     recorded: HashSet<Span>,
     /// Whether the pass is inside a call of `Symbol.for`.
     is_in_symbol: bool,
@@ -61,7 +60,7 @@ impl Collector {
     fn finish(mut self) -> Usage {
         let contexts = self.flow.contexts();
         for (id, mut found) in self.uses_on_variables {
-            if contexts.contains(&Place::Variable(id.clone())) {
+            if contexts.contains(&FlowNode::Variable(id.clone())) {
                 found.owner = Owner::Context;
             } else if let Some(parameter) = self.flow.parameter(&id) {
                 found.owner = Owner::Parameter(parameter);
@@ -71,8 +70,8 @@ impl Collector {
             }
             self.usage.uses.insert(found);
         }
-        for place in contexts {
-            if let Place::Argument((function, _), index) = place {
+        for node in contexts {
+            if let FlowNode::Argument((function, _), index) = node {
                 self.usage.context_arguments.insert(Parameter {
                     function: function.to_string(),
                     index: *index,
@@ -84,7 +83,7 @@ impl Collector {
 
     fn requested(&self, name: Option<&str>) -> Option<&'static str> {
         let name = name?;
-        self.query.names.iter().copied().find(|one| *one == name)
+        self.query.names.iter().copied().find(|item| *item == name)
     }
 
     fn is_global(&self, name: &Ident) -> bool {
@@ -181,7 +180,7 @@ impl Collector {
     }
 
     fn record_call(&mut self, callee: &Expr, arguments: &[ExprOrSpread]) {
-        let has_spread = arguments.iter().any(|one| one.spread.is_some());
+        let has_spread = arguments.iter().any(|item| item.spread.is_some());
         let count = if has_spread {
             usize::MAX
         } else {
@@ -251,7 +250,7 @@ fn pattern_key(property: &ObjectPatProp) -> Option<&str> {
     }
 }
 
-/// The action for a value that is assigned, or that replaces a missing one.
+/// Classifies an assigned or fallback value as `{}` or `console`.
 fn default_action(value: &Expr) -> Option<Action> {
     let value = value.unwrap_parens();
     if matches!(value, Expr::Object(object) if object.props.is_empty()) {

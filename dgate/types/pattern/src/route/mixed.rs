@@ -1,4 +1,4 @@
-//! Matches a segment that has literal parts and parameters, or a parameter with a regular expression.
+//! Matches path segments that mix literals and parameters, such as `img-{id}.png`, or that constrain a parameter with a regex.
 
 use std::cmp::Reverse;
 
@@ -10,15 +10,15 @@ use super::super::path_regex::{PathRegex, RegexInput};
 /// A segment of literal parts and parameters. Equality ignores the names of the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MixedSegment {
-    /// There is one literal more than parameters. Only the first and the last one may be empty.
+    /// The literals before, between and after the parameters. Only the first and the last may be empty.
     pub(super) literals: Vec<String>,
-    /// The whole segment, if a parameter has a regular expression.
+    /// A regex for the whole segment, if any parameter has a regex constraint.
     pub(super) regex: Option<PathRegex>,
-    /// The number of such parameters.
+    /// The number of parameters with a regex constraint.
     pub(super) regex_parameter_count: usize,
 }
 
-/// The criteria of precedence, the most important one first. The lower rank wins.
+/// The precedence criteria, most significant first. The lower rank wins.
 #[derive(PartialEq, PartialOrd)]
 struct Rank<'a> {
     literal_characters: Reverse<usize>,
@@ -40,13 +40,12 @@ impl MixedSegment {
         self.regex.as_ref()
     }
 
-    /// A segment in which each parameter has this value. A regular expression may refuse it.
+    /// Builds an example segment with `value` for every parameter. It may not satisfy regex constraints.
     pub fn example(&self, value: &str) -> String {
         self.literals.join(value)
     }
 
-    /// Whether this segment has precedence over another one: more literal characters, then fewer parameters, then more
-    /// of them with a regular expression, then the longer one, then the text. The order therefore does not depend on that of the declarations.
+    /// Returns whether this segment takes precedence over `other`. The criteria are more literal characters, fewer parameters, more regex constraints, a longer regex, and finally lexical order. The result is therefore independent of declaration order.
     pub fn precedes(&self, other: &Self) -> bool {
         self.rank() < other.rank()
     }
@@ -67,7 +66,7 @@ impl MixedSegment {
         }
     }
 
-    /// Matches a segment, and appends the values of the parameters. Otherwise `values` is unchanged.
+    /// Matches a segment and appends the parameter values. `values` is unchanged if there is no match.
     ///
     /// The literals at both ends are matched first. Between them, each literal is matched at its first occurrence,
     /// which leaves the most text for the others. This finds every match without backtracking, so the time is at most
@@ -123,6 +122,7 @@ impl MixedSegment {
 
 /// Whether the position is inside an escape. The literal `0` must not match the end of `%20`.
 fn is_within_escape(text: &str, at: usize) -> bool {
-    let begins = |back: usize| at >= back && path::escape(text.as_bytes(), at - back).is_some();
+    let begins =
+        |back: usize| at >= back && path::decode_escape(text.as_bytes(), at - back).is_some();
     begins(1) || begins(2)
 }
