@@ -23,6 +23,6 @@ pub mod logging;
 pub mod metrics;
 #[cfg(feature = "otlp")]
 pub mod otlp;
-pub mod ring;
 #[cfg(feature = "logging")]
-mod secrecy;
+mod redaction;
+pub mod ring;

@@ -1,8 +1,8 @@
-//! The text log of `dgate dev`: short lines, and each exception once, with its source lines.
+//! The compact log format used by `dgate dev`. It shortens lines and prints each exception once, with a source excerpt.
 //!
 //! Only stderr is shortened. `dgate logs` and the exporters get the whole records.
 
-use super::escape::{self, Notation};
+use super::escape::{self, EscapeMode};
 use super::line::Style;
 use super::record::{FieldValue, Record};
 use dgate_core::ErrorKind;
@@ -11,14 +11,14 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use tracing::Level;
 
-/// Finds the source to which a stack trace points.
+/// A callback that resolves a stack trace to a source excerpt.
 pub type SourceLines = Box<dyn Fn(&str) -> Option<SourcePlace> + Send + Sync>;
 
-/// A place in a source file.
+/// A source location and the surrounding code.
 pub struct SourcePlace {
-    /// Such as `shop.ts:2:9`.
+    /// The file, line and column, such as `shop.ts:2:9`.
     pub position: String,
-    /// The lines around it, ready for a terminal.
+    /// The surrounding lines, formatted for a terminal.
     pub lines: String,
 }
 
@@ -26,14 +26,14 @@ const MODULE: &str = "dgate::module";
 const FAILURE: &str = "dgate_core::layer::trace";
 const ACCESS: &str = "dgate::access";
 
-/// The fields that tell the requests of many clients apart. A developer knows their own.
+/// Fields that help correlate production traffic but are noise during local development.
 #[rustfmt::skip]
 const OMITTED: &[&str] = &[
     "attempt", "attempts", "bytes", "client", "error.source", "exchange.id", "host", "protocol", "request_bytes",
     "revision", "trace_id", "user_agent",
 ];
 
-/// Maximum size of a line of an exception. Its message may quote a whole response.
+/// Maximum length of an exception line, because a message may quote an entire response.
 const MAX_EXCEPTION_LINE_BYTES: usize = 200;
 const MAX_EXCEPTION_LINES: usize = 200;
 
@@ -57,25 +57,25 @@ pub(super) fn write(
         style.write(out, &record);
         return;
     }
-    let place = source_lines.and_then(|find| find(&message));
-    // The fields follow the first line, so that the frames stand alone.
+    let excerpt = source_lines.and_then(|find| find(&message));
+    // Attach the fields to the first line to keep the stack frames readable.
     let mut lines = message.lines().map(shortened);
     let mut first = lines.next().unwrap_or_default().into_owned();
-    if let Some(place) = &place {
-        first = format!("{}: {first}", place.position);
+    if let Some(excerpt) = &excerpt {
+        first = format!("{}: {first}", excerpt.position);
     }
     record.fields.retain(|(name, _)| *name != "message");
     record
         .fields
         .insert(0, ("message", FieldValue::Bare(first.into())));
     style.write(out, &record);
-    if let Some(place) = &place {
-        out.extend_from_slice(place.lines.as_bytes());
+    if let Some(excerpt) = &excerpt {
+        out.extend_from_slice(excerpt.lines.as_bytes());
         out.push(b'\n');
     }
     for line in lines.take(MAX_EXCEPTION_LINES) {
         out.extend_from_slice(b"    ");
-        escape::text(out, &line, Notation::Bare, 8 * MAX_EXCEPTION_LINE_BYTES);
+        escape::text(out, &line, EscapeMode::Bare, 8 * MAX_EXCEPTION_LINE_BYTES);
         out.push(b'\n');
     }
 }

@@ -1,4 +1,4 @@
-//! Writes access records in the format "combined" of Apache and nginx:
+//! Writes access records in the Apache and nginx "combined" log format:
 //!
 //! ```text
 //! 203.0.113.7 - alice [31/Jan/2026:12:00:00 +0000] "GET /orders HTTP/1.1" 200 512 "-" "curl/8.5.0"
@@ -13,14 +13,14 @@ use time::OffsetDateTime;
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
-/// Maximum sizes of the texts. Their sum leaves a line below 4 KiB, from where GoAccess splits it.
+/// Field length limits. Together they keep a line below 4 KiB, because GoAccess splits longer lines.
 const MAX_PATH: usize = 2048;
 const MAX_HEADER: usize = 768;
 const MAX_NAME: usize = 128;
 
 /// Appends the line. Writing to a vector cannot fail.
 pub(super) fn write(out: &mut Vec<u8>, time: SystemTime, record: &AccessRecord) {
-    // Programs that read this format refuse a line without an address.
+    // Parsers of this format reject lines without an IP address.
     let client = record.client().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     _ = write!(out, "{client} - ");
     text(out, record.raw(Text::Consumer), MAX_NAME, false);
@@ -50,7 +50,7 @@ pub(super) fn write(out: &mut Vec<u8>, time: SystemTime, record: &AccessRecord) 
     out.push(b'\n');
 }
 
-/// Writes a text with the escapes of nginx, or `-` if there is none.
+/// Writes a value with nginx-style escaping, or `-` if it is absent.
 fn text(out: &mut Vec<u8>, text: Option<&[u8]>, max_bytes: usize, keep_spaces: bool) {
     let end = out.len() + max_bytes;
     for &byte in text.unwrap_or(b"-") {

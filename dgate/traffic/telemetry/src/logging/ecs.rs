@@ -1,16 +1,15 @@
 //! Writes a [`Record`] with the nested fields of the Elastic Common Schema (<https://www.elastic.co/guide/en/ecs/8.11/>).
 //!
-//! A field gets a name of the schema only if its value has the type of that name, because Elasticsearch refuses the
-//! whole record otherwise. All other fields are in the object `dgate`, with underscores for their dots.
+//! A field is mapped to an ECS name only if its value has the required type, because Elasticsearch would otherwise reject the entire record. All other fields go in the `dgate` object, with dots replaced by underscores.
 
-use super::escape::{self, Notation};
+use super::escape::{self, EscapeMode};
 use super::record::{FieldValue, Record};
 use std::borrow::Cow;
 use std::net::IpAddr;
 
 const VERSION: &str = "8.11.0";
 
-/// Writes the object, with at most `max_bytes` bytes of each text.
+/// Writes the record as a JSON object, truncating each string to `max_bytes`.
 pub(super) fn write(out: &mut Vec<u8>, record: &Record<'_>, max_bytes: usize) {
     let has_field = |wanted: &str| record.fields.iter().any(|(name, _)| *name == wanted);
     let is_request = has_field("method") || has_field("status");
@@ -38,7 +37,7 @@ pub(super) fn write(out: &mut Vec<u8>, record: &Record<'_>, max_bytes: usize) {
             }
         });
     }
-    // The fields of one object are then next to each other.
+    // Sorting makes the fields of each nested object adjacent.
     fields.sort_by(|a, b| a.0.cmp(&b.0));
     write_nested(out, &fields, max_bytes);
 }
@@ -61,7 +60,7 @@ fn write_nested(out: &mut Vec<u8>, fields: &[(Cow<'_, str>, FieldValue<'_>)], ma
         let mut parts = parts.skip(common_depth).peekable();
         while let Some(part) = parts.next() {
             out.push(b'"');
-            escape::text(out, part, Notation::Json, part.len() * 6);
+            escape::text(out, part, EscapeMode::Json, part.len() * 6);
             out.extend_from_slice(b"\":");
             if parts.peek().is_some() {
                 out.push(b'{');
@@ -73,7 +72,7 @@ fn write_nested(out: &mut Vec<u8>, fields: &[(Cow<'_, str>, FieldValue<'_>)], ma
     out.extend(std::iter::repeat_n(b'}', open_objects.len() + 1));
 }
 
-/// The name and the value of a field in the schema, if it has one. Outside of requests, `path` names a file.
+/// Maps a field to its ECS name and value. Some mappings apply only to requests: elsewhere, `path` is a file path.
 fn ecs_field<'a>(
     name: &str,
     item: &'a FieldValue<'_>,

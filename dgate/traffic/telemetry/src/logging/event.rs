@@ -1,10 +1,9 @@
-//! Turns the events of `tracing` into lines. The formats of `tracing_subscriber` limit neither their size nor their
-//! line breaks.
+//! Formats `tracing` events as log lines. The built-in `tracing_subscriber` formatters neither limit line length nor escape line breaks.
 
 use super::brief::{self, ModuleFailures, SourceLines};
 use super::line::Style;
 use super::record::{FieldValue, Record};
-use crate::secrecy::EventSecrets;
+use crate::redaction::EventRedactor;
 use dgate_core::layer::trace::policy;
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -56,10 +55,10 @@ where
 }
 
 impl Record<'_> {
-    /// Adds the fields of an event, and removes the secrets of plugins.
+    /// Adds an event's fields and redacts plugin secrets.
     pub(super) fn add_event(&mut self, event: &Event<'_>) {
         event.record(self);
-        let Some(secrets) = EventSecrets::from_event(event) else {
+        let Some(secrets) = EventRedactor::from_event(event) else {
             return;
         };
         self.spans = secrets.hide("spans", &self.spans).into_owned();
@@ -72,7 +71,7 @@ impl Record<'_> {
         }
     }
 
-    /// The text of a field, with no more of a client's address than `log.client` allows.
+    /// Masks or omits client IP addresses according to `log.client`.
     fn redact(&self, field: &Field, text: String) -> Option<String> {
         if policy::restricts(self.target, field.name()) {
             policy::field(&text)

@@ -1,4 +1,4 @@
-//! Passes the events that stderr gets to the export by OTLP. Access records go there from the [queue](super::queue).
+//! Forwards the events logged to stderr to the OTLP exporter. Access records are exported by the [queue](super::queue) instead.
 
 use super::record::{FieldValue, Record};
 use crate::otlp::logs::{self, Field};
@@ -12,7 +12,7 @@ pub(super) struct ExportLayer;
 impl<S: Subscriber> Layer<S> for ExportLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let meta = event.metadata();
-        if !logs::wants(meta) {
+        if !logs::should_export(meta) {
             return;
         }
         let time = SystemTime::now();

@@ -1,4 +1,4 @@
-//! Which events reach stderr, and which stay in memory.
+//! Level filters for the stderr log and the in-memory log buffer.
 //!
 //! Both filters depend only on targets and levels, so tracing evaluates them once per call site, and again when
 //! `log.level` changes. A disabled line costs only the check of a flag.
@@ -11,7 +11,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing_subscriber::layer::{Context, Filter};
 
-/// In the order of [`LogLevel`].
+/// Level filters, indexed by [`LogLevel`].
 const LEVELS: [LevelFilter; 5] = [
     LevelFilter::TRACE,
     LevelFilter::DEBUG,

@@ -1,7 +1,6 @@
 //! Formats access records.
 //!
-//! Most of them are short and have nothing to escape. As text or JSON, those are written directly, which is several
-//! times faster than [`Style::write`] and gives the same line.
+//! Most records are short and need no escaping. In the text and JSON formats, these take a fast path that produces the same output as [`Style::write`] several times faster.
 
 use super::line::Style;
 use super::record::Record;
@@ -13,18 +12,18 @@ use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
-/// With texts up to this size, a line is below its limit.
+/// The maximum total string size for the fast path, chosen so that the line never needs truncating.
 const MAX_DIRECT_BYTES: usize = 6 << 10;
 
 /// Writes the lines of access records. Results of writes are ignored, because writing to a vector cannot fail.
-pub(super) struct Format {
+pub(super) struct AccessFormatter {
     style: Style,
-    /// The second of the last line, and its text.
+    /// The Unix second for which `date` caches the formatted timestamp.
     second: Option<u64>,
     date: String,
 }
 
-impl Format {
+impl AccessFormatter {
     pub(super) fn new(style: Style) -> Self {
         Self {
             style,
@@ -34,9 +33,9 @@ impl Format {
     }
 
     pub(super) fn line(&mut self, out: &mut Vec<u8>, time: SystemTime, record: &AccessRecord) {
-        let texts = record.all_texts();
+        let strings = record.all_texts();
         let direct =
-            texts.len() <= MAX_DIRECT_BYTES && is_plain(texts) && record.added().len() == 0;
+            strings.len() <= MAX_DIRECT_BYTES && is_plain(strings) && record.added().len() == 0;
         match self.style.format {
             LogFormat::Combined => combined::write(out, time, record),
             _ if self.style.is_brief => {
@@ -90,7 +89,7 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
             (false, true) => (b" ", b"=\""),
             (false, false) => (b" ", b"="),
         };
-        // The compiler joins these constants, so that the vector checks its space once.
+        // The compiler folds these constants together, so the vector needs only one capacity check.
         let mut start = [0; 32];
         let name_start = before.len();
         let name_end = before.len() + name.len();

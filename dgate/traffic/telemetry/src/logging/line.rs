@@ -1,23 +1,23 @@
 //! Writes a [`Record`] as one line of limited size.
 
 use super::ecs;
-use super::escape::{self, Notation};
+use super::escape::{self, EscapeMode};
 use super::record::{FieldValue, Record};
 use dgate_model::config::LogFormat;
 use std::io::Write;
 use tracing::Level;
 
-/// Maximum size of a line. rsyslog cuts at 8096 bytes, which include its own header.
+/// Maximum size of a line. rsyslog truncates messages at 8096 bytes, including its own header.
 const MAX_LINE_BYTES: usize = 7936;
 
-/// How the lines look.
+/// Log line formatting options.
 #[derive(Clone, Copy)]
 pub(super) struct Style {
     pub(super) format: LogFormat,
-    /// Whether a person reads the lines.
+    /// Whether the output is interactive, which allows multi-line messages.
     pub(super) terminal: bool,
     pub(super) color: bool,
-    /// Whether records have the short form of `brief`.
+    /// Whether to use the compact `dgate dev` format.
     pub(super) is_brief: bool,
 }
 
@@ -32,7 +32,7 @@ impl Style {
         }
     }
 
-    /// Appends the line. If it is too long, the longest texts are cut, so that all fields stay and JSON is valid.
+    /// Appends a line. If it is too long, the longest strings are truncated, which preserves all fields and keeps JSON valid.
     pub(super) fn write(self, out: &mut Vec<u8>, record: &Record<'_>) {
         let start = out.len();
         let mut max_bytes = MAX_LINE_BYTES;
@@ -50,7 +50,7 @@ impl Style {
                 return;
             }
             out.truncate(start);
-            // This is enough if one text is too long. Several of them take further rounds.
+            // One retry is enough for a single oversized string. Several need more iterations.
             max_bytes = max_bytes
                 .saturating_sub(size - MAX_LINE_BYTES + 16)
                 .max(max_bytes * 3 / 4);
@@ -74,12 +74,12 @@ impl Style {
         };
         // Writing to a vector cannot fail.
         _ = write!(out, "{dim}{time}{reset} {level_color}{level:>5}{reset} ");
-        escape::text(out, &record.spans, Notation::Bare, max_bytes);
+        escape::text(out, &record.spans, EscapeMode::Bare, max_bytes);
         _ = write!(out, "{dim}{target}:{reset}");
         let bare = if self.terminal {
-            Notation::Indented
+            EscapeMode::Indented
         } else {
-            Notation::Bare
+            EscapeMode::Bare
         };
         for (name, item) in &record.fields {
             out.push(b' ');
@@ -89,7 +89,7 @@ impl Style {
             match item {
                 FieldValue::Quoted(text) if *name != "message" => {
                     out.push(b'"');
-                    escape::text(out, text, Notation::Quoted, max_bytes);
+                    escape::text(out, text, EscapeMode::Quoted, max_bytes);
                     out.push(b'"');
                 }
                 FieldValue::Quoted(text) | FieldValue::Bare(text) => {
@@ -112,7 +112,7 @@ fn json(out: &mut Vec<u8>, record: &Record<'_>, max_bytes: usize) {
     let target = ("target", FieldValue::Bare(record.target.into()));
     for (name, item) in record.fields.iter().chain([&target]) {
         out.extend_from_slice(b",\"");
-        escape::text(out, name, Notation::Json, MAX_LINE_BYTES);
+        escape::text(out, name, EscapeMode::Json, MAX_LINE_BYTES);
         out.extend_from_slice(b"\":");
         escape::json(out, item, max_bytes);
     }

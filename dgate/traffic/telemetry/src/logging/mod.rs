@@ -25,7 +25,7 @@ use dgate_model::StartError;
 use dgate_model::config::{LogConfig, LogFormat};
 use event::EventFormat;
 use filter::TargetFilter;
-use format::Format;
+use format::AccessFormatter;
 use line::Style;
 use parking_lot::Mutex;
 use queue::{Entry, Queue};
@@ -37,7 +37,7 @@ use std::time::SystemTime;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Whether the subscriber of the process is that of [`init`].
+/// Whether [`init`] installed the global `tracing` subscriber.
 static INSTALLED: AtomicBool = AtomicBool::new(false);
 
 /// The process's log. Its subscriber and threads cannot be replaced, so later gateways reuse it.
@@ -52,12 +52,12 @@ impl Drop for Guard {
     }
 }
 
-/// Starts logging. If the program has installed a subscriber, that one gets all lines instead.
+/// Starts logging. If the application has already installed a subscriber, that subscriber receives all events instead.
 pub fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
     start(config, None)
 }
 
-/// Like [`init`], for `dgate dev`: as text, lines are short, and an exception appears once, with its source lines.
+/// Like [`init`], but uses the compact `dgate dev` text format, which prints each exception once with a source excerpt.
 pub fn init_for_development(
     config: &LogConfig,
     source_lines: SourceLines,
@@ -65,11 +65,10 @@ pub fn init_for_development(
     start(config, Some(source_lines))
 }
 
-/// Prepares foreign text for printing beside the log. It escapes control characters and indents further lines, so the
-/// text cannot pass for a record.
+/// Sanitizes untrusted text for printing alongside the log. Control characters are escaped and continuation lines are indented, so the text cannot forge a record.
 pub fn printable(text: &str) -> String {
     let mut out = Vec::new();
-    escape::text(&mut out, text, escape::Notation::Indented, usize::MAX);
+    escape::text(&mut out, text, escape::EscapeMode::Indented, usize::MAX);
     String::from_utf8_lossy(&out).into_owned()
 }
 
@@ -91,7 +90,8 @@ fn start(
         color: terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty()),
     };
     let ring = LogRing::default();
-    let queue = Queue::start(Format::new(style), ring.clone()).map_err(StartError::io("log"))?;
+    let queue =
+        Queue::start(AccessFormatter::new(style), ring.clone()).map_err(StartError::io("log"))?;
     let layer = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(queue.clone())
@@ -102,11 +102,11 @@ fn start(
         });
     #[cfg(feature = "otlp")]
     let layer = layer.and_then(export::ExportLayer);
-    ring.count_unwritten({
+    ring.set_dropped_counter({
         let queue = queue.clone();
         move || queue.dropped()
     });
-    ring.before_reading({
+    ring.set_flush_callback({
         let queue = queue.clone();
         move || _ = queue.collect()
     });
@@ -137,7 +137,7 @@ pub fn apply(config: &LogConfig) {
     }
 }
 
-/// Writes the error that ends the process to stderr at once, as one record. It needs no [`init`].
+/// Writes a fatal error to stderr immediately as a single record. Works without [`init`].
 pub fn fatal(format: LogFormat, error: &str, hint: Option<&str>) {
     let mut record = Record::new(SystemTime::now(), tracing::Level::ERROR, "dgate");
     record.add("message", FieldValue::Bare(error.into()));

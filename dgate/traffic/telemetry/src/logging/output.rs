@@ -9,16 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use std::{mem, thread};
 
-/// Maximum size of the waiting lines. This is enough for half a second at 30,000 requests per second.
+/// Maximum size of the buffered output, enough for half a second at 30,000 requests per second.
 const MAX_BACKLOG_BYTES: usize = 4 << 20;
-/// The memory that an empty buffer keeps.
+/// The capacity that a buffer retains after it is drained.
 const RETAINED_CAPACITY: usize = 256 << 10;
-/// Maximum size of a write with several lines (`PIPE_BUF`). In a pipe, the output of another process can get into the
-/// middle of a larger write.
+/// Maximum size of a multi-line write to a pipe (`PIPE_BUF`). Larger writes can interleave with another process's output.
 const MAX_ATOMIC_WRITE: usize = 4096;
-/// The same for a regular file, where writes of any size stay in one piece.
+/// Maximum size of a multi-line write to a regular file, where writes do not interleave.
 const MAX_FILE_WRITE: usize = 64 << 10;
-/// How many seconds a slow reader may delay the end of the process.
+/// How many seconds a slow reader may delay shutdown.
 const MAX_FLUSH_SECONDS: u32 = 5;
 
 #[derive(Default)]
@@ -29,7 +28,7 @@ pub(super) struct Output {
     lost: AtomicU64,
 }
 
-/// The lines that stderr does not have yet.
+/// The lines that have not been written yet.
 #[derive(Default)]
 struct Backlog {
     waiting: Vec<u8>,
@@ -45,7 +44,7 @@ impl Output {
         Ok(output)
     }
 
-    /// Calls `add` with the waiting lines, and with the size from which it must not add more.
+    /// Calls `add` with the output buffer and the size at which it must stop appending.
     pub(super) fn append(&self, add: impl FnOnce(&mut Vec<u8>, usize)) {
         let mut backlog = self.backlog.lock();
         add(&mut backlog.waiting, MAX_BACKLOG_BYTES);
@@ -54,7 +53,7 @@ impl Output {
         }
     }
 
-    /// The number of lines that stderr has refused, for example on a full disk.
+    /// The number of lines lost to write errors, such as a full disk.
     pub(super) fn lost(&self) -> u64 {
         self.lost.load(Relaxed)
     }

@@ -1,9 +1,8 @@
-//! Collects the log entries of all threads, and passes them to stderr and the ring in batches.
+//! Collects log entries from all threads and forwards them in batches to stderr and the in-memory ring buffer.
 //!
-//! Each thread adds to a shard of its own. The collector sorts the entries of all shards by time. It then pauses, so
-//! that the access records of a busy gateway wake nobody. Other lines for stderr end the pause.
+//! Each thread appends to its own shard. The collector thread merges the shards by time and then sleeps, so that access records do not each cause a wakeup. Other stderr lines wake the collector immediately.
 
-use super::format::Format;
+use super::format::AccessFormatter;
 use super::output::Output;
 use crate::ring::{Line as LogLine, LogRing};
 use dgate_core::layer::trace::access::AccessRecord;
@@ -15,29 +14,29 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Further threads share a shard with an earlier one.
+/// The number of shards. Additional threads share existing shards.
 const SHARDS: usize = 32;
-/// Maximum size of the entries in a shard. Further ones are dropped and counted, so that workers never wait.
+/// Maximum size of a shard. Excess entries are dropped and counted, so workers never block.
 const MAX_SHARD_BYTES: usize = 8 << 20;
-/// How long an access record waits for others. Each batch wakes two threads, which costs more than a request.
+/// How long access records are batched. Each batch wakes two threads, which costs more than serving a request.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// A shard of this size ends the wait, so that a busy gateway formats its records while they are in the CPU cache.
+/// The shard size that triggers an early flush, so that records are formatted while still in the CPU cache.
 const BATCH_BYTES: usize = 256 << 10;
-/// Number of entries for which an empty list keeps its memory.
+/// The capacity that an entry list retains after it is drained.
 const RETAINED_CAPACITY: usize = 1024;
 
 pub(super) enum Entry {
-    /// For stderr and the ring.
+    /// An access record for both stderr and the ring buffer.
     Access(SystemTime, Box<AccessRecord>),
     /// A line for stderr.
     Stderr(Vec<u8>),
-    /// A line for the ring. It passes through the queue to keep its place among the access records.
+    /// A line for the ring buffer. It is queued to preserve its order relative to access records.
     Ring(Box<LogLine>),
 }
 
 pub(super) struct Queue {
     shards: [Mutex<Shard>; SHARDS],
-    /// The collector sleeps until it is woken.
+    /// Whether the collector is parked without a timeout.
     idle: AtomicBool,
     collector: OnceLock<Thread>,
     batch: Mutex<Batch>,
@@ -46,7 +45,7 @@ pub(super) struct Queue {
     output: Arc<Output>,
 }
 
-/// Aligned, so that two threads do not write to one cache line.
+/// One thread's pending entries, aligned to prevent false sharing.
 #[derive(Default)]
 #[repr(align(128))]
 struct Shard {
@@ -56,12 +55,12 @@ struct Shard {
 
 struct Batch {
     entries: Vec<(Instant, Entry)>,
-    format: Format,
+    format: AccessFormatter,
 }
 
 impl Queue {
-    /// Starts the threads of the log. They end with the process.
-    pub(super) fn start(format: Format, ring: LogRing) -> io::Result<Arc<Self>> {
+    /// Starts the collector and writer threads, which run until the process exits.
+    pub(super) fn start(format: AccessFormatter, ring: LogRing) -> io::Result<Arc<Self>> {
         let queue = Arc::new(Self {
             shards: Default::default(),
             idle: AtomicBool::new(false),
@@ -84,17 +83,17 @@ impl Queue {
     pub(super) fn push(&self, entry: Entry) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local! { static SHARD: usize = THREADS.fetch_add(1, Relaxed) % SHARDS; }
-        let (weight, urgent) = match &entry {
+        let (memory_size, urgent) = match &entry {
             Entry::Access(_, record) => (record.memory_size(), false),
             Entry::Stderr(line) => (line.len(), true),
-            Entry::Ring(line) => (line.weight(), false),
+            Entry::Ring(line) => (line.memory_size(), false),
         };
         let mut shard = self.shards[SHARD.with(|shard| *shard)].lock();
         if shard.bytes >= MAX_SHARD_BYTES {
             self.dropped.fetch_add(1, Relaxed);
             return;
         }
-        shard.bytes += weight;
+        shard.bytes += memory_size;
         shard.entries.push((Instant::now(), entry));
         let urgent = urgent || shard.bytes > BATCH_BYTES;
         drop(shard);
@@ -104,16 +103,16 @@ impl Queue {
         }
     }
 
-    /// The number of lines for which there was no space, or that stderr has refused.
+    /// The number of lines lost to full buffers or write errors.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed) + self.output.lost()
     }
 
-    /// Passes on the waiting entries, and returns whether there were any. It does not wait for stderr.
+    /// Forwards the pending entries without waiting for stderr. Returns whether there were any.
     pub(super) fn collect(&self) -> bool {
         let mut batch = self.batch.lock();
         let Batch { entries, format } = &mut *batch;
-        // All shards are locked at once, so that no entry is taken without the earlier ones of other threads.
+        // Lock all shards together, so that no entry overtakes an earlier one from another thread.
         for mut shard in self.shards.each_ref().map(|shard| shard.lock()) {
             entries.append(&mut shard.entries);
             shard.entries.shrink_to(RETAINED_CAPACITY);
@@ -153,7 +152,7 @@ impl Queue {
         true
     }
 
-    /// Waits until stderr has all lines.
+    /// Flushes all pending lines to stderr.
     pub(super) fn finish(&self) {
         self.collect();
         self.output.finish();

@@ -1,4 +1,4 @@
-//! A log record with its fields, before it has a format.
+//! A format-independent representation of a log record.
 
 use dgate_core::layer::trace::access::{AccessRecord, Value};
 use std::borrow::Cow;
@@ -10,16 +10,16 @@ pub(super) struct Record<'a> {
     time: SystemTime,
     pub(super) level: Level,
     pub(super) target: &'a str,
-    /// The spans of a program around the event, for the text format.
+    /// The enclosing `tracing` spans, formatted for text output.
     pub(super) spans: String,
     pub(super) fields: Vec<(&'a str, FieldValue<'a>)>,
 }
 
 /// The value of a field.
 pub(super) enum FieldValue<'a> {
-    /// A text that has quotes in all formats.
+    /// A string that is quoted in all formats.
     Quoted(Cow<'a, str>),
-    /// A text that has quotes only in JSON.
+    /// A string that is quoted only in JSON.
     Bare(Cow<'a, str>),
     /// A number or a boolean.
     Literal(String),
@@ -83,7 +83,7 @@ impl<'a> Record<'a> {
         format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
     }
 
-    /// The level as log collectors name it. Without this field, some take all of stderr as errors.
+    /// The severity name that log collectors expect. Without it, some treat all stderr output as errors.
     pub(super) fn severity(&self) -> &'static str {
         match self.level {
             Level::ERROR => "ERROR",

@@ -1,14 +1,13 @@
-//! The metrics of the gateway: their types, the lives of their series, and their help texts.
-//! `docs/reference/metrics.md` lists the same ones.
+//! The type, retention and help string of each built-in metric. Keep this list in sync with `docs/reference/metrics.md`.
 
-/// How long a series stays.
+/// How long a time series is retained.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Retention {
     /// Until the process ends.
     Process,
     /// While a handle exists. A route, endpoint, module or consumer keeps its handles.
     Resource,
-    /// While it is set for each scrape.
+    /// Until a scrape finds that it has not been updated since the previous scrape.
     Scrape,
 }
 
@@ -37,9 +36,9 @@ macro_rules! catalog {
 catalog! {
     dgate_backup_due_timestamp_seconds gauge Scrape "When the next scheduled backup is due; in the past while it fails.";
     dgate_backup_last_success_timestamp_seconds gauge Scrape "The time of the newest scheduled backup, or 0.";
-    dgate_build_info gauge Process "1, with the release of the gateway.";
-    dgate_cache_requests_total counter Scrape "Requests of a cache, by result.";
-    dgate_cache_size_bytes gauge Scrape "Memory of the responses in a cache.";
+    dgate_build_info gauge Process "Always 1, labeled with the gateway version.";
+    dgate_cache_requests_total counter Scrape "Cache lookups, by result.";
+    dgate_cache_size_bytes gauge Scrape "Memory used by cached responses.";
     dgate_certificate_expiry_timestamp_seconds gauge Scrape "When a certificate expires.";
     dgate_certificate_orders_total counter Process "Attempts to get a certificate.";
     dgate_circuit_breaker_opened_total counter Resource "How often a circuit breaker has opened.";
@@ -51,33 +50,33 @@ catalog! {
     dgate_cluster_has_leader gauge Scrape "1 if this node is or reaches a leader that has a majority.";
     dgate_cluster_lag_entries gauge Scrape "Committed log entries that this node has not applied yet.";
     dgate_cluster_leader gauge Scrape "1 if this node leads its cluster.";
-    dgate_cluster_leader_changes_total counter Process "Elections that this node has seen a node win, after the first one.";
+    dgate_cluster_leader_changes_total counter Process "Leader changes observed by this node, excluding the first election.";
     dgate_cluster_log_size_bytes gauge Process "Size of the entries in the log of the cluster.";
     dgate_cluster_nodes gauge Scrape "Nodes of the cluster.";
     dgate_cluster_reachable_voters gauge Scrape "Voters that respond to this node and can write their log.";
     dgate_cluster_role gauge Scrape "1 for the role of this node.";
     dgate_cluster_state_hash gauge Scrape "The first 12 hex digits of the state hash as a number.";
-    dgate_cluster_voters gauge Scrape "Nodes of the cluster that vote.";
+    dgate_cluster_voters gauge Scrape "Voting cluster nodes.";
     dgate_compress_skipped_total counter Scrape "Responses sent uncompressed because a worker was at its compression limits.";
     dgate_condition gauge Scrape "1 while dgate status reports a condition, and 0 after it has cleared.";
     dgate_config_info gauge Scrape "1, with the revision and the hash of the configuration that serves requests.";
-    dgate_config_last_reload_successful gauge Scrape "1, or 0 if the gateway has refused the last reload of its file.";
-    dgate_connections gauge Process "Open connections of clients.";
-    dgate_connections_closed_total counter Process "Connections of clients that the gateway has cut.";
+    dgate_config_last_reload_successful gauge Scrape "1, or 0 if the gateway rejected the last configuration reload.";
+    dgate_connections gauge Process "Open client connections.";
+    dgate_connections_closed_total counter Process "Client connections closed by the gateway.";
     dgate_connections_limit gauge Scrape "Connections that max_connections and the limit of open files allow.";
-    dgate_connections_refused_total counter Process "Connections that were refused or kept waiting.";
-    dgate_consumer_requests_total counter Resource "Completed requests of a consumer, by class of status.";
-    dgate_counters_redis_up gauge Scrape "1, or 0 while Redis is unavailable and the gateway counts alone.";
+    dgate_connections_refused_total counter Process "Connections that were rejected or delayed.";
+    dgate_consumer_requests_total counter Resource "Completed requests of a consumer, by status class.";
+    dgate_counters_redis_up gauge Scrape "1, or 0 while Redis is unavailable and the gateway uses local counters.";
     dgate_endpoint_healthy gauge Scrape "1, or 0 for an endpoint that has failed its health checks.";
-    dgate_errors_total counter Resource "Requests that the gateway refused, or that failed or broke off, by error code.";
-    dgate_http2_streams_reset_total counter Process "HTTP/2 streams that the gateway has refused or cut.";
-    dgate_http3_connections gauge Process "Open connections of clients that use HTTP/3.";
+    dgate_errors_total counter Resource "Requests that were rejected, failed or were aborted, by error code.";
+    dgate_http2_streams_reset_total counter Process "HTTP/2 streams rejected or reset by the gateway.";
+    dgate_http3_connections gauge Process "Open HTTP/3 client connections.";
     dgate_http3_retries_total counter Process "QUIC clients that had to prove their address before the handshake.";
-    dgate_http3_streams_reset_total counter Process "HTTP/3 streams that the gateway has refused or cut.";
+    dgate_http3_streams_reset_total counter Process "HTTP/3 streams rejected or reset by the gateway.";
     dgate_js_entry_seconds histogram Resource "Time for which a module blocked its thread, from 0.2 ms.";
     dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow or failed.";
-    dgate_mirror_requests_total counter Scrape "Copies of the plugin mirror, by result.";
-    dgate_module_duration_seconds histogram Resource "Time of whole hooks, with their waits.";
+    dgate_mirror_requests_total counter Scrape "Requests copied by the mirror plugin, by result.";
+    dgate_module_duration_seconds histogram Resource "Total hook duration, including time spent waiting.";
     dgate_module_errors_total counter Resource "Hooks that threw or were stopped.";
     dgate_module_limit_exceeded_total counter Resource "Hooks that were stopped by a limit.";
     dgate_module_memory_bytes gauge Scrape "Memory of all engines that run a module.";
@@ -86,7 +85,7 @@ catalog! {
     dgate_openapi_violations_total counter Scrape "Requests that violate an OpenAPI document.";
     dgate_over_limit_requests_total counter Scrape "Requests that a limit with enforce: false would have rejected.";
     dgate_request_duration_seconds histogram Resource "Time from the request head to the end of the response.";
-    dgate_requests_total counter Resource "Completed requests, by class of status.";
+    dgate_requests_total counter Resource "Completed requests, by status class.";
     dgate_response_bytes_total counter Resource "Bytes of response bodies.";
     dgate_retries_skipped_total counter Resource "Retries that were not made.";
     dgate_rollout_notifications_total counter Process "Attempts to send a notification of a rollout.";
@@ -96,27 +95,27 @@ catalog! {
     dgate_split_requests_total counter Scrape "Requests that the plugin traffic-split has sent to a service.";
     dgate_storage_failed gauge Scrape "1 after a failed write or sync, until the gateway restarts.";
     dgate_storage_free_bytes gauge Scrape "Free space in the file system of the storage.";
-    dgate_storage_refused_writes_total counter Process "Writes that the quota, or a full or read-only disk, has refused.";
+    dgate_storage_refused_writes_total counter Process "Writes rejected because of the quota or a full or read-only disk.";
     dgate_storage_size_bytes gauge Scrape "Size of the database files.";
     dgate_storage_sync_duration_seconds histogram Process "Time to make writes durable.";
     dgate_storage_used_bytes gauge Scrape "The part of the database files that is in use.";
     dgate_storage_writable gauge Scrape "1, or 0 if the disk is full or read-only, the quota is reached, or the storage has failed.";
     dgate_telemetry_dropped_total counter Resource "Spans, data points and log records that were not exported.";
     dgate_telemetry_exported_total counter Resource "Spans, data points and log records that a collector has accepted.";
-    dgate_stream_bytes_total counter Scrape "Bytes of the ended connections of a stream, sent to clients or received from them.";
-    dgate_stream_connections_total counter Scrape "Ended connections of a stream, by the cause of their end.";
+    dgate_stream_bytes_total counter Scrape "Bytes sent to or received from clients on closed stream connections.";
+    dgate_stream_connections_total counter Scrape "Closed stream connections, by close reason.";
     dgate_stream_open_connections gauge Scrape "Open connections of a stream.";
-    dgate_token_calls_total counter Scrape "Calls of language models, by how their tokens were counted.";
+    dgate_token_calls_total counter Scrape "Language model calls, by how their tokens were counted.";
     dgate_token_cost_total counter Scrape "The cost of the tokens of language models, in the currency of the prices.";
-    dgate_tokens_total counter Scrape "Tokens of language models, by kind.";
+    dgate_tokens_total counter Scrape "Language model tokens, by kind.";
     dgate_upstream_attempts_total counter Resource "Retries.";
     dgate_upstream_duration_seconds histogram Resource "Time of an attempt until the response head or the failure.";
     dgate_upstream_inflight_requests gauge Scrape "Requests in flight.";
-    dgate_upstream_requests_total counter Resource "Attempts at an endpoint, by class of status; error: missing or broken response; other: ended by the client.";
+    dgate_upstream_requests_total counter Resource "Attempts at an endpoint, by status class; error: missing or broken response; other: ended by the client.";
     dgate_upstream_waiting_requests gauge Scrape "Requests in the queue of max_inflight.";
     dgate_worker_busy_seconds_total counter Process "Time for which a worker was busy. Its rate is the load, from 0 to 1.";
-    dgate_worker_stalled gauge Process "1 while a worker stands still.";
-    dgate_worker_stalls_total counter Process "How often a worker stood still for over a second.";
+    dgate_worker_stalled gauge Process "1 while a worker is stalled.";
+    dgate_worker_stalls_total counter Process "How often a worker stalled for over a second.";
     process_cpu_seconds_total counter Scrape "Total user and system CPU time spent in seconds.";
     process_max_fds gauge Scrape "Maximum number of open file descriptors.";
     process_open_fds gauge Scrape "Number of open file descriptors.";

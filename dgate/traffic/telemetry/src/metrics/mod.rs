@@ -1,13 +1,13 @@
-//! Records the metrics of the `metrics` facade, for Prometheus and for the export by OTLP.
+//! Records values from the `metrics` facade for Prometheus scrapes and OTLP export.
 
 mod catalog;
-#[cfg(feature = "otlp")]
-mod reading;
 mod recorder;
+#[cfg(feature = "otlp")]
+mod snapshot;
 mod text;
 
 #[cfg(feature = "otlp")]
-pub(crate) use reading::{Reading, Sample, read};
+pub(crate) use snapshot::{MetricSnapshot, Sample, read};
 pub use text::Format;
 
 use parking_lot::Mutex;
@@ -22,17 +22,17 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Metrics(Option<Arc<InstalledRecorder>>);
 
-/// The recorder of DGate, once it gets the metrics of the process.
+/// DGate's recorder, after it has been installed as the global recorder.
 pub struct InstalledRecorder {
     recorder: Arc<Recorder>,
-    /// A scrape holds the lock, because it sets the series that it then reads.
+    /// Serializes scrapes, because each one updates some series before reading them.
     scraping: Mutex<()>,
 }
 
 static INSTALLED: OnceLock<Option<Arc<InstalledRecorder>>> = OnceLock::new();
 
 impl Metrics {
-    /// The result of [`Self::install`], if it was called.
+    /// Returns the result of [`Self::install`], if it was called. Used by this crate's OTLP exporter and by `dgate-program`.
     #[doc(hidden)]
     pub fn installed() -> Option<Self> {
         INSTALLED.get().cloned().map(Self)
@@ -63,7 +63,7 @@ impl Metrics {
         Self(installed.clone())
     }
 
-    /// `None` if the program has installed another recorder.
+    /// Returns DGate's recorder, or `None` if the application installed its own. Used by `dgate-admin`.
     #[doc(hidden)]
     pub fn own_recorder(&self) -> Option<Arc<InstalledRecorder>> {
         self.0.clone()
@@ -71,7 +71,7 @@ impl Metrics {
 }
 
 impl InstalledRecorder {
-    /// The response to a scrape. `publish` sets the values that requests do not set.
+    /// Renders a scrape response. `publish` updates the metrics that are computed at scrape time.
     pub fn text(&self, format: Format, publish: impl FnOnce()) -> String {
         let _scraping = self.scraping.lock();
         publish();

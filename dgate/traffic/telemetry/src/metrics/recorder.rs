@@ -1,6 +1,6 @@
-//! The recorder of the `metrics` facade: it keeps the value of each series.
+//! A `metrics::Recorder` that stores the current value of each series.
 //!
-//! The exporter of the facade cannot remove the series of a deleted resource, and has no exemplars.
+//! The standard Prometheus exporter is not used because it cannot remove a deleted resource's series and does not support exemplars.
 
 use super::catalog::{self, Retention};
 use dgate_core::internal::metrics::{EXPORTED_DURATION, MAX_BOUNDS, requested_bounds};
@@ -13,20 +13,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 const SHARDS: usize = 16;
-/// The number of threads with their own part of a histogram. Further threads use these parts too.
+/// The number of per-thread counter sets in a histogram. Additional threads share them.
 const THREAD_SLOTS: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Recorder {
     shards: [RwLock<HashMap<Key, Series>>; SHARDS],
-    /// The help texts of programs and plugins.
+    /// Help strings registered by the application and plugins.
     help: Mutex<HashMap<KeyName, SharedString>>,
 }
 
 struct Series {
     value: Value,
     retention: Retention,
-    /// Whether it was set since the last scrape.
+    /// Whether the series was updated since the last scrape.
     is_fresh: AtomicBool,
 }
 
@@ -90,12 +90,12 @@ impl Recorder {
         touch(series)
     }
 
-    /// Removes the series of resources that have ended.
+    /// Removes the series of deleted resources.
     pub(crate) fn sweep(&self) {
         self.retain(|series| series.retention != Retention::Resource || series.value.has_handle());
     }
 
-    /// All series of a scrape. Their values may still change.
+    /// Removes expired series and returns live handles to the rest.
     pub(crate) fn scrape(&self) -> Vec<(Key, Value)> {
         self.sweep();
         self.retain(|series| {
@@ -181,14 +181,14 @@ impl metrics::Recorder for Recorder {
 
 /// The counts of a histogram.
 pub(crate) struct Buckets {
-    /// At most [`MAX_BOUNDS`].
+    /// The upper bucket bounds, limited to [`MAX_BOUNDS`] entries.
     bounds: Cow<'static, [f64]>,
     threads: [OnceLock<Box<ThreadCounts>>; THREAD_SLOTS],
 }
 
 const _: () = assert!(BUCKETS.len() <= MAX_BOUNDS);
 
-/// The counts of one thread, on cache lines of their own.
+/// One thread's bucket counts, aligned to prevent false sharing.
 #[derive(Default)]
 #[repr(align(64))]
 struct ThreadCounts {

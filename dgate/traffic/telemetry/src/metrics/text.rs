@@ -1,4 +1,4 @@
-//! Writes series in the text format of Prometheus, or as [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/).
+//! Renders metrics in the Prometheus text format or as [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/).
 //! Names and labels are the same in both, so that a scraper can change the format without breaking its series.
 
 use super::catalog;
@@ -32,19 +32,19 @@ impl Format {
 struct Family {
     /// The name before its invalid characters were replaced.
     original_name: String,
-    /// By the text of their labels.
+    /// The series, keyed by their formatted labels.
     series: BTreeMap<String, Value>,
 }
 
-/// All series, sorted by name and labels.
+/// Renders all series, sorted by name and labels.
 pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
-    // By the written name, because `a.b` and `a_b` must not get a head each.
+    // Group by sanitized name, so that `a.b` and `a_b` do not produce duplicate metadata lines.
     let mut metrics: BTreeMap<String, Family> = BTreeMap::new();
     for (key, value) in recorder.scrape() {
         if key.name() == EXPORTED_DURATION {
             continue;
         }
-        let name = valid_name(key.name(), true);
+        let name = sanitize_name(key.name(), true);
         let family = metrics.entry(name).or_insert_with(|| Family {
             original_name: key.name().to_owned(),
             series: BTreeMap::new(),
@@ -72,7 +72,7 @@ pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
             .or(custom_help.as_deref())
             .unwrap_or("A metric of a plugin or program.");
         write_metadata(&mut text, name, kind, help, format);
-        // A scraper refuses all series if those of one name differ in their type.
+        // Skip mismatched types, because a scraper rejects the entire response if one name has several types.
         for (labels, value) in series
             .iter()
             .filter(|(_, value)| kind_of(value) == kind_of(first))
@@ -101,7 +101,7 @@ fn kind_of(value: &Value) -> &'static str {
 fn write_metadata(text: &mut String, name: &str, kind: &str, help: &str, format: Format) {
     let (name, kind) = match (format, kind, name.strip_suffix("_total")) {
         (Format::OpenMetrics, "counter", Some(family)) => (family, kind),
-        // A counter would need another name.
+        // OpenMetrics requires counter names to end in `_total`.
         (Format::OpenMetrics, "counter", None) => (name, "unknown"),
         _ => (name, kind),
     };
@@ -152,12 +152,12 @@ fn write_samples(
     };
 }
 
-/// Labels without their braces. A repeated name counts once.
+/// Formats labels without the enclosing braces, skipping duplicate names.
 fn labels<'a>(labels: impl Iterator<Item = &'a Label>) -> String {
     let mut text = String::new();
     let mut names = Vec::new();
     for label in labels {
-        let name = valid_name(label.key(), false);
+        let name = sanitize_name(label.key(), false);
         if names.contains(&name) {
             continue;
         }
@@ -169,8 +169,8 @@ fn labels<'a>(labels: impl Iterator<Item = &'a Label>) -> String {
     text
 }
 
-/// The name with `_` for each character that is not allowed.
-fn valid_name(name: &str, allow_colon: bool) -> String {
+/// Replaces invalid characters in a metric or label name with `_`.
+fn sanitize_name(name: &str, allow_colon: bool) -> String {
     let valid = |(at, c): (usize, char)| match c {
         'a'..='z' | 'A'..='Z' => c,
         '0'..='9' if at > 0 => c,
@@ -212,7 +212,7 @@ mod tests {
     use metrics::{counter, describe_gauge, gauge, with_local_recorder};
 
     #[test]
-    fn odd_names_and_values_of_a_program_do_not_break_the_scrape() {
+    fn invalid_custom_names_and_values_do_not_break_the_scrape() {
         let recorder = Recorder::default();
         with_local_recorder(&recorder, || {
             counter!("shop.orders", "the-route" => "/a\"b\\\n", "the_route" => "x").increment(2);

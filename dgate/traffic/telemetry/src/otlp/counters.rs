@@ -1,4 +1,4 @@
-//! Counts what becomes of the items of a signal: spans, data points or log records.
+//! Counts the pending, exported and dropped items (spans, data points or log records) of one OTLP signal.
 
 use dgate_model::config::Signal;
 use metrics::{Counter, counter};
@@ -19,11 +19,11 @@ const REASONS: [&str; 4] = ["queue_full", "unavailable", "rejected", "span_limit
 
 pub(super) struct ExportCounters {
     pub(super) signal: Signal,
-    /// The collector and the cause, if the last attempt has failed.
+    /// The collector's origin and the error, if the last attempt failed.
     pub(super) failure: Mutex<Option<String>>,
     /// Items that are neither exported nor dropped yet.
     pending: AtomicU64,
-    /// Items for which the queue had no room, since the log has told of it.
+    /// The number of items dropped by a full queue since the last warning.
     overflow: AtomicU64,
     exported: Counter,
     dropped: [Counter; REASONS.len()],

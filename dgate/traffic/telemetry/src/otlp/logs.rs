@@ -1,6 +1,6 @@
-//! Turns the records of the log into those of OTLP. The log belongs to the process, so its queue is in a static.
+//! Encodes log records for OTLP. The export queue is a static because logging is process-wide.
 //!
-//! Attributes are written without their `KeyValue`: that would take two allocations for each field of each request.
+//! Attributes are encoded directly, because building `KeyValue` messages would take two allocations per field per request.
 
 use super::message::{BATCH_BYTES, Batch, ITEMS, append, begin_field, field_size, nanos};
 use super::proto::{AnyValue, LogRecord, Scalar, SeverityNumber};
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tracing::{Level, Metadata};
 
-/// Maximum length of a text in bytes. With the 32 fields of a large record, it limits the size of that.
+/// Maximum length of a string in bytes. This also bounds the size of a large record with 32 fields.
 const MAX_TEXT_BYTES: usize = 16 << 10;
-/// The numbers of fields: in `LogRecord`, in `KeyValue` and in `AnyValue`.
+/// Protobuf field numbers in `LogRecord`, `KeyValue` and `AnyValue`.
 const BODY: u8 = 5;
 const ATTRIBUTES: u8 = 6;
 const KEY: u8 = 1;
@@ -24,7 +24,7 @@ const STRING: u8 = 1;
 static QUEUE: ArcSwapOption<Queue<Batch>> = ArcSwapOption::const_empty();
 
 tokio::task_local! {
-    /// Set in the tasks that export.
+    /// Marks the exporter's own tasks.
     pub(super) static EXPORTING: ();
 }
 
@@ -37,23 +37,23 @@ pub(crate) enum Field<'a> {
     Bool(bool),
 }
 
-/// Starts or ends the export to this queue. That of another gateway in the process continues.
-pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_on: bool) {
-    if is_on {
+/// Enables or disables log export to this queue. Disabling does not affect another gateway's queue in the same process.
+pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_enabled: bool) {
+    if is_enabled {
         QUEUE.store(Some(queue.clone()))
     } else {
         drop(QUEUE.compare_and_swap(&Some(queue.clone()), None))
     }
 }
 
-/// Whether an event is exported. Those that an export can cause are not, because each would cause the next export.
-pub(crate) fn wants(event: &Metadata<'_>) -> bool {
-    // HTTP/2, TLS and DNS have tasks of their own.
+/// Whether to export an event. Events that exporting itself can cause are excluded to prevent a feedback loop.
+pub(crate) fn should_export(event: &Metadata<'_>) -> bool {
+    // HTTP/2, TLS and DNS libraries log from their own tasks, where `EXPORTING` is not set.
     let is_detail = *event.level() > Level::INFO && !event.target().starts_with("dgate");
     QUEUE.load().is_some() && !is_detail && EXPORTING.try_with(|_| ()).is_err()
 }
 
-/// Exports an event of `tracing`.
+/// Exports a `tracing` event.
 pub(crate) fn event<'a>(
     time: SystemTime,
     event: &Metadata<'_>,
@@ -62,7 +62,7 @@ pub(crate) fn event<'a>(
     let queue = QUEUE.load();
     let Some(queue) = &*queue else { return };
     let mut batch = Batch::default();
-    let mut record = Record::default();
+    let mut record = RecordEncoder::default();
     record.begin(time, *event.level());
     record.attribute("dgate.", "target", Field::Text(event.target()));
     for (name, value) in fields {
@@ -77,7 +77,7 @@ pub(crate) fn access<'a>(records: impl Iterator<Item = (SystemTime, &'a AccessRe
     let queue = QUEUE.load();
     let Some(queue) = &*queue else { return };
     let mut batch = Batch::default();
-    let mut record = Record::default();
+    let mut record = RecordEncoder::default();
     for (time, access) in records {
         record.begin(time, Level::INFO);
         record.access(access);
@@ -106,15 +106,15 @@ impl Item for Batch {
     }
 }
 
-/// A record that is being written. The next one uses its memory again.
+/// Encodes one log record at a time, reusing its buffers.
 #[derive(Default)]
-struct Record {
+struct RecordEncoder {
     head: LogRecord,
     /// The encoded body and attributes.
     encoded: Vec<u8>,
 }
 
-impl Record {
+impl RecordEncoder {
     fn begin(&mut self, time: SystemTime, level: Level) {
         let severity = match level {
             Level::ERROR => SeverityNumber::Error,
@@ -142,7 +142,7 @@ impl Record {
     }
 
     fn access(&mut self, access: &AccessRecord) {
-        // Backends list records by their body, and the message is the same in all.
+        // Use a request summary as the body, because backends display it and all access records have the same message.
         let text = |which| access.text(which).unwrap_or_default();
         let mut status = itoa::Buffer::new();
         let status = status.format(access.status());
@@ -230,7 +230,7 @@ impl Record {
 
 /// How a value is encoded.
 enum Encoding<'a> {
-    /// A text up to its limit. It is written without a message, which would need a copy.
+    /// A truncated string, encoded directly because an `AnyValue` would require a copy.
     Text(&'a str),
     Message(AnyValue),
 }
@@ -248,7 +248,7 @@ impl<'a> Field<'a> {
         Encoding::Message(AnyValue { value: Some(value) })
     }
 
-    /// The size of its `AnyValue`.
+    /// The encoded size of the value as an `AnyValue`.
     fn size(self) -> usize {
         match self.encoding() {
             Encoding::Text(text) => field_size(text.len()),
@@ -269,7 +269,7 @@ fn write_any_value(out: &mut Vec<u8>, number: u8, value: Field<'_>) {
     }
 }
 
-/// Sets an id of `size` bytes, or none. A collector rejects the whole request for an id of another size.
+/// Decodes a hex ID of `size` bytes, or clears `id` if it is invalid. Collectors reject an entire request if an ID has the wrong size.
 fn set_id(id: &mut Vec<u8>, hex: &str, size: usize) {
     id.resize(size, 0);
     if hex.len() != size * 2

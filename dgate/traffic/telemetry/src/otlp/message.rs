@@ -1,7 +1,6 @@
-//! The parts of an export request that all signals share.
+//! Builds the OTLP export request envelope, which is the same for all signals.
 //!
-//! Items are encoded as soon as they leave their queue. Protocol Buffers append repeated fields, so a request is its
-//! head followed by the items, and its size is known before it is made.
+//! Items are encoded as they leave their queue. Repeated protobuf fields can be concatenated, so a request is a header followed by the encoded items, and its size is known in advance.
 
 use super::proto::{
     AnyValue, InstrumentationScope, KeyValue, Resource, ResourceHead, Scalar, ScopeHead,
@@ -10,11 +9,11 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The size from which a batch takes no more items. No item is much larger, so requests stay far below the 4 MiB that
+/// The size at which a batch is full. No item is much larger, so requests stay far below the 4 MiB that
 /// collectors accept.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 
-/// The numbers of the fields that nest the messages: request, resource, scope, item.
+/// Protobuf field numbers for each nesting level: request, resource, scope, item.
 const RESOURCES: u8 = 1;
 const SCOPES: u8 = 2;
 pub(super) const ITEMS: u8 = 2;
@@ -34,7 +33,7 @@ impl Batch {
         self.count += count as u64;
     }
 
-    /// The export request with these items. It has the same fields for all signals.
+    /// Encodes an export request containing this batch.
     pub(super) fn request(&self, resource: &BTreeMap<String, String>) -> Vec<u8> {
         let attributes = resource.iter().map(|(key, value)| text(key, value));
         let resource_head = ResourceHead {
@@ -61,11 +60,11 @@ impl Batch {
 }
 
 pub(super) fn append(out: &mut Vec<u8>, message: &impl Message) {
-    // A vector has room for any message.
+    // Encoding into a vector cannot fail.
     let _ = message.encode(out);
 }
 
-/// Writes the start of a text or a nested message with `length` bytes. `number` is below 16.
+/// Writes the tag and length of a length-delimited field. `number` must be below 16.
 #[inline]
 pub(super) fn begin_field(out: &mut Vec<u8>, number: u8, length: usize) {
     out.push(number << 3 | 2);
@@ -75,7 +74,7 @@ pub(super) fn begin_field(out: &mut Vec<u8>, number: u8, length: usize) {
     }
 }
 
-/// The size of such a field with its start.
+/// Returns the size of a length-delimited field, including its tag and length.
 #[inline]
 pub(super) fn field_size(length: usize) -> usize {
     1 + prost::length_delimiter_len(length) + length

@@ -1,4 +1,4 @@
-//! Turns the series of the recorder into cumulative metrics of OTLP.
+//! Converts the recorder's series into cumulative OTLP metrics.
 
 use super::Source;
 use super::message::{BATCH_BYTES, Batch, nanos};
@@ -7,7 +7,7 @@ use super::proto::{
     CUMULATIVE, Data, Exemplar, Gauge, Histogram, HistogramDataPoint, Metric, Number,
     NumberDataPoint, ScopeMetrics, Sum,
 };
-use crate::metrics::{Reading, Sample};
+use crate::metrics::{MetricSnapshot, Sample};
 use dgate_core::internal::metrics::EXPORTED_DURATION;
 use dgate_model::resource::State;
 use prost::Message;
@@ -16,23 +16,23 @@ use std::mem::{discriminant, take};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Reads the metrics, and remembers since when each series counts.
+/// Collects metrics and tracks each series' start time.
 pub(super) struct MetricsReader {
     source: Arc<dyn Source>,
-    /// The time of the last reading. Series that it did not have began later.
+    /// The time of the previous collection, which serves as the start time of new series.
     last_read_at: u64,
-    /// The start and the last value of each series, by the hash of its key.
+    /// Each series' start time and last value, keyed by the hash of its key.
     totals: HashMap<u64, SeriesTotal>,
 }
 
-/// The value of a cumulative series at a reading.
+/// The state of a cumulative series when it was last collected.
 struct SeriesTotal {
-    /// Since when it counts, in nanoseconds since 1970.
+    /// The start time, in nanoseconds since the Unix epoch.
     start: u64,
     total: f64,
 }
 
-/// One reading on its way into batches.
+/// Encodes one metrics snapshot into batches.
 struct BatchWriter<'a> {
     state: &'a State,
     now: u64,
@@ -59,7 +59,7 @@ impl MetricsReader {
         }
     }
 
-    /// The current values of all series. This blocks.
+    /// Collects and encodes the current values of all series. This call blocks.
     pub(super) fn read(&mut self) -> Vec<Batch> {
         let state = self.source.state();
         let mut writer = BatchWriter {
@@ -71,9 +71,9 @@ impl MetricsReader {
             full_batches: Vec::new(),
             batch: Batch::default(),
         };
-        let readings = crate::metrics::read(|| self.source.publish_metrics());
-        for (name, reading) in readings {
-            writer.metric(&name, &reading, self);
+        let snapshots = crate::metrics::read(|| self.source.publish_metrics());
+        for (name, snapshot) in snapshots {
+            writer.metric(&name, &snapshot, self);
         }
         self.last_read_at = writer.now;
         self.totals = writer.totals;
@@ -84,7 +84,7 @@ impl MetricsReader {
         batches
     }
 
-    /// The traces since the last reading, by the hash of the key of their histogram.
+    /// Returns the exemplars recorded since the previous collection, keyed by the hash of their histogram's key.
     fn exemplars(&self) -> HashMap<u64, Vec<Exemplar>> {
         let if_recent = |exemplar: &dgate_core::internal::metrics::Exemplar| {
             let time_unix_nano = nanos(exemplar.time);
@@ -108,7 +108,7 @@ impl MetricsReader {
         .collect()
     }
 
-    /// The start of a series. One whose value has fallen belongs to a resource that was deleted and added again.
+    /// Returns a series' start time. A decreased value resets it, because the resource was deleted and recreated.
     fn start(&self, hash: u64, total: f64) -> u64 {
         match self.totals.get(&hash) {
             Some(previous) if total >= previous.total => previous.start,
@@ -118,17 +118,17 @@ impl MetricsReader {
 }
 
 impl BatchWriter<'_> {
-    fn metric(&mut self, name: &str, reading: &Reading, earlier: &MetricsReader) {
-        let Some((_, first)) = reading.series.first() else {
+    fn metric(&mut self, name: &str, snapshot: &MetricSnapshot, earlier: &MetricsReader) {
+        let Some((_, first)) = snapshot.series.first() else {
             return;
         };
         let mut points = Points::default();
-        for (key, sample) in &reading.series {
-            // A program can give one name to series of several types.
+        for (key, sample) in &snapshot.series {
+            // An application can register one name with several metric types.
             if discriminant(sample) != discriminant(first) {
                 continue;
             }
-            let attributes = names::attributes(key, reading.is_built_in, self.state);
+            let attributes = names::attributes(key, snapshot.is_built_in, self.state);
             let mut start = |total: f64| {
                 let start = earlier.start(key.get_hash(), total);
                 self.totals
@@ -157,7 +157,7 @@ impl BatchWriter<'_> {
                     };
                     points.size += point.encoded_len();
                     points.histograms.push(point);
-                    self.end_if_full(name, reading, first, &mut points);
+                    self.end_if_full(name, snapshot, first, &mut points);
                     continue;
                 }
             };
@@ -169,20 +169,26 @@ impl BatchWriter<'_> {
             };
             points.size += point.encoded_len();
             points.numbers.push(point);
-            self.end_if_full(name, reading, first, &mut points);
+            self.end_if_full(name, snapshot, first, &mut points);
         }
-        self.add(name, reading, first, points);
+        self.add(name, snapshot, first, points);
     }
 
-    /// A metric with many series continues in the next batch.
-    fn end_if_full(&mut self, name: &str, reading: &Reading, kind: &Sample, points: &mut Points) {
+    /// Starts a new batch if the current one is full, splitting the metric across batches.
+    fn end_if_full(
+        &mut self,
+        name: &str,
+        snapshot: &MetricSnapshot,
+        kind: &Sample,
+        points: &mut Points,
+    ) {
         if self.batch.bytes.len() + points.size >= BATCH_BYTES {
-            self.add(name, reading, kind, take(points));
+            self.add(name, snapshot, kind, take(points));
             self.full_batches.push(take(&mut self.batch));
         }
     }
 
-    fn add(&mut self, name: &str, reading: &Reading, kind: &Sample, points: Points) {
+    fn add(&mut self, name: &str, snapshot: &MetricSnapshot, kind: &Sample, points: Points) {
         let count = points.numbers.len() + points.histograms.len();
         if count == 0 {
             return;
@@ -201,14 +207,14 @@ impl BatchWriter<'_> {
                 aggregation_temporality: CUMULATIVE,
             }),
         };
-        let (name, unit) = if reading.is_built_in {
+        let (name, unit) = if snapshot.is_built_in {
             names::name_and_unit(name)
         } else {
             (name.to_owned(), "")
         };
         let metric = Metric {
             name,
-            description: reading.help.clone(),
+            description: snapshot.help.clone(),
             unit: unit.to_owned(),
             data: Some(data),
         };

@@ -1,7 +1,6 @@
-//! The export of traces, metrics and logs by OTLP.
+//! Exports traces, metrics and logs over OTLP.
 //!
-//! Spans and log records wait in a queue each, and metrics are read when they are due. One task for each signal encodes
-//! them and sends them with the upstream client. Without the section `telemetry`, none of this exists.
+//! Spans and log records are queued, and metrics are collected periodically. One task per signal encodes the data and sends it with the upstream client. Nothing is started unless the `telemetry` section is configured.
 
 mod counters;
 pub(crate) mod logs;
@@ -27,7 +26,7 @@ use dgate_model::config::Signal;
 use dgate_model::resource::State;
 use message::Batch;
 use queue::{Item, Queue};
-use sender::{MAX_RETRY_TIME, Plan, Sender};
+use sender::{ExporterState, MAX_RETRY_TIME, Sender};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,18 +39,18 @@ const LOG_TARGET: &str = "dgate::telemetry";
 pub trait Source: Send + Sync + 'static {
     /// The current resources.
     fn state(&self) -> Arc<State>;
-    /// Sets the values of the metrics that requests do not set.
+    /// Updates the metrics that are computed at collection time.
     fn publish_metrics(&self);
-    /// Starts, changes or ends the recording of traces, for new requests.
+    /// Sets or removes the tracer for new requests.
     fn set_tracer(&self, tracer: Option<Tracer>);
-    /// Passes on the records that wait in the queue of the log.
+    /// Flushes queued log records to the exporter.
     fn collect_logs(&self);
 }
 
-/// A running export. Dropping it ends its tasks, and loses what waits.
+/// A running OTLP exporter. Dropping it aborts its tasks and discards queued data.
 pub struct Exporter {
     source: Arc<dyn Source>,
-    plan: watch::Sender<Plan>,
+    state: watch::Sender<ExporterState>,
     spans: Arc<Queue<Trace>>,
     records: Arc<Queue<Batch>>,
     points: Arc<ExportCounters>,
@@ -61,9 +60,9 @@ pub struct Exporter {
 impl Exporter {
     /// Starts the tasks on the current runtime.
     pub fn start(settings: Settings, source: Arc<dyn Source>) -> Self {
-        let (plan, updates) = watch::channel(Plan {
+        let (state, updates) = watch::channel(ExporterState {
             settings: Arc::new(settings),
-            is_ending: false,
+            is_shutting_down: false,
         });
         let spans = Queue::new(Signal::Traces);
         let records = Queue::new(Signal::Logs);
@@ -81,7 +80,7 @@ impl Exporter {
         tasks.spawn(exporting(send_metrics(sender(&points), reader)));
         let exporter = Self {
             source,
-            plan,
+            state,
             spans,
             records,
             points,
@@ -91,16 +90,16 @@ impl Exporter {
         exporter
     }
 
-    /// Uses other settings. What waits goes to the new collector.
+    /// Applies new settings. Queued data is sent to the new collector.
     pub fn configure(&self, settings: Settings) {
-        if *self.plan.borrow().settings != settings {
-            self.plan
-                .send_modify(|plan| plan.settings = Arc::new(settings));
+        if *self.state.borrow().settings != settings {
+            self.state
+                .send_modify(|state| state.settings = Arc::new(settings));
             self.connect();
         }
     }
 
-    /// A function that lists the signals whose last export has failed, each with its cause.
+    /// Returns a function that lists the failing signals and their errors.
     pub fn failure_reader(&self) -> impl Fn() -> Vec<(Signal, String)> + Send + use<> {
         let all = [&self.spans.counters, &self.points, &self.records.counters].map(Arc::clone);
         move || {
@@ -113,9 +112,9 @@ impl Exporter {
         }
     }
 
-    /// Lets the gateway and the log fill the queues of the signals that are on.
+    /// Connects the gateway and the log to the queues of the enabled signals.
     fn connect(&self) {
-        let settings = self.plan.borrow().settings.clone();
+        let settings = self.state.borrow().settings.clone();
         let tracer = settings
             .export(Signal::Traces)
             .map(|_| traces::tracer(settings.sampling, self.spans.clone()));
@@ -135,14 +134,15 @@ impl Exporter {
         }
     }
 
-    /// Stops recording at once. The future sends what waits, and the last values of the metrics, for at most `limit`.
+    /// Stops recording immediately. The returned future spends at most `limit` flushing queued data and final metric values.
     pub fn end(self, limit: Duration) -> impl Future<Output = ()> {
-        // The last access records are still in the queue of the log.
+        // The last access records are still in the log queue.
         self.source.collect_logs();
         logs::connect(&self.records, false);
         self.source.set_tracer(None);
         set_exports_durations(false);
-        self.plan.send_modify(|plan| plan.is_ending = true);
+        self.state
+            .send_modify(|state| state.is_shutting_down = true);
         self.flush(limit)
     }
 
@@ -153,7 +153,7 @@ impl Exporter {
         for counters in [&self.spans.counters, &self.points, &self.records.counters] {
             if let dropped @ 1.. = counters.pending() {
                 let signal = counters.signal.name();
-                tracing::warn!(target: LOG_TARGET, signal, dropped, "the export ends with unsent telemetry");
+                tracing::warn!(target: LOG_TARGET, signal, dropped, "the exporter stopped with unsent telemetry");
             }
         }
     }
@@ -165,7 +165,7 @@ impl Drop for Exporter {
     }
 }
 
-/// Keeps the log records of a task out of the export.
+/// Runs a task with its log records excluded from export.
 async fn exporting(task: impl Future<Output = ()>) {
     logs::EXPORTING.scope((), task).await;
 }
@@ -173,7 +173,7 @@ async fn exporting(task: impl Future<Output = ()>) {
 async fn send_queue<T: Item>(mut sender: Sender, queue: Arc<Queue<T>>) {
     loop {
         sender.wait_until_due(queue.wait_for_batch()).await;
-        let is_last = sender.is_ending();
+        let is_last = sender.is_shutting_down();
         while !queue.is_empty() {
             let task_queue = queue.clone();
             let Ok(batch) = spawn_blocking(move || task_queue.take_batch()).await else {
@@ -193,7 +193,7 @@ async fn send_queue<T: Item>(mut sender: Sender, queue: Arc<Queue<T>>) {
 
 async fn send_metrics(mut sender: Sender, mut reader: metrics::MetricsReader) {
     loop {
-        let is_last = sender.is_ending();
+        let is_last = sender.is_shutting_down();
         if let Some(interval) = sender.interval() {
             let Ok((batches, returned_reader)) =
                 spawn_blocking(move || (reader.read(), reader)).await
@@ -204,13 +204,13 @@ async fn send_metrics(mut sender: Sender, mut reader: metrics::MetricsReader) {
             sender
                 .counters
                 .add_pending(batches.iter().map(|batch| batch.count).sum());
-            // The next reading contains all that this one has counted.
+            // Retry only until the next collection, which supersedes this one because the values are cumulative.
             let limit = Instant::now() + interval.min(MAX_RETRY_TIME);
             let mut is_available = true;
             for batch in batches {
                 if is_available {
                     is_available = sender.deliver(batch, limit).await;
-                } else if !sender.is_ending() {
+                } else if !sender.is_shutting_down() {
                     sender
                         .counters
                         .dropped(batch.count, DropReason::Unavailable);

@@ -1,5 +1,6 @@
-//! The names of metrics and their attributes in OTLP. Those of the semantic conventions come first. The others get a
-//! name that Prometheus translates back to the one in `/metrics`.
+//! Maps metric names and labels to OTLP names and attributes.
+//!
+//! OpenTelemetry semantic conventions are used where they exist. Other metrics get a name that Prometheus translates back to the one in `/metrics`.
 
 use super::message::{attribute, text};
 use super::proto::{KeyValue, Scalar};
@@ -10,10 +11,10 @@ use metrics::{Key, Label};
 
 const SERVER_DURATION: &str = "dgate_request_duration_seconds";
 const CLIENT_DURATION: &str = "dgate_upstream_duration_seconds";
-/// Maximum length of the value of an attribute in bytes.
+/// Maximum length of an attribute value in bytes.
 const MAX_VALUE_BYTES: usize = 1024;
 
-/// The name and the unit of a metric of the gateway.
+/// Returns a built-in metric's OTLP name and unit.
 pub(super) fn name_and_unit(name: &str) -> (String, &'static str) {
     let (standard, unit) = match name {
         SERVER_DURATION => ("http.server.request.duration", "s"),
@@ -49,7 +50,7 @@ pub(super) fn attributes(key: &Key, is_built_in: bool, state: &State) -> Vec<Key
     }
     let label = |name: &str| Some(key.labels().find(|label| label.key() == name)?.value());
     match key.name() {
-        // The candidate of a rollout may have other paths.
+        // Skip rollout candidates, because their paths may differ from the live route's.
         EXPORTED_DURATION if label("rollout").is_none() => {
             if let Some(namespace) = label("namespace")
                 && let Some(route) = label("route")
@@ -58,7 +59,7 @@ pub(super) fn attributes(key: &Key, is_built_in: bool, state: &State) -> Vec<Key
             }
         }
         CLIENT_DURATION => {
-            // The address of a host name follows its URL.
+            // The label can contain a resolved IP address after the URL.
             let url = label("endpoint").and_then(|endpoint| endpoint.split(' ').next());
             if let Some(target) = url.and_then(|url| url.parse::<Target>().ok()) {
                 let port = Scalar::Int(target.port().into());
@@ -71,7 +72,7 @@ pub(super) fn attributes(key: &Key, is_built_in: bool, state: &State) -> Vec<Key
     attributes
 }
 
-/// An attribute of the conventions, with the type that they give it.
+/// Converts a label to an attribute with the type required by the semantic conventions.
 fn conventional_attribute(label: &Label) -> KeyValue {
     let value = match label.key() {
         "http.response.status_code" => Scalar::Int(label.value().parse().unwrap_or_default()),
@@ -81,7 +82,7 @@ fn conventional_attribute(label: &Label) -> KeyValue {
     attribute(label.key(), value)
 }
 
-/// `http.route` of a route with one path pattern. The requests of several patterns are counted together.
+/// Returns `http.route` for a route with exactly one path pattern. Multiple patterns share a series, so no single value applies.
 fn route_attribute(state: &State, namespace: &str, name: &str) -> Option<KeyValue> {
     let stored = state.get(&resource::Key::new(Kind::Route, namespace, name))?;
     let Spec::Route(route) = &stored.spec else {

@@ -1,4 +1,4 @@
-//! The messages of OTLP, with the fields that the export sets. Names and numbers are those of the
+//! OTLP protobuf messages, limited to the fields that the exporter uses. Names and field numbers follow the
 //! [protocol](https://github.com/open-telemetry/opentelemetry-proto). `tests/python/collector.py` decodes them with its
 //! official definitions.
 
@@ -44,14 +44,14 @@ pub(super) struct InstrumentationScope {
     pub(super) version: String,
 }
 
-/// The start of `ResourceSpans`, `ResourceMetrics` and `ResourceLogs`.
+/// The leading field shared by `ResourceSpans`, `ResourceMetrics` and `ResourceLogs`.
 #[derive(Message)]
 pub(super) struct ResourceHead {
     #[prost(message, optional, tag = "1")]
     pub(super) resource: Option<Resource>,
 }
 
-/// The start of `ScopeSpans`, `ScopeMetrics` and `ScopeLogs`.
+/// The leading field shared by `ScopeSpans`, `ScopeMetrics` and `ScopeLogs`.
 #[derive(Message)]
 pub(super) struct ScopeHead {
     #[prost(message, optional, tag = "1")]
@@ -75,11 +75,12 @@ pub(super) struct PartialSuccess {
 
 // Traces
 
-/// Flags of a span: whether it is known that its parent is in another process, and whether it is.
+/// The span flag indicating that `IS_REMOTE` is meaningful.
 pub(super) const HAS_IS_REMOTE: u32 = 0x100;
+/// The span flag indicating that the parent span is in another process.
 pub(super) const IS_REMOTE: u32 = 0x200;
 
-/// The code of the status of a failed span.
+/// The status code of a failed span.
 pub(super) const STATUS_ERROR: i32 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -155,7 +156,7 @@ pub(super) struct Status {
 
 // Metrics
 
-/// The aggregation temporality of values that count since their start.
+/// The aggregation temporality for values accumulated since a fixed start time.
 pub(super) const CUMULATIVE: i32 = 2;
 
 #[derive(Message)]

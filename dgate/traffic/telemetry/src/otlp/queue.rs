@@ -1,4 +1,4 @@
-//! The spans or log records that wait for their export. Adding one takes no lock and never waits.
+//! A bounded queue of spans or log records awaiting export. Pushing takes no lock and never blocks.
 
 use super::counters::{DropReason, ExportCounters};
 use super::message::{BATCH_BYTES, Batch};
@@ -8,22 +8,22 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use tokio::sync::Notify;
 
-/// Maximum memory of the items in a queue. Further ones are dropped and counted.
+/// Maximum memory used by queued items. Excess items are dropped and counted.
 const MAX_QUEUE_BYTES: usize = 8 << 20;
 
-/// What a queue holds: one or more spans or log records.
+/// A queue entry containing one or more spans or log records.
 pub(super) trait Item: Send + 'static {
     fn memory_bytes(&self) -> usize;
-    /// The number of its spans or log records.
+    /// The number of spans or log records in the item.
     fn count(&self) -> u64;
-    /// Encodes it at the end of a batch.
+    /// Encodes the item and appends it to a batch.
     fn add_to(self, batch: &mut Batch);
 }
 
 pub(super) struct Queue<T> {
     sender: mpsc::Sender<T>,
     receiver: Mutex<mpsc::Receiver<T>>,
-    /// The memory of all items in the channel.
+    /// The total memory used by queued items.
     queued_bytes: AtomicUsize,
     /// Wakes the exporter when there are items for a whole batch.
     batch_ready: Notify,

@@ -1,9 +1,10 @@
-//! Delivers the batches of one signal, one at a time: with retries, and with few log records about failures.
+//! Sends one signal's batches sequentially, with retries and rate-limited warnings.
 
 use super::counters::{DropReason, ExportCounters};
 use super::message::Batch;
 use super::settings::Settings;
 use super::transport::Outcome;
+use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_core::{BoxError, Upstream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,34 +13,33 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 const LOG_TARGET: &str = "dgate::telemetry::sender";
 
-/// The pauses between attempts double from the first to the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How long a batch is tried, and the longest pause that a collector can ask for.
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(500), Duration::from_secs(30));
+/// How long a batch is retried. Also caps the delay that a collector can request.
 pub(super) const MAX_RETRY_TIME: Duration = Duration::from_secs(300);
-/// The time between two warnings of one kind. A `Rate` would allow one each second, for as long as the outage lasts.
+/// The minimum interval between warnings of one kind. The general log rate limiter would allow one per second throughout an outage.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the senders of all signals follow.
+/// The settings and shutdown state broadcast to all senders.
 #[derive(Clone)]
-pub(super) struct Plan {
+pub(super) struct ExporterState {
     pub(super) settings: Arc<Settings>,
-    /// The export ends: each batch that is left gets one attempt.
-    pub(super) is_ending: bool,
+    /// Whether the exporter is shutting down, in which case each remaining batch gets one attempt.
+    pub(super) is_shutting_down: bool,
 }
 
 pub(super) struct Sender {
     pub(super) counters: Arc<ExportCounters>,
-    updates: watch::Receiver<Plan>,
-    plan: Plan,
+    updates: watch::Receiver<ExporterState>,
+    state: ExporterState,
     client: Option<Upstream>,
-    /// The pause after the next failure.
-    pause: Duration,
+    /// The retry delay to use after the next failure.
+    retry_delay: Duration,
     next_attempt: Instant,
     failure_cooldown: WarningCooldown,
     overflow_cooldown: WarningCooldown,
-    /// Whether the last record in the log says that the export fails.
-    is_known_to_fail: bool,
+    /// Whether a failure was logged and its recovery has not been logged yet.
+    has_logged_failure: bool,
 }
 
 /// The time of the last warning.
@@ -57,31 +57,34 @@ impl WarningCooldown {
 }
 
 impl Sender {
-    pub(super) fn new(counters: Arc<ExportCounters>, mut updates: watch::Receiver<Plan>) -> Self {
-        let plan = updates.borrow_and_update().clone();
+    pub(super) fn new(
+        counters: Arc<ExportCounters>,
+        mut updates: watch::Receiver<ExporterState>,
+    ) -> Self {
+        let state = updates.borrow_and_update().clone();
         Self {
             counters,
             updates,
-            plan,
+            state,
             client: None,
-            pause: FIRST_PAUSE,
+            retry_delay: RETRY_BACKOFF.initial(),
             next_attempt: Instant::now(),
             failure_cooldown: WarningCooldown::default(),
             overflow_cooldown: WarningCooldown::default(),
-            is_known_to_fail: false,
+            has_logged_failure: false,
         }
     }
 
-    pub(super) fn is_ending(&self) -> bool {
-        self.plan.is_ending
+    pub(super) fn is_shutting_down(&self) -> bool {
+        self.state.is_shutting_down
     }
 
-    /// The time between two exports. `None` while the signal is off.
+    /// The export interval, or `None` if the signal is disabled.
     pub(super) fn interval(&self) -> Option<Duration> {
-        Some(self.plan.settings.export(self.counters.signal)?.interval)
+        Some(self.state.settings.export(self.counters.signal)?.interval)
     }
 
-    /// Waits until the next export is due, or until `earlier` ends.
+    /// Waits until the next export is due or `earlier` completes.
     pub(super) async fn wait_until_due(&mut self, earlier: impl Future<Output = ()>) {
         let interval = self.interval().unwrap_or(Duration::MAX);
         let due = async {
@@ -94,9 +97,9 @@ impl Sender {
         self.wait(sleep_until(self.next_attempt)).await;
     }
 
-    /// A new plan ends all waiting, because it may have corrected the endpoint.
+    /// Waits for `until`. A state update interrupts the wait, because new settings may have corrected the endpoint.
     async fn wait(&mut self, until: impl Future<Output = ()>) {
-        if self.plan.is_ending {
+        if self.state.is_shutting_down {
             return;
         }
         tokio::select! {
@@ -104,36 +107,36 @@ impl Sender {
             Ok(()) = self.updates.changed() => {}
             () = until => return,
         }
-        let plan = self.updates.borrow_and_update().clone();
-        if !Arc::ptr_eq(&plan.settings, &self.plan.settings) {
+        let state = self.updates.borrow_and_update().clone();
+        if !Arc::ptr_eq(&state.settings, &self.state.settings) {
             self.client = None;
             self.set_failure(None);
             self.failure_cooldown = WarningCooldown::default();
         }
-        self.plan = plan;
-        self.pause = FIRST_PAUSE;
+        self.state = state;
+        self.retry_delay = RETRY_BACKOFF.initial();
         self.next_attempt = Instant::now();
     }
 
-    /// Tries to send a batch until the time `deadline`. Returns false if the collector was not available.
+    /// Sends a batch, retrying until `deadline`. Returns false if the collector was unavailable.
     pub(super) async fn deliver(&mut self, batch: Batch, deadline: Instant) -> bool {
         let count = batch.count;
         let batch = Arc::new(batch);
         loop {
             let outcome = self.attempt(batch.clone()).await;
             self.report_overflow();
-            let (text, delay) = match outcome.unwrap_or_else(|e| Outcome::Refused(e.to_string())) {
+            let (text, delay) = match outcome.unwrap_or_else(|e| Outcome::Rejected(e.to_string())) {
                 Outcome::Accepted { rejected, text } => {
                     self.accepted(count, rejected.min(count), &text);
                     return true;
                 }
-                Outcome::Refused(text) => {
+                Outcome::Rejected(text) => {
                     self.counters.dropped(count, DropReason::Rejected);
                     self.set_failure(Some(&text));
                     self.warn("the collector has rejected telemetry", &text, count);
                     return true;
                 }
-                Outcome::Busy(text, delay) => (text, delay),
+                Outcome::Retryable(text, delay) => (text, delay),
                 Outcome::Unreachable(text) => {
                     // A connection that has timed out may be dead without being closed.
                     self.client = None;
@@ -141,17 +144,17 @@ impl Sender {
                 }
             };
             self.set_failure(Some(&text));
-            // Gateways that have failed together must not return together.
-            let pause = self.pause.mul_f64(0.8 + 0.4 * fastrand::f64());
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
-            let requested_pause = delay.unwrap_or_default().min(MAX_RETRY_TIME);
-            self.next_attempt = Instant::now() + pause.max(requested_pause);
-            let gives_up = self.plan.is_ending || self.next_attempt > deadline;
+            // Jitter keeps gateways that failed together from retrying together.
+            let retry_delay = self.retry_delay.mul_f64(0.8 + 0.4 * fastrand::f64());
+            self.retry_delay = RETRY_BACKOFF.after(self.retry_delay);
+            let requested_delay = delay.unwrap_or_default().min(MAX_RETRY_TIME);
+            self.next_attempt = Instant::now() + retry_delay.max(requested_delay);
+            let gives_up = self.state.is_shutting_down || self.next_attempt > deadline;
             let dropped = if gives_up { count } else { 0 };
             self.warn("cannot export telemetry", &text, dropped);
             if gives_up {
-                // The end has a record of its own for all that is left.
-                if !self.plan.is_ending {
+                // At shutdown, the items stay pending and are reported in a single warning.
+                if !self.state.is_shutting_down {
                     self.counters.dropped(count, DropReason::Unavailable);
                 }
                 return false;
@@ -161,14 +164,14 @@ impl Sender {
     }
 
     async fn attempt(&mut self, batch: Arc<Batch>) -> Result<Outcome, BoxError> {
-        let settings = self.plan.settings.clone();
+        let settings = self.state.settings.clone();
         let Some(export) = settings.export(self.counters.signal) else {
             return Err("the signal was disabled".into());
         };
         let collector = export.collector.clone();
         let shared = settings.clone();
         let client = self.client.take();
-        // The Admin API shares the thread of this task.
+        // Encode on a blocking thread, because this task shares its thread with the Admin API.
         let prepare = dgate_model::blocking::spawn_blocking(move || {
             let client = match client {
                 Some(client) => client,
@@ -183,23 +186,27 @@ impl Sender {
     }
 
     fn accepted(&mut self, count: u64, rejected: u64, text: &str) {
-        self.pause = FIRST_PAUSE;
+        self.retry_delay = RETRY_BACKOFF.initial();
         self.counters.exported(count - rejected);
         self.counters.dropped(rejected, DropReason::Rejected);
         let failure = (rejected > 0).then(|| format!("{rejected} of {count} rejected: {text}"));
         self.set_failure(failure.as_deref());
         if rejected > 0 || !text.is_empty() {
-            self.warn("the collector objects to some telemetry", text, rejected);
-        } else if std::mem::take(&mut self.is_known_to_fail) {
+            self.warn(
+                "the collector reported a problem with some telemetry",
+                text,
+                rejected,
+            );
+        } else if std::mem::take(&mut self.has_logged_failure) {
             let signal = self.counters.signal.name();
-            tracing::info!(target: LOG_TARGET, signal, "the export of telemetry works again");
+            tracing::info!(target: LOG_TARGET, signal, "telemetry export has recovered");
         }
     }
 
-    /// Keeps the result of an attempt for the status. That has only the origin, because a path may contain a key.
+    /// Stores an attempt's error for the gateway status. Only the collector's origin is included, because the path may contain an API key.
     fn set_failure(&self, cause: Option<&str>) {
         let describe = |cause: &str| {
-            let export = self.plan.settings.export(self.counters.signal)?;
+            let export = self.state.settings.export(self.counters.signal)?;
             Some(format!("{}: {cause}", export.collector.target.origin()))
         };
         *self.counters.failure.lock() = cause.and_then(describe);
@@ -207,12 +214,12 @@ impl Sender {
 
     fn warn(&mut self, message: &str, error: &str, dropped: u64) {
         let signal = self.counters.signal;
-        let Some(export) = self.plan.settings.export(signal) else {
+        let Some(export) = self.state.settings.export(signal) else {
             return;
         };
         if self.failure_cooldown.is_over() {
             self.failure_cooldown.begin();
-            self.is_known_to_fail = true;
+            self.has_logged_failure = true;
             let signal = signal.name();
             let endpoint = export.collector.url();
             let dropped = (dropped > 0).then_some(dropped);
@@ -230,7 +237,7 @@ impl Sender {
                 target: LOG_TARGET,
                 signal,
                 dropped,
-                "telemetry is dropped, because the collector does not take it fast enough"
+                "telemetry is dropped, because the collector cannot keep up"
             );
         }
     }

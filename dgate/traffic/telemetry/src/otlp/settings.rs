@@ -1,4 +1,4 @@
-//! The section `telemetry` with its files, and with the `OTEL_*` variables for the fields that it does not set.
+//! Resolves exporter settings from the `telemetry` configuration section and its referenced files, falling back to `OTEL_*` environment variables.
 
 use super::transport::Collector;
 use super::variables::Variables;
@@ -15,19 +15,19 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// In the order of their discriminants.
+/// All signals, ordered by discriminant.
 pub(super) const SIGNALS: [Signal; 3] = [Signal::Traces, Signal::Metrics, Signal::Logs];
 
 const DEFAULT_SAMPLE_RATIO: f64 = 0.01;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_METRICS_INTERVAL: Duration = Duration::from_secs(60);
-/// How long spans and log records wait for others.
+/// How long spans and log records are batched before export.
 const DEFAULT_BATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// What is exported, and where to.
+/// The resolved exporter settings for all signals.
 #[derive(PartialEq)]
 pub struct Settings {
-    /// `None` for a signal that is off.
+    /// Per-signal settings. `None` if the signal is disabled.
     exports: [Option<Export>; SIGNALS.len()],
     pub(super) sampling: Sampling,
     pub(super) resource: BTreeMap<String, String>,
@@ -42,7 +42,7 @@ pub(super) struct Export {
 }
 
 impl Settings {
-    /// Reads the settings of a configuration from `source`. `None` without the section, or with `OTEL_SDK_DISABLED`.
+    /// Resolves the settings. `source` names the configuration file in errors. Returns `None` if the section is absent or `OTEL_SDK_DISABLED` is true.
     pub fn read(
         config: &Config,
         base: &Path,
@@ -108,7 +108,7 @@ impl Settings {
 }
 
 fn resource(config: &TelemetryConfig, variables: &Variables<'_>) -> BTreeMap<String, String> {
-    // Without it, a backend would take the counters of several gateways for one series.
+    // Without an instance ID, a backend would merge several gateways' counters into one series.
     static INSTANCE: LazyLock<String> = LazyLock::new(|| format!("{:032x}", fastrand::u128(..)));
     let system = rustix::system::uname();
     let host = system.nodename().to_string_lossy();
@@ -212,7 +212,7 @@ impl SignalSettingsReader<'_> {
         }
     }
 
-    /// The server, and the path with its query.
+    /// Returns the collector's address and the request path, including any query.
     fn endpoint(&self, protocol: OtlpProtocol) -> Result<(Target, Uri), ConfigError> {
         let signal = self.signal;
         let variables = self.variables;
@@ -265,7 +265,7 @@ impl SignalSettingsReader<'_> {
         Ok(tls)
     }
 
-    /// The text of the file in a field, or else in a variable.
+    /// Reads the file named by a configuration field, falling back to an environment variable.
     fn file(
         &self,
         field: &str,
@@ -281,14 +281,14 @@ impl SignalSettingsReader<'_> {
         let Some(variable) = self.variables.option(self.signal, option) else {
             return Ok(None);
         };
-        // Without the value, because the key itself may be in the place of its path.
+        // Omit the value from the error, in case the variable contains the key instead of its path.
         let read_error = |error| variable.invalid(format!("cannot read the file: {error}"));
         let text = text::read(Path::new(variable.value));
         text.map(Some).map_err(read_error)
     }
 }
 
-/// The server and the path for a signal. A base URL is for all signals, and the others are used as they are.
+/// Returns a signal's collector address and request path. Over HTTP, a base URL gets the signal's path appended, and a signal-specific URL is used unchanged.
 fn signal_endpoint(
     url: &str,
     signal: Signal,

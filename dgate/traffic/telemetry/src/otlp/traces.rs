@@ -1,4 +1,4 @@
-//! Turns the spans that the gateway has recorded into those of OTLP.
+//! Converts the gateway's recorded spans to OTLP spans.
 
 use super::counters::DropReason;
 use super::message::{Batch, attribute, text};
@@ -11,10 +11,10 @@ use dgate_core::internal::secrets::{self, Scope};
 use dgate_core::internal::timeline::{Exception, Kind, Link, Sampling, Trace, Tracer, Value};
 use std::sync::Arc;
 
-/// The flag `sampled` of `traceparent`.
+/// The `sampled` flag in `traceparent`.
 const SAMPLED: u32 = 1;
 
-/// A tracer that fills the queue.
+/// Creates a tracer that pushes finished traces to the export queue.
 pub(super) fn tracer(sampling: Sampling, queue: Arc<Queue<Trace>>) -> Tracer {
     Tracer::new(sampling, move |trace: Trace| {
         if trace.dropped > 0 {
@@ -87,7 +87,7 @@ impl Item for Trace {
     }
 }
 
-/// Removes the secrets of plugins from all texts but the gateway's own names.
+/// Redacts plugin secrets from all strings except `dgate.*` attributes.
 fn hide_secrets(trace: &mut Trace) {
     if !secrets::exist() {
         return;
@@ -97,15 +97,15 @@ fn hide_secrets(trace: &mut Trace) {
         ("dgate.namespace", Value::Text(namespace)) => Some(namespace.clone()),
         _ => None,
     });
-    // A span that ends after its request comes without the namespace.
+    // A span that outlives its request is exported without the namespace attribute.
     let scope = namespace
         .as_deref()
         .map_or(Scope::Unknown, Scope::Namespace);
     for span in &mut trace.spans {
-        let mut texts = vec![&mut span.name];
-        texts.extend(&mut span.error);
+        let mut strings = vec![&mut span.name];
+        strings.extend(&mut span.error);
         if let Some(exception) = span.exception.as_deref_mut() {
-            texts.extend([
+            strings.extend([
                 &mut exception.name,
                 &mut exception.message,
                 &mut exception.stack,
@@ -115,10 +115,10 @@ fn hide_secrets(trace: &mut Trace) {
             if let Value::Text(text) = value
                 && !key.starts_with("dgate.")
             {
-                texts.push(text);
+                strings.push(text);
             }
         }
-        for text in texts {
+        for text in strings {
             secrets::hide_in(text, scope);
         }
     }

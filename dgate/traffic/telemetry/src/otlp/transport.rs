@@ -1,4 +1,4 @@
-//! One attempt to send a message to a collector, and what its response means according to
+//! Sends a single export request over HTTP or gRPC, and classifies the collector's response according to
 //! [OTLP](https://opentelemetry.io/docs/specs/otlp/).
 
 use super::proto::ExportResponse;
@@ -21,9 +21,9 @@ use std::time::Duration;
 
 const USER_AGENT: &str = concat!("dgate/", env!("CARGO_PKG_VERSION"));
 const MAX_RESPONSE: usize = 64 << 10;
-/// How much of a collector's message the log shows.
+/// The maximum number of bytes to log from a collector's error message.
 const MAX_TEXT: usize = 300;
-/// The flag for compression and the length, before each message of gRPC.
+/// The size of the gRPC message prefix: a compression flag and a length.
 const GRPC_PREFIX: usize = 5;
 
 /// Whether the connection was refused or its TLS handshake failed, so the protocol cannot be the cause.
@@ -42,7 +42,7 @@ fn is_connection_failure(error: &Error) -> bool {
     false
 }
 
-/// Where and how one signal is sent.
+/// The collector endpoint and transport settings for one signal.
 #[derive(Clone, PartialEq)]
 pub(super) struct Collector {
     pub(super) target: Target,
@@ -56,18 +56,18 @@ pub(super) struct Collector {
 
 /// The result of an attempt.
 pub(super) enum Outcome {
-    /// The collector has taken all items but `rejected`. It can also send a text without rejecting any.
+    /// The collector accepted all but `rejected` items. It may include a warning even if it rejected none.
     Accepted { rejected: u64, text: String },
-    /// Another attempt would fail too.
-    Refused(String),
-    /// The collector asks for another attempt, perhaps after a certain time.
-    Busy(String, Option<Duration>),
+    /// A permanent failure that must not be retried.
+    Rejected(String),
+    /// A retryable failure, with the delay that the collector requested, if any.
+    Retryable(String, Option<Duration>),
     /// There was no complete response.
     Unreachable(String),
 }
 
 impl Collector {
-    /// A client without connections.
+    /// Creates a client with an empty connection pool.
     pub(super) fn client(&self) -> Result<Upstream, BoxError> {
         let protocol = match self.protocol {
             OtlpProtocol::Http => Protocol::Auto,
@@ -77,7 +77,7 @@ impl Collector {
         // `timeout` covers the whole attempt.
         let mut timeouts = TimeoutsConfig::default();
         timeouts.request = Some(Limit::None);
-        // The collector may be behind this gateway, which would take its own name for a loop.
+        // Use a distinct `Via` name, because a collector behind this gateway would otherwise trigger loop detection.
         let name = format!("dgate-telemetry-{:08x}", fastrand::u32(..));
         Upstream::builder()
             .protocol(protocol)
@@ -90,7 +90,7 @@ impl Collector {
             .build()
     }
 
-    /// The URL for the log. It has no query, because that may contain a key.
+    /// Returns the URL for logging. The query is omitted because it may contain an API key.
     pub(super) fn url(&self) -> String {
         match self.protocol {
             OtlpProtocol::Http => self.target.origin() + self.path.path(),
@@ -98,7 +98,7 @@ impl Collector {
         }
     }
 
-    /// The body of a request with this message.
+    /// Compresses and frames a message as a request body.
     pub(super) fn body(&self, mut message: Vec<u8>) -> io::Result<Bytes> {
         if self.gzip {
             let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -121,14 +121,14 @@ impl Collector {
         }
     }
 
-    /// Describes an attempt without a response. The advice of the client is about services, so it is replaced.
+    /// Describes a transport error. The upstream client's advice refers to service settings, so it is replaced.
     fn describe_failure(&self, error: &Error) -> String {
         let text = error.cause_text().unwrap_or_else(|| error.to_string());
         match self.protocol {
             OtlpProtocol::Http if error.kind() == ErrorKind::UpstreamProtocol => {
                 "the collector does not respond with HTTP/1.1: set `telemetry.otlp.protocol: grpc`, or use its port for HTTP".into()
             }
-            // A server for HTTP/1 ends the handshake of HTTP/2 in many ways.
+            // An HTTP/1 server can fail the HTTP/2 handshake with many different errors.
             OtlpProtocol::Grpc if !is_connection_failure(error) => {
                 format!("{text}; if this is the collector's port for HTTP, set `telemetry.otlp.protocol: http/protobuf`")
             }
@@ -149,7 +149,7 @@ impl Collector {
                     .extend(body.trailers().cloned().unwrap_or_default());
                 body.to_bytes()
             }
-            // The head still tells what has happened.
+            // Ignore an oversized body, because the status and headers determine the outcome.
             Err(error) if error.is::<LengthLimitError>() => Bytes::new(),
             Err(error) => return Err(error),
         };
@@ -192,7 +192,7 @@ impl Collector {
         let is_html = media.starts_with("text/html");
         if head.status.is_success() {
             if is_html {
-                return Outcome::Refused("the response is a web page: check the endpoint".into());
+                return Outcome::Rejected("the response is a web page: check the endpoint".into());
             }
             return self.accepted(body);
         }
@@ -203,17 +203,17 @@ impl Collector {
         };
         let text = self.with_redacted_message(format!("status {}", head.status.as_u16()), &message);
         match head.status.as_u16() {
-            429 | 502..=504 => Outcome::Busy(text, retry_after(&head.headers)),
-            _ => Outcome::Refused(text),
+            429 | 502..=504 => Outcome::Retryable(text, retry_after(&head.headers)),
+            _ => Outcome::Rejected(text),
         }
     }
 
-    /// `fields` are the headers with the trailers.
+    /// Classifies a gRPC response. `fields` contains both headers and trailers.
     fn read_grpc(&self, fields: &HeaderMap, body: &[u8]) -> Outcome {
         let Some(code) =
             header_text(fields, "grpc-status").and_then(|code| code.parse::<u8>().ok())
         else {
-            return Outcome::Refused("the response is not gRPC: check the endpoint".into());
+            return Outcome::Rejected("the response is not gRPC: check the endpoint".into());
         };
         if code == 0 {
             let message = body.get(GRPC_PREFIX..).unwrap_or_default();
@@ -221,7 +221,7 @@ impl Collector {
                 return self.accepted(message);
             }
             let mut plain = Vec::new();
-            // The status has said that the export is accepted, whatever the message is.
+            // Ignore decompression errors, because the status already indicates success.
             let _ = GzDecoder::new(message)
                 .take(MAX_RESPONSE as u64)
                 .read_to_end(&mut plain);
@@ -232,10 +232,10 @@ impl Collector {
         let text = self.with_redacted_message(format!("gRPC status {code}"), &message);
         match (code, retry_info(fields)) {
             // CANCELLED, DEADLINE_EXCEEDED, ABORTED, OUT_OF_RANGE, UNAVAILABLE and DATA_LOSS.
-            (1 | 4 | 10 | 11 | 14 | 15, delay) => Outcome::Busy(text, delay),
+            (1 | 4 | 10 | 11 | 14 | 15, delay) => Outcome::Retryable(text, delay),
             // Without a delay, RESOURCE_EXHAUSTED is permanent, as for a message that is too large.
-            (8, delay @ Some(_)) => Outcome::Busy(text, delay),
-            _ => Outcome::Refused(text),
+            (8, delay @ Some(_)) => Outcome::Retryable(text, delay),
+            _ => Outcome::Rejected(text),
         }
     }
 
@@ -248,7 +248,7 @@ impl Collector {
         }
     }
 
-    /// Adds the start of a collector's message to a text. Some collectors quote the key that they refuse.
+    /// Appends a collector's truncated message to `text`. Credentials are redacted, because some collectors echo a rejected API key.
     fn with_redacted_message(&self, text: String, message: &str) -> String {
         let mut message = message.trim().to_owned();
         let values = self.headers.values().map(HeaderValue::as_bytes);

@@ -1,5 +1,4 @@
-//! Reads the `OTEL_*` variables as the [specification](https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/)
-//! says: an empty one is not set, and an unknown choice or an invalid number is ignored with a warning.
+//! Reads the `OTEL_*` environment variables according to the [specification](https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/). An empty variable is treated as unset, and an unknown choice or invalid number is ignored with a warning.
 
 use dgate_core::internal::timeline::Sampling;
 use dgate_model::config::{ConfigError, Diagnostic, Environment, Problem, Signal, Span};
@@ -8,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The environment, with the warnings about the variables that were read.
+/// Reads environment variables and collects warnings about invalid values.
 pub(super) struct Variables<'a> {
     env: &'a Environment,
     warnings: RefCell<BTreeSet<String>>,
@@ -21,7 +20,7 @@ pub(super) struct Variable<'a> {
 }
 
 impl Variable<'_> {
-    /// The error for a value without which the data would get lost or go to the wrong place.
+    /// Builds the error for an invalid value that cannot be ignored, because data would be lost or misdirected.
     pub(super) fn invalid(&self, detail: impl Into<String>) -> ConfigError {
         let problem = Problem {
             diagnostic: Diagnostic::new("/telemetry", Span::NONE, detail),
@@ -31,7 +30,7 @@ impl Variable<'_> {
         ConfigError::from_problems(None, vec![problem])
     }
 
-    /// The items of `key=value,key=value`, without their percent-encoding.
+    /// Parses and percent-decodes a `key=value,key=value` list.
     pub(super) fn pairs(&self) -> Option<Vec<(String, String)>> {
         let decoded = |text: &str| {
             let text = percent_decode_str(text.trim()).decode_utf8();
@@ -72,7 +71,7 @@ impl<'a> Variables<'a> {
         ));
     }
 
-    /// The variable `OTEL_NAME`.
+    /// Looks up a variable by its name without the `OTEL_` prefix.
     pub(super) fn get(&self, name: &str) -> Option<Variable<'a>> {
         let name = format!("OTEL_{name}").to_ascii_uppercase();
         let value = self.env.get(&name)?.trim();
@@ -82,12 +81,12 @@ impl<'a> Variables<'a> {
         Some(Variable { name, value })
     }
 
-    /// The option of the exporter for only this signal.
+    /// Looks up a signal-specific exporter option.
     pub(super) fn signal_option(&self, signal: Signal, option: &str) -> Option<Variable<'a>> {
         self.get(&format!("EXPORTER_OTLP_{}_{option}", signal.name()))
     }
 
-    /// The option of the exporter for this signal, or else that for all.
+    /// Looks up a signal-specific exporter option, falling back to the general one.
     pub(super) fn option(&self, signal: Signal, option: &str) -> Option<Variable<'a>> {
         let general_option = || self.get(&format!("EXPORTER_OTLP_{option}"));
         self.signal_option(signal, option).or_else(general_option)
@@ -122,7 +121,7 @@ impl<'a> Variables<'a> {
         millis.map(|millis| Duration::from_millis(millis.into()))
     }
 
-    /// Whether `OTEL_TRACES_EXPORTER` or one of its siblings leaves the signal on.
+    /// Whether the signal is enabled by its exporter variable, such as `OTEL_TRACES_EXPORTER`.
     pub(super) fn allows(&self, signal: Signal) -> bool {
         let Some(Variable { name, value }) = self.get(&format!("{}_EXPORTER", signal.name()))
         else {
@@ -144,7 +143,7 @@ impl<'a> Variables<'a> {
 
     /// The sampler in `OTEL_TRACES_SAMPLER`.
     pub(super) fn sampling(&self) -> Option<Sampling> {
-        // For each name: whether it follows the parent span, and its ratio unless the argument gives it.
+        // Each entry is (name, (parent-based, fixed ratio)). Without a fixed ratio, `OTEL_TRACES_SAMPLER_ARG` applies.
         let samplers = [
             ("always_on", (false, Some(1.0))),
             ("always_off", (false, Some(0.0))),

@@ -1,4 +1,4 @@
-//! Decides which lines stay in memory.
+//! The retention and eviction policy of the in-memory log.
 //!
 //! All access records enter one buffer, which is therefore an unbiased view of recent traffic. When
 //! a failed or slow request leaves it, the record moves to a smaller buffer for its class. Neither
@@ -21,9 +21,9 @@ const SMALL_MAX_BYTES: usize = 512 << 10;
 /// Removed lines, which the caller drops outside the lock.
 pub(super) type Evicted = SmallVec<[Arc<Line>; 4]>;
 
-/// The buffer in which a line ends its life.
+/// A line's retention class, which selects the buffer it is finally evicted from.
 #[derive(Clone, Copy, PartialEq)]
-enum Class {
+enum RetentionClass {
     Request,
     ServerError,
     ClientError,
@@ -34,7 +34,7 @@ enum Class {
     Event,
 }
 
-impl Class {
+impl RetentionClass {
     const ALL: [Self; 6] = [
         Self::Request,
         Self::ServerError,
@@ -85,7 +85,7 @@ impl Class {
                 .is_none_or(|pattern| statuses.any(|status| pattern.matches(&status.to_string())))
         };
         let allows_fast = filter.min_latency.is_none_or(|min| min < SLOW);
-        let [_namespace, _route, module, ..] = &filter.texts;
+        let [_namespace, _route, module, ..] = &filter.strings;
         match self {
             Self::Message => true,
             _ if filter.level > Level::Info || module.is_some() => false,
@@ -102,9 +102,9 @@ impl Class {
 struct Buffer {
     lines: VecDeque<Arc<Line>>,
     bytes: usize,
-    /// The time of the newest line of this class that is gone.
+    /// The timestamp of the newest evicted line of this class.
     evicted_until: Option<SystemTime>,
-    /// The same for messages with a status or a latency. Other messages never match such filters.
+    /// Like `evicted_until`, but only for messages with a status or latency. Other messages never match filters on those fields.
     outcomes_evicted_until: Option<SystemTime>,
 }
 
@@ -118,31 +118,31 @@ fn has_outcome(line: &Line) -> bool {
     }
 }
 
-/// One buffer for each [`Class`].
+/// One buffer for each [`RetentionClass`].
 #[derive(Default)]
-pub(super) struct Buffers([Buffer; Class::ALL.len()]);
+pub(super) struct Buffers([Buffer; RetentionClass::ALL.len()]);
 
 impl Buffers {
     pub(super) fn push(&mut self, line: Arc<Line>) -> Evicted {
         let class = match line.source {
-            Origin::Access => Class::Request,
-            Origin::Gateway | Origin::Module => Class::from_line(&line),
+            Origin::Access => RetentionClass::Request,
+            Origin::Gateway | Origin::Module => RetentionClass::from_line(&line),
         };
         let mut evicted = Evicted::new();
         self.push_to(class, line, &mut evicted);
         evicted
     }
 
-    fn push_to(&mut self, class: Class, line: Arc<Line>, evicted: &mut Evicted) {
+    fn push_to(&mut self, class: RetentionClass, line: Arc<Line>, evicted: &mut Evicted) {
         let buffer = &mut self.0[class as usize];
-        buffer.bytes += line.weight();
+        buffer.bytes += line.memory_size();
         buffer.lines.push_back(line);
         while let Some(oldest) = self.pop_excess(class) {
-            let own_class = Class::from_line(&oldest);
+            let own_class = RetentionClass::from_line(&oldest);
             if own_class == class {
                 let buffer = &mut self.0[class as usize];
                 buffer.evicted_until = Some(oldest.time).max(buffer.evicted_until);
-                if class == Class::Message && has_outcome(&oldest) {
+                if class == RetentionClass::Message && has_outcome(&oldest) {
                     buffer.outcomes_evicted_until = buffer.evicted_until;
                 }
                 evicted.push(oldest);
@@ -153,19 +153,19 @@ impl Buffers {
     }
 
     /// Removes the oldest line of a buffer that is over its limits.
-    fn pop_excess(&mut self, class: Class) -> Option<Arc<Line>> {
+    fn pop_excess(&mut self, class: RetentionClass) -> Option<Arc<Line>> {
         let buffer = &mut self.0[class as usize];
-        let fits = match class {
-            Class::Request | Class::Message => {
+        let within_limits = match class {
+            RetentionClass::Request | RetentionClass::Message => {
                 buffer.lines.len() <= MAX_LINES && buffer.bytes <= MAX_BYTES
             }
             _ => buffer.lines.len() <= SMALL_MAX_LINES && buffer.bytes <= SMALL_MAX_BYTES,
         };
-        if fits {
+        if within_limits {
             return None;
         }
         let oldest = buffer.lines.pop_front()?;
-        buffer.bytes -= oldest.weight();
+        buffer.bytes -= oldest.memory_size();
         Some(oldest)
     }
 
@@ -196,13 +196,15 @@ impl Buffers {
     }
 
     pub(super) fn evicted_until(&self, filter: &Filter) -> Option<SystemTime> {
-        let classes = Class::ALL
+        let classes = RetentionClass::ALL
             .into_iter()
             .filter(|class| class.may_match(filter));
         let needs_outcome = filter.status.is_some() || filter.min_latency.is_some();
         let until = classes
             .filter_map(|class| match class {
-                Class::Message if needs_outcome => self.0[class as usize].outcomes_evicted_until,
+                RetentionClass::Message if needs_outcome => {
+                    self.0[class as usize].outcomes_evicted_until
+                }
                 _ => self.0[class as usize].evicted_until,
             })
             .max()?;

@@ -1,7 +1,7 @@
 //! Writes the fields of tracing events and access records as JSON.
 
 use super::json::{FILTER_FIELDS, FieldPositions, escape, quote};
-use crate::secrecy::EventSecrets;
+use crate::redaction::EventRedactor;
 use dgate_core::layer::trace::access::{AccessRecord, Value};
 use dgate_core::layer::trace::policy;
 use std::fmt::{self, Write as _};
@@ -11,8 +11,8 @@ use tracing::field::{Field, Visit};
 /// Maximum length of a field in bytes. Longer ones are truncated, so that a single line cannot displace all others.
 const MAX_FIELD_BYTES: usize = 16 << 10;
 
-/// The fields of an access record, as the layer writes those of an event.
-pub(crate) fn fields_of(record: &AccessRecord) -> String {
+/// Formats an access record's fields in the same JSON form as an event's fields.
+pub(crate) fn access_record_json(record: &AccessRecord) -> String {
     let mut fields = Fields::default();
     fields.string("message", AccessRecord::MESSAGE);
     record.fields(&mut |name: &'static str, value: Value<'_>| match value {
@@ -34,7 +34,7 @@ pub(crate) struct Fields {
     pub(crate) positions: FieldPositions,
     /// The target of the event.
     pub(crate) target: &'static str,
-    pub(crate) secrets: Option<EventSecrets>,
+    pub(crate) secrets: Option<EventRedactor>,
 }
 
 impl Fields {
@@ -84,13 +84,13 @@ impl Fields {
             self.positions.path = self.range_from(from);
         }
         if let Some(index) = filter_index(field)
-            && (field == "service" || self.positions.texts[index].is_empty())
+            && (field == "service" || self.positions.strings[index].is_empty())
         {
-            self.positions.texts[index] = self.range_from(from);
+            self.positions.strings[index] = self.range_from(from);
         }
     }
 
-    /// The position of the last value. Beyond 4 GiB it is empty, so no filter finds the field.
+    /// Returns the byte range of the value just written. Beyond 4 GiB the range is empty, so no filter matches the field.
     fn range_from(&self, from: usize) -> Range<u32> {
         match (u32::try_from(from), u32::try_from(self.text.len())) {
             (Ok(from), Ok(end)) => from..end,
@@ -101,7 +101,7 @@ impl Fields {
 
 /// The index in [`FILTER_FIELDS`] of the filter that reads this field.
 fn filter_index(field: &str) -> Option<usize> {
-    // The lines about endpoints name their service as `upstream`.
+    // Endpoint events record their service in the `upstream` field.
     let filter = if field == "upstream" {
         "service"
     } else {
@@ -160,7 +160,7 @@ struct TruncatingWriter<'a> {
 }
 
 impl<'a> TruncatingWriter<'a> {
-    /// Writes a value as a JSON string, with a note if it was cut.
+    /// Writes a value as a JSON string, with a notice if it was truncated.
     fn quote(out: &'a mut String, value: impl fmt::Display) {
         out.push('"');
         let mut writer = Self {
@@ -178,13 +178,13 @@ impl<'a> TruncatingWriter<'a> {
 
 impl fmt::Write for TruncatingWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let fits = text.floor_char_boundary(self.remaining);
-        escape(self.out, &text[..fits]);
-        if fits < text.len() {
+        let length = text.floor_char_boundary(self.remaining);
+        escape(self.out, &text[..length]);
+        if length < text.len() {
             self.remaining = 0;
-            self.omitted += text.len() - fits;
+            self.omitted += text.len() - length;
         } else {
-            self.remaining -= fits;
+            self.remaining -= length;
         }
         Ok(())
     }

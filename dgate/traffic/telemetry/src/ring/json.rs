@@ -1,8 +1,8 @@
-//! Writes the parts of JSON that all log lines in memory have in common.
+//! JSON string escaping for in-memory log lines, and the field offsets that let filters avoid parsing them.
 
 use std::ops::Range;
 
-/// The fields that filters compare with a text.
+/// The fields that log filters match by string equality.
 pub(crate) const FILTER_FIELDS: [&str; 7] = [
     "namespace",
     "route",
@@ -13,11 +13,11 @@ pub(crate) const FILTER_FIELDS: [&str; 7] = [
     "service",
 ];
 
-/// The positions of JSON values in the text of a line. An empty range means that there is none.
+/// The byte ranges of filterable values in a line's JSON. An empty range means that the field is absent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FieldPositions {
     /// In the order of [`FILTER_FIELDS`].
-    pub(crate) texts: [Range<u32>; FILTER_FIELDS.len()],
+    pub(crate) strings: [Range<u32>; FILTER_FIELDS.len()],
     pub(crate) status: Range<u32>,
     pub(crate) latency: Range<u32>,
     pub(crate) client: Range<u32>,

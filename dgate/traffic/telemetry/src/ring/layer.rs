@@ -2,8 +2,8 @@
 
 use super::fields::Fields;
 use super::json::FieldPositions;
+use crate::redaction::EventRedactor;
 use crate::ring::{Line, LogRing, Origin};
-use crate::secrecy::EventSecrets;
 use dgate_api::messages::Level;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
@@ -15,9 +15,9 @@ use tracing_subscriber::layer::Context;
 pub struct LogLayer(Box<dyn Fn(Line) + Send + Sync>);
 
 impl LogLayer {
-    /// A layer that passes its lines to `keep`.
-    pub(crate) fn new(keep: impl Fn(Line) + Send + Sync + 'static) -> Self {
-        Self(Box::new(keep))
+    /// A layer that passes its lines to `sink`.
+    pub(crate) fn new(sink: impl Fn(Line) + Send + Sync + 'static) -> Self {
+        Self(Box::new(sink))
     }
 }
 
@@ -48,7 +48,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             text: String::with_capacity(384),
             positions: FieldPositions::default(),
             target: meta.target(),
-            secrets: EventSecrets::from_event(event),
+            secrets: EventRedactor::from_event(event),
         };
         event.record(&mut fields);
         (self.0)(Line::new(level, source, fields.text, fields.positions));

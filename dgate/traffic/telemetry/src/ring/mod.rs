@@ -2,7 +2,7 @@
 //!
 //! A tracing layer (`LogRing::layer`, feature `logging`) fills the ring.
 
-// Without the layer, nothing fills it.
+// Without the `logging` feature, nothing writes to the ring buffer.
 #![cfg_attr(not(feature = "logging"), allow(dead_code))]
 
 mod buffers;
@@ -35,7 +35,7 @@ const MAX_LINES: usize = 5_000;
 const MAX_BYTES: usize = 2 << 20;
 /// Size of a line without its text.
 const OVERHEAD: usize = size_of::<Line>() + 2 * size_of::<usize>();
-/// Maximum number of lines that wait for a reader. This is a tenth of a second at ten thousand requests per second.
+/// Maximum number of lines queued per reader, enough for 100 ms at 10,000 requests per second.
 const MAX_WAITING_LINES: usize = 1024;
 /// Maximum number of readers, because each may hold `MAX_WAITING_LINES` lines.
 const MAX_FOLLOWERS: usize = 64;
@@ -54,9 +54,9 @@ struct Inner {
     next: u64,
     buffers: Buffers,
     followers: Vec<Follower>,
-    /// Returns the number of lines that the log itself has dropped.
+    /// Returns the number of lines that the logging pipeline has dropped.
     unwritten: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
-    /// Adds the lines that are still on their way.
+    /// Flushes queued lines into the ring buffer.
     collect: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
@@ -78,7 +78,7 @@ impl Origin {
     }
 }
 
-/// A line of the log.
+/// A stored log line.
 #[derive(Debug)]
 pub struct Line {
     number: u64,
@@ -133,14 +133,14 @@ impl Line {
         let fields: &str = match &self.content {
             Content::Json(fields, _) => fields,
             #[cfg(feature = "logging")]
-            Content::Access(record) => &fields::fields_of(record),
+            Content::Access(record) => &fields::access_record_json(record),
         };
         let comma = if fields.is_empty() { "" } else { "," };
         format!(r#"{{"time":"{time}","level":"{level}","kind":"{kind}"{comma}{fields}}}"#)
     }
 
-    /// The memory of the line in bytes.
-    pub(crate) fn weight(&self) -> usize {
+    /// The line's memory usage in bytes.
+    pub(crate) fn memory_size(&self) -> usize {
         match &self.content {
             Content::Json(fields, _) => fields.len() + size_of::<FieldPositions>() + OVERHEAD,
             #[cfg(feature = "logging")]
@@ -149,18 +149,18 @@ impl Line {
     }
 }
 
-/// Selects lines.
+/// The criteria of a log query.
 #[derive(Clone, Debug)]
 pub struct Filter {
     /// In the order of [`FILTER_FIELDS`].
-    texts: [Option<FilterValue>; FILTER_FIELDS.len()],
+    strings: [Option<FilterValue>; FILTER_FIELDS.len()],
     status: Option<StatusPattern>,
     min_latency: Option<Duration>,
     client: Option<ClientNetwork>,
     path_prefix: Option<FilterValue>,
     level: Level,
     since: Option<SystemTime>,
-    /// The only namespaces that the reader sees. Lines without one may be about any.
+    /// The namespaces that the reader is restricted to. Lines without a namespace are then hidden, because they may concern any namespace.
     visible: Option<BTreeSet<String>>,
 }
 
@@ -168,7 +168,7 @@ pub struct Filter {
 #[derive(Clone, Debug)]
 struct FilterValue {
     text: String,
-    /// The same as a JSON string, to compare with the text of lines.
+    /// The value as a JSON string, for direct comparison with stored lines.
     json: String,
 }
 
@@ -185,7 +185,7 @@ impl FilterValue {
 
 impl Filter {
     pub fn new(query: &LogQuery) -> Self {
-        let texts = [
+        let strings = [
             &query.namespace,
             &query.route,
             &query.module,
@@ -195,7 +195,7 @@ impl Filter {
             &query.service,
         ];
         Self {
-            texts: texts.map(|text| text.as_deref().map(FilterValue::new)),
+            strings: strings.map(|text| text.as_deref().map(FilterValue::new)),
             status: query.status.clone(),
             client: query.client,
             path_prefix: query.path.as_deref().map(FilterValue::new),
@@ -210,7 +210,7 @@ impl Filter {
         Self { visible, ..self }
     }
 
-    /// Leaves out the lines before a time.
+    /// Excludes lines older than `since`.
     pub fn since(self, since: Option<SystemTime>) -> Self {
         Self { since, ..self }
     }
@@ -238,7 +238,7 @@ impl Filter {
             let value = fields.get(range.start as usize..range.end as usize);
             value.unwrap_or_default()
         };
-        for (expected, range) in self.texts.iter().zip(&positions.texts) {
+        for (expected, range) in self.strings.iter().zip(&positions.strings) {
             if let Some(expected) = expected
                 && expected.json != value(range)
             {
@@ -267,8 +267,8 @@ impl Filter {
         {
             return false;
         }
-        // The name of a namespace needs no escapes.
-        let namespace = value(&positions.texts[0]).trim_matches('"');
+        // Namespace names never contain escape sequences.
+        let namespace = value(&positions.strings[0]).trim_matches('"');
         self.is_visible(namespace.as_bytes())
     }
 
@@ -283,7 +283,7 @@ impl Filter {
             record.raw(Text::Consumer),
             record.raw(Text::Service),
         ];
-        for (expected, value) in self.texts.iter().zip(values) {
+        for (expected, value) in self.strings.iter().zip(values) {
             if let Some(expected) = expected
                 && value != Some(expected.text.as_bytes())
             {
@@ -317,28 +317,28 @@ impl Filter {
     }
 }
 
-// For inner crates only.
+// Used by `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl LogRing {
-    /// Sets the function that counts the lines that the log itself has dropped.
+    /// Sets the callback that counts the lines dropped by the logging pipeline.
     #[cfg(feature = "logging")]
-    pub(crate) fn count_unwritten(&self, count: impl Fn() -> u64 + Send + Sync + 'static) {
+    pub(crate) fn set_dropped_counter(&self, count: impl Fn() -> u64 + Send + Sync + 'static) {
         self.0.lock().unwritten = Some(Arc::new(count));
     }
 
-    /// The number of lines that the log itself has dropped, if it is known.
+    /// Returns the number of lines dropped by the logging pipeline, if known.
     pub fn unwritten(&self) -> Option<u64> {
         let count = self.0.lock().unwritten.clone();
         count.map(|count| count())
     }
 
-    /// Sets the function that adds the lines that are still on their way, so that a reader finds all earlier requests.
+    /// Sets the callback that flushes queued lines before each read, so that readers see all completed requests.
     #[cfg(feature = "logging")]
-    pub(crate) fn before_reading(&self, collect: impl Fn() + Send + Sync + 'static) {
+    pub(crate) fn set_flush_callback(&self, collect: impl Fn() + Send + Sync + 'static) {
         self.0.lock().collect = Some(Arc::new(collect));
     }
 
-    /// Adds the lines that are still on their way.
+    /// Flushes queued lines into the ring buffer.
     pub fn collect(&self) {
         let collect = self.0.lock().collect.clone();
         if let Some(collect) = collect {
@@ -447,9 +447,9 @@ impl Follower {
     }
 }
 
-/// The receiving end of a reader: earlier lines first, then new ones.
+/// A log subscription that yields recent lines followed by new ones.
 pub struct Tail {
-    /// Newest first.
+    /// The lines stored before the subscription began, newest first.
     before: Vec<Arc<Line>>,
     receiver: mpsc::Receiver<Arc<Line>>,
     lost: Arc<AtomicU64>,
@@ -512,7 +512,7 @@ mod tests {
         }
         assert_eq!(
             count(&ring),
-            MAX_BYTES / line(Origin::Module, &long).weight()
+            MAX_BYTES / line(Origin::Module, &long).memory_size()
         );
     }
 

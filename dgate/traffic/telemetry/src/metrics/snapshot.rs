@@ -1,4 +1,4 @@
-//! The values of all series at one time, for the export by OTLP.
+//! Takes a snapshot of all metric series for OTLP export.
 
 use super::recorder::Value;
 use super::text::DURATION;
@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A metric with its series.
-pub(crate) struct Reading {
+pub(crate) struct MetricSnapshot {
     pub(crate) help: String,
-    /// Whether it is a metric of the gateway, and not one of a program or its plugins.
+    /// Whether DGate defines the metric, rather than the application or a plugin.
     pub(crate) is_built_in: bool,
     pub(crate) series: Vec<(Key, Sample)>,
 }
@@ -19,7 +19,7 @@ pub(crate) struct Reading {
 /// The value of a series.
 pub(crate) enum Sample {
     Counter(u64),
-    /// A counter with fractions, such as one of seconds.
+    /// A floating-point counter, such as a total number of seconds.
     Total(f64),
     Gauge(f64),
     Histogram {
@@ -30,8 +30,8 @@ pub(crate) enum Sample {
     },
 }
 
-/// All metrics by name. This takes a while with thousands of routes. `publish` sets the values that requests do not set.
-pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, Reading> {
+/// Returns all metrics by name, which can be slow with thousands of routes. `publish` updates the metrics that are computed at scrape time.
+pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, MetricSnapshot> {
     let mut all = BTreeMap::new();
     let Some(Metrics(Some(installed))) = Metrics::installed() else {
         return all;
@@ -39,7 +39,7 @@ pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, Reading> {
     let _scraping = installed.scraping.lock();
     publish();
     for (key, value) in installed.recorder.scrape() {
-        // The export has the same durations with more labels.
+        // OTLP uses a separate request duration histogram with additional labels.
         let name = match key.name() {
             DURATION => continue,
             EXPORTED_DURATION => DURATION,
@@ -60,18 +60,18 @@ pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, Reading> {
                 }
             }
         };
-        let reading = all.entry(name.to_owned()).or_insert_with(|| {
+        let snapshot = all.entry(name.to_owned()).or_insert_with(|| {
             let custom_help = installed.recorder.help(key.name());
             let help = built_in
                 .map(|metric| metric.help)
                 .or(custom_help.as_deref());
-            Reading {
+            MetricSnapshot {
                 help: help.unwrap_or_default().to_owned(),
                 is_built_in: built_in.is_some(),
                 series: Vec::new(),
             }
         });
-        reading.series.push((key, sample));
+        snapshot.series.push((key, sample));
     }
     all
 }

@@ -1,4 +1,4 @@
-//! Decides whose [secrets](dgate_core::internal::secrets) are removed from the fields of an event.
+//! Redacts [secrets](dgate_core::internal::secrets) from log events, using the event's namespace and target to select which secrets apply.
 
 use dgate_core::internal::secrets::{self, Scope};
 use std::borrow::Cow;
@@ -6,7 +6,7 @@ use std::fmt;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-/// The fields by which readers find a line, and which decide who may read it. No secret may change them.
+/// Fields that are never redacted, because log filtering and access control depend on them.
 const IDENTIFIERS: [&str; 7] = [
     "namespace",
     "route",
@@ -17,20 +17,20 @@ const IDENTIFIERS: [&str; 7] = [
     "error.kind",
 ];
 
-/// The fields that a client chooses.
-const OF_CLIENTS: [&str; 4] = ["method", "path", "consumer", "model"];
+/// Fields with client-controlled values.
+const CLIENT_CONTROLLED_FIELDS: [&str; 4] = ["method", "path", "consumer", "model"];
 
 /// The target of the lines that modules write.
-const OF_MODULES: &str = "dgate::module";
+const MODULE_TARGET: &str = "dgate::module";
 
-/// The origin of an event.
-pub(crate) struct EventSecrets {
+/// Redacts one event's fields according to its namespace and target.
+pub(crate) struct EventRedactor {
     namespace: Option<String>,
     target: &'static str,
 }
 
-impl EventSecrets {
-    /// `None` if there are no secrets.
+impl EventRedactor {
+    /// Returns `None` if no secrets are registered.
     pub(crate) fn from_event(event: &Event<'_>) -> Option<Self> {
         if !secrets::exist() {
             return None;
@@ -48,7 +48,7 @@ impl EventSecrets {
             return Cow::Borrowed(text);
         }
         let mut scope = self.scope();
-        if self.target == OF_MODULES || OF_CLIENTS.contains(&field) {
+        if self.target == MODULE_TARGET || CLIENT_CONTROLLED_FIELDS.contains(&field) {
             scope = scope.without_global_plugins();
         }
         secrets::hide(text, scope)
@@ -58,10 +58,10 @@ impl EventSecrets {
         if let Some(namespace) = &self.namespace {
             return Scope::Namespace(namespace);
         }
-        // A team must not be able to blank out the audit log by the choice of a secret.
-        let is_of_gateway =
+        // A team must not be able to censor the audit log by choosing a secret that matches its text.
+        let is_gateway_event =
             self.target.starts_with("dgate::") && !self.target.starts_with("dgate::plugin");
-        if is_of_gateway {
+        if is_gateway_event {
             Scope::Gateway
         } else {
             Scope::Unknown
@@ -69,7 +69,7 @@ impl EventSecrets {
     }
 }
 
-impl Visit for EventSecrets {
+impl Visit for EventRedactor {
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "namespace" && !value.is_empty() {
             self.namespace = Some(value.to_owned());
