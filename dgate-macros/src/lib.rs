@@ -61,7 +61,7 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     let guard = has_method("guard").then(|| format_ident!("GUARD"));
     if errors.0.is_none() && hooks.is_empty() && guard.is_none() && !has_method("layer") {
         let detail = format!(
-            "a plugin has a guard, a hook or a layer: write one of guard, {}, layer",
+            "a plugin needs a guard, a hook or a layer: implement one of guard, {}, layer",
             HOOKS.join(", ")
         );
         errors.add(&block.self_ty, &detail);
@@ -144,13 +144,13 @@ impl Errors {
                 }) = &constant.expr
                     && !is_valid_name(&name.value())
                 {
-                    self.add(name, "the name of a plugin may have lower-case letters, digits and dashes, such as `my-plugin`");
+                    self.add(name, "a plugin name may contain only lower-case letters, digits and dashes, such as `my-plugin`");
                 }
             }
             ImplItem::Fn(method)
                 if method.sig.ident == "guard" && method.sig.asyncness.is_some() =>
             {
-                self.add(&method.sig.asyncness, "a guard does not wait: write `fn guard`, or the hook `async fn request_modifier`");
+                self.add(&method.sig.asyncness, "a guard must be synchronous: write `fn guard`, or the hook `async fn request_modifier`");
             }
             ImplItem::Fn(method) => {
                 let name = method.sig.ident.to_string();
@@ -177,7 +177,7 @@ impl Errors {
             Some(FnArg::Receiver(this))
                 if this.mutability.is_some() || this.reference.is_none() =>
             {
-                self.add(this, "a hook takes `&self`, since requests run at the same time: keep what changes in atomics or behind a lock");
+                self.add(this, "a hook takes `&self`, because requests run concurrently: keep mutable state in atomics or behind a lock");
             }
             Some(FnArg::Receiver(_)) => {}
             _ => self.add(&hook.ident, "a hook takes `&self`"),

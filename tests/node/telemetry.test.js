@@ -130,7 +130,7 @@ describe("telemetry", { skip, concurrency: 3 }, () => {
       const otlp = { endpoint: otel.url(protocol), protocol, signals: ["traces"], timeout: "2s" };
       const dgate = await gateway(t, { otlp });
       await dgate.get("/orders/1", SAMPLED);
-      await dgate.logs(/export of telemetry works again/);
+      await dgate.logs(/telemetry export has recovered/);
       const [first, second, third] = await until("three attempts", () => otel.exports[2] && otel.exports);
       assert.ok(second.time - first.time >= 1);
       assert.deepEqual(third.items, first.items);
@@ -257,7 +257,7 @@ describe("telemetry", { skip, concurrency: 3 }, () => {
     });
     assert.match(await dgate.get("/orders/1"), /^00-/);
     assert.equal(await dgate.stop(), 0);
-    const { dropped: left } = JSON.parse(dgate.log.find((line) => /ends with unsent telemetry.*"logs"/.test(line)));
+    const { dropped: left } = JSON.parse(dgate.log.find((line) => /stopped with unsent telemetry.*"logs"/.test(line)));
     assert.ok(left > 50 && left < (9 << 20) / 30000 + 20, `${left}`);
   });
 

@@ -26,7 +26,7 @@ use dgate::{Admin, Builder, DGate};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use crate::client::{Reply, ask};
+use crate::client::{Reply, send_raw};
 
 /// A gateway on free loopback ports that stops on drop.
 pub struct TestGateway {
@@ -192,5 +192,5 @@ pub async fn call(
     for (name, value) in headers {
         request += &format!("{name}: {value}\r\n");
     }
-    ask(admin, request + "\r\n" + &body).await
+    send_raw(admin, request + "\r\n" + &body).await
 }

@@ -34,7 +34,7 @@ pub struct CommandOutput {
 }
 
 /// A temporary working directory, with the program and environment variables for commands that run in it.
-pub struct Place {
+pub struct TestDir {
     dir: TempDir,
     program: Option<PathBuf>,
     variables: Vec<(String, String)>,
@@ -44,7 +44,7 @@ pub struct Place {
 /// A running `dgate serve`. It is killed on drop.
 pub struct Process {
     child: Child,
-    place: Place,
+    dir: TestDir,
     log: Arc<Log>,
     proxy: SocketAddr,
     admin: SocketAddr,
@@ -57,7 +57,7 @@ struct Log {
     updated: Condvar,
 }
 
-impl Place {
+impl TestDir {
     /// Creates an empty directory.
     ///
     /// # Panics
@@ -98,7 +98,7 @@ impl Place {
     }
 
     /// Sets an environment variable.
-    pub fn variable(mut self, name: &str, value: &str) -> Self {
+    pub fn env(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
@@ -152,7 +152,7 @@ impl Place {
     /// # Panics
     /// With the output, if it does not start.
     pub fn serve(self, args: &[&str]) -> Process {
-        let mut process = self.begin(args);
+        let mut process = self.spawn_serve(args);
         process.proxy = process.logged_address("proxy listens");
         process.admin = process.logged_address("Admin API listens");
         process
@@ -164,7 +164,7 @@ impl Place {
     /// # Panics
     /// With the output, if it does not start.
     pub fn serve_on(self, proxy: SocketAddr, admin: SocketAddr) -> Process {
-        let mut process = self.begin(&[]);
+        let mut process = self.spawn_serve(&[]);
         process.proxy = proxy;
         process.admin = admin;
         let deadline = Instant::now() + PROCESS_TIMEOUT;
@@ -182,7 +182,7 @@ impl Place {
     }
 
     /// Runs `dgate serve` without waiting, for example if it is not expected to start.
-    pub fn begin(self, args: &[&str]) -> Process {
+    pub fn spawn_serve(self, args: &[&str]) -> Process {
         let all: Vec<&str> = ["serve"].iter().chain(args).copied().collect();
         self.start(&all)
     }
@@ -212,7 +212,7 @@ impl Place {
         });
         Process {
             child,
-            place: self,
+            dir: self,
             log,
             proxy: SocketAddr::from(([0, 0, 0, 0], 0)),
             admin: SocketAddr::from(([0, 0, 0, 0], 0)),
@@ -241,7 +241,7 @@ impl Place {
     }
 }
 
-impl Default for Place {
+impl Default for TestDir {
     fn default() -> Self {
         Self::new()
     }
@@ -252,7 +252,7 @@ impl Process {
     /// configuration does not set them.
     pub fn start(mut config: Value) -> Self {
         add_test_defaults(&mut config);
-        Place::new()
+        TestDir::new()
             .file("dgate.yaml", &config.to_string())
             .serve(&[])
     }
@@ -278,14 +278,14 @@ impl Process {
     }
 
     /// Returns the process's working directory.
-    pub fn place(&self) -> &Place {
-        &self.place
+    pub fn dir(&self) -> &TestDir {
+        &self.dir
     }
 
     /// Replaces `dgate.yaml` and sends SIGHUP.
     pub fn reload(&self, mut config: Value) {
         add_test_defaults(&mut config);
-        self.place.write("dgate.yaml", &config.to_string());
+        self.dir.write("dgate.yaml", &config.to_string());
         self.signal("HUP");
     }
 
@@ -324,10 +324,10 @@ impl Process {
     ///
     /// # Panics
     /// If the process cannot be killed.
-    pub fn kill(mut self) -> Place {
+    pub fn kill(mut self) -> TestDir {
         self.child.kill().expect("it is a child of this process");
         self.child.wait().expect("it is a child of this process");
-        std::mem::take(&mut self.place)
+        std::mem::take(&mut self.dir)
     }
 
     /// The log so far.
@@ -541,9 +541,9 @@ fn modified_time(path: &Path) -> Option<SystemTime> {
 }
 
 /// A port that is reserved against other tests. A gateway can still listen on it because of `SO_REUSEADDR`.
-pub struct Reserved(tokio::net::TcpSocket);
+pub struct ReservedPort(tokio::net::TcpSocket);
 
-impl Reserved {
+impl ReservedPort {
     /// Reserves a free port.
     ///
     /// # Panics

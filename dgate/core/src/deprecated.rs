@@ -32,6 +32,6 @@ impl Exchange {
     /// Notifies [`Self::client_left`] if the client has closed its sending side of the connection.
     #[deprecated(note = "a gateway does this itself; use `client_left` to learn the result")]
     pub fn check_client(&self) {
-        self.notice_closed_client();
+        self.detect_client_close();
     }
 }

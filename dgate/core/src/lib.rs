@@ -92,10 +92,10 @@ use recording::secrets;
 use recording::timeline;
 use sharing::buckets;
 pub use sharing::clock;
+pub use sharing::concurrency_limiter as places;
 pub use sharing::expiring;
 pub use sharing::handover;
 pub use sharing::log_limit;
-pub use sharing::places;
 pub use sharing::quota;
 pub use values::base64;
 #[cfg(feature = "json-schema")]

@@ -2,7 +2,7 @@
 
 use super::dgate;
 use crate::server::tls::client::Authority;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use rcgen::{KeyPair, PublicKeyData};
 use serde_json::json;
 
@@ -34,7 +34,7 @@ fn a_command_says_how_to_convert_each_format() {
         (&key.subject_public_key_info(), "openssl pkey -pubin"),
         (b"0 degrees in K\xf6ln", "save the file as UTF-8"),
     ] {
-        std::fs::write(process.place().path().join("file"), bytes).unwrap();
+        std::fs::write(process.dir().path().join("file"), bytes).unwrap();
         let args = [
             "put",
             "domain",
@@ -44,7 +44,7 @@ fn a_command_says_how_to_convert_each_format() {
             "--admin",
             &admin,
         ];
-        let message = process.place().run(&args).stderr;
+        let message = process.dir().run(&args).stderr;
         assert!(message.contains(advice), "{message}");
     }
     assert!(
@@ -57,7 +57,7 @@ fn a_command_says_how_to_convert_each_format() {
 #[test]
 fn each_file_of_a_configuration_gets_the_advice() {
     let listen = "127.0.0.1:0";
-    let peers = Reserved::any();
+    let peers = ReservedPort::any();
     let files = json!({"cert_file": "shop.pfx", "key_file": "shop.pfx"});
     let mut tls = files.clone();
     tls["listen"] = listen.into();
@@ -73,7 +73,7 @@ fn each_file_of_a_configuration_gets_the_advice() {
         config["version"] = 1.into();
         config["proxy"]["listen"] = listen.into();
         config["admin"]["listen"] = listen.into();
-        let dir = Place::new().file("dgate.yaml", &config.to_string());
+        let dir = TestDir::new().file("dgate.yaml", &config.to_string());
         std::fs::write(dir.path().join("shop.pfx"), PFX).unwrap();
         let output = dir.run(&["serve"]);
         let message = output.stdout + &output.stderr;

@@ -3,7 +3,7 @@
 use super::pebble::{Pebble, problem};
 use super::{AcmeFixture, wait_for_certificate};
 use crate::server::tls::client::{Authority, IssuedCert};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::{Value, json};
 
 fn domain(name: &str, pattern: &str, issued: &IssuedCert) -> Value {
@@ -21,7 +21,7 @@ async fn expired_certificates_give_way_to_a_valid_default_or_wildcard() {
     let own = Authority::new("own");
     let default = own.issue(&["shop.test", "old.test"]);
     let wildcard = own.issue(&["*.all.test"]);
-    let files = Place::new()
+    let files = TestDir::new()
         .file("cert", &default.cert)
         .file("key", &default.key);
     fixture.config["proxy"]["tls"]["cert_file"] = json!(files.path().join("cert"));

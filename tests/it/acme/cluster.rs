@@ -1,15 +1,15 @@
 //! Tests of ACME in a cluster: one node orders a certificate, and all nodes serve it.
 
 use super::{AcmeFixture, wait_for_certificate};
-use dgate_tests::process::{Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort};
 use serde_json::json;
 
 #[tokio::test]
 async fn a_follower_answers_the_challenge_and_a_late_node_gets_the_certificate() {
     let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
-    let ports = [(); 5].map(|()| Reserved::any());
+    let ports = [(); 5].map(|()| ReservedPort::any());
     let [leader_port, follower_port, late_port, leader_tls, late_tls] =
-        ports.each_ref().map(Reserved::addr);
+        ports.each_ref().map(ReservedPort::addr);
     let resources = fixture.config["resources"].take();
     let secret = "a secret of the test cluster";
     let other = |id: u64, tls, cluster| {

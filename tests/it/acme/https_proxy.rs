@@ -3,9 +3,9 @@
 use super::AcmeFixture;
 use crate::server::tls::client::Authority;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
-use dgate_tests::client::{ask, get};
+use dgate_tests::client::{get, send_raw};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use http::Response;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
@@ -84,12 +84,12 @@ impl Proxy {
     }
 
     fn serve(&self, config: &Value, variables: &[(&str, &str)]) -> Process {
-        let mut dir = Place::new()
+        let mut dir = TestDir::new()
             .file("dgate.yaml", &config.to_string())
             .file("far.pem", &self.ca)
-            .variable("SSL_CERT_FILE", "far.pem");
+            .env("SSL_CERT_FILE", "far.pem");
         for (name, value) in variables {
-            dir = dir.variable(name, value);
+            dir = dir.env(name, value);
         }
         dir.serve(&[])
     }
@@ -123,7 +123,7 @@ async fn the_authority_is_reached_through_a_proxy_with_a_password() {
 
 #[tokio::test]
 async fn errors_name_the_proxy_and_not_its_password() {
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     for (url, expected) in [
         (
             "http://ann:hunter2@ADDR".to_owned(),
@@ -161,7 +161,7 @@ async fn errors_name_the_proxy_and_not_its_password() {
 
 #[tokio::test]
 async fn loopback_and_the_hosts_of_no_proxy_are_reached_directly() {
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     for (host, variable, is_proxied) in [
         ("0.0.0.0", ("NO_PROXY", "10.0.0.0/8"), true),
         ("0.0.0.0", ("NO_PROXY", "corp.test, 0.0.0.0/8"), false),
@@ -207,7 +207,7 @@ fn config(resources: Value) -> Value {
 async fn services_do_not_use_the_proxy() {
     let upstream = TestUpstream::echo();
     let proxy = Proxy::start(upstream.addr(), None).await;
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     let config = config(proxy_to(format!(
         "https://0.0.0.0:{}",
         closed.addr().port()
@@ -264,7 +264,7 @@ async fn a_login_reaches_its_provider_through_the_proxy() {
         let head = format!(
             "GET {path} HTTP/1.1\r\nHost: localhost\r\nAccept: text/html\r\nCookie: {cookie}\r\n\r\n"
         );
-        ask(gateway.addr(), head).await
+        send_raw(gateway.addr(), head).await
     };
     let redirect = open("/", "a=b").await;
     let (_, query) = redirect

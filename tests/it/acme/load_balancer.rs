@@ -1,7 +1,7 @@
 //! Challenges that pass a load balancer with the PROXY protocol.
 
 use super::AcmeFixture;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use serde_json::json;
 use std::net::SocketAddr;
 use tokio::io::{AsyncWriteExt, copy_bidirectional};
@@ -21,7 +21,7 @@ async fn relay(listener: TcpListener, gateway: SocketAddr) {
 /// Returns the number of orders needed to obtain the certificate.
 async fn order(reaches_http: bool) -> usize {
     let mut fixture = AcmeFixture::with(json!(["shop.test"]), reaches_http, json!({})).await;
-    let behind = [Reserved::any(), Reserved::any()];
+    let behind = [ReservedPort::any(), ReservedPort::any()];
     for (front, back) in fixture.ports.iter().zip(&behind) {
         let listener = TcpListener::bind(front.addr()).await.unwrap();
         tokio::spawn(relay(listener, back.addr()));

@@ -2,7 +2,7 @@
 
 use super::{AcmeFixture, dgate, wait_for_certificate};
 use crate::server::tls::client::Authority;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use serde_json::{Value, json};
 
 fn root(fixture: &AcmeFixture) -> String {
@@ -69,8 +69,8 @@ async fn a_restore_brings_the_root_and_names_of_the_new_gateway_follow_it() {
 #[tokio::test]
 async fn all_nodes_have_one_root() {
     let mut fixture = AcmeFixture::new(json!(["a.localhost", "b.localhost", "c.localhost"])).await;
-    let ports = [(); 3].map(|()| Reserved::any());
-    let leader = fixture.start_as_follower(ports.each_ref().map(Reserved::addr));
+    let ports = [(); 3].map(|()| ReservedPort::any());
+    let leader = fixture.start_as_follower(ports.each_ref().map(ReservedPort::addr));
     leader.wait_for_line("made a local certificate");
     let root = dgate(&leader, &["certificate", "root"]).stdout;
     for address in [ports[2].addr(), fixture.ports[1].addr()] {

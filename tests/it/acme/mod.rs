@@ -20,7 +20,7 @@ mod wildcards;
 use crate::server::tls::client::{Client, IssuedCert, trusting};
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{CommandOutput, Place, Process, Reserved};
+use dgate_tests::process::{CommandOutput, Process, ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use pebble::Pebble;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ struct AcmeFixture {
     config: Value,
     process: Option<Process>,
     /// The HTTP port, the HTTPS port, and a port without a listener.
-    ports: [Reserved; 3],
+    ports: [ReservedPort; 3],
     _upstream: TestUpstream,
 }
 
@@ -45,9 +45,9 @@ impl AcmeFixture {
 
     /// Like `new`, with Pebble settings. If `reaches_http` is false, the CA can reach only the HTTPS port.
     async fn with(patterns: Value, reaches_http: bool, settings: Value) -> Self {
-        let ports = [(); 3].map(|()| Reserved::any());
+        let ports = [(); 3].map(|()| ReservedPort::any());
         let upstream = TestUpstream::echo();
-        let [http, tls, closed] = ports.each_ref().map(Reserved::addr);
+        let [http, tls, closed] = ports.each_ref().map(ReservedPort::addr);
         let pebble = Pebble::start(
             if reaches_http { http } else { closed }.port(),
             tls.port(),
@@ -74,7 +74,7 @@ impl AcmeFixture {
 
     /// Starts the gateway, or kills it and starts it again.
     fn start(&mut self) {
-        let dir = self.process.take().map_or_else(Place::new, Process::kill);
+        let dir = self.process.take().map_or_else(TestDir::new, Process::kill);
         self.process = Some(dir.file("dgate.yaml", &self.config.to_string()).serve(&[]));
     }
 
@@ -106,9 +106,7 @@ impl AcmeFixture {
 
     /// Makes a backup, starts with an empty storage, and restores the backup.
     fn move_by_backup(&mut self) {
-        self.process()
-            .place()
-            .write("phrase", "open sesame, please");
+        self.process().dir().write("phrase", "open sesame, please");
         let phrase = ["--passphrase-file", "phrase"];
         dgate(
             self.process(),
@@ -196,7 +194,7 @@ async fn wait_for_certificate(
 /// Runs a client command against a gateway, and expects it to succeed.
 fn dgate(process: &Process, args: &[&str]) -> CommandOutput {
     let admin = format!("http://{}", process.admin_addr());
-    let output = process.place().run(&[args, &["--admin", &admin]].concat());
+    let output = process.dir().run(&[args, &["--admin", &admin]].concat());
     assert_eq!(output.code, Some(0), "{output:?}");
     output
 }

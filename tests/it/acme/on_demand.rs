@@ -5,7 +5,7 @@ use super::{AcmeFixture, dgate};
 use crate::server::tls::client::{Authority, Client};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -273,8 +273,8 @@ async fn a_restored_gateway_serves_without_the_authority() {
 #[tokio::test]
 async fn a_handshake_at_a_follower_gets_its_certificate_from_the_leader() {
     let mut fixture = with_collection(&["customer.test"]).await;
-    let ports = [(); 3].map(|()| Reserved::any());
-    let leader = fixture.start_as_follower(ports.each_ref().map(Reserved::addr));
+    let ports = [(); 3].map(|()| ReservedPort::any());
+    let leader = fixture.start_as_follower(ports.each_ref().map(ReservedPort::addr));
     wait_for_status(&fixture, "document/default/domains/customer.test", 200).await;
     let first = visit(&fixture, "customer.test").await.unwrap().shown;
     leader.wait_for_line("got a certificate");

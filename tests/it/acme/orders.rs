@@ -3,8 +3,8 @@
 use super::pebble::{ACCOUNT, Pebble, problem};
 use super::{AcmeFixture, dgate, wait_for_certificate};
 use crate::server::tls::client::{Authority, Client, trusting};
-use dgate_tests::client::{ask, get};
-use dgate_tests::process::Place;
+use dgate_tests::client::{get, send_raw};
+use dgate_tests::process::TestDir;
 use http::Response;
 use serde_json::{Value, json};
 
@@ -133,9 +133,12 @@ async fn challenges_pass_redirects_and_client_certificates_and_nothing_else_does
         .unwrap();
         assert!(client.get("shop.test").await.is_err());
         let request = "GET /.well-known/acme-challenge/a HTTP/1.1\r\nHost: shop.test\r\n\r\n";
-        assert_eq!(ask(fixture.process().addr(), request).await.status, 421);
+        assert_eq!(
+            send_raw(fixture.process().addr(), request).await.status,
+            421
+        );
         let other = request.replace("/a ", "/../../a ");
-        assert_eq!(ask(fixture.process().addr(), other).await.status, 308);
+        assert_eq!(send_raw(fixture.process().addr(), other).await.status, 308);
     }
 }
 
@@ -287,7 +290,7 @@ async fn keys_leave_the_gateway_only_in_a_backup() {
     let mut fixture = AcmeFixture::new(json!(["shop.test"])).await;
     fixture.start();
     let first = fixture.wait_for_certificate("shop.test").await;
-    let dir = fixture.process().place();
+    let dir = fixture.process().dir();
     dir.write("phrase", "open sesame, please");
     let with_phrase = |fixture: &AcmeFixture, args: &[&str]| {
         dgate(
@@ -383,7 +386,7 @@ fn check_names_the_field_of_each_mistake() {
         let text = format!(
             "version: 1\nproxy:\n  tls:\n    listen: ':8443'\n    acme: {acme}\n{storage}\n"
         );
-        let output = Place::new()
+        let output = TestDir::new()
             .file("dgate.yaml", &text)
             .run(&["check", "dgate.yaml"]);
         let said = output.stdout + &output.stderr;

@@ -6,7 +6,7 @@ use data_encoding::BASE64URL_NOPAD;
 use dgate::upstream::{Fetcher, TlsConfig};
 use dgate::{Body, Upstream};
 use dgate_tests::client::{DEADLINE, poll_until};
-use dgate_tests::process::{Place, Reserved};
+use dgate_tests::process::{ReservedPort, TestDir};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -47,7 +47,7 @@ pub(super) struct Pebble {
     pub(super) names: SocketAddr,
     script: Arc<Mutex<Script>>,
     children: Vec<Child>,
-    resources: (Place, TestUpstream, [Reserved; 4]),
+    resources: (TestDir, TestUpstream, [ReservedPort; 4]),
 }
 
 /// Builds an ACME error response.
@@ -63,7 +63,7 @@ impl Pebble {
     /// Starts Pebble, which validates challenges on these ports. `settings` contains configuration fields and `PEBBLE_*` environment variables.
     pub(super) async fn start(http: u16, tls: u16, settings: Value) -> Self {
         let https = Authority::new("HTTPS of Pebble");
-        let ports = [(); 4].map(|()| Reserved::any());
+        let ports = [(); 4].map(|()| ReservedPort::any());
         let [api, management, dns, names] = ports.each_ref().map(|port| port.addr().to_string());
         let own = https.issue(&["127.0.0.1"]);
         let mut config = json!({"listenAddress": api, "managementListenAddress": management, "httpPort": http, "tlsPort": tls,
@@ -77,7 +77,7 @@ impl Pebble {
             };
             target[name] = value.clone();
         }
-        let dir = Place::new()
+        let dir = TestDir::new()
             .file("own.pem", &own.cert)
             .file("own.key", &own.key)
             .file("ca.pem", &https.pem())

@@ -5,7 +5,7 @@ use super::*;
 fn with_passphrase(fixture: &AcmeFixture, args: &[&str]) -> CommandOutput {
     fixture
         .process()
-        .place()
+        .dir()
         .write("phrase", "open sesame, please");
     dgate(
         fixture.process(),

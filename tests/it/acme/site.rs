@@ -2,21 +2,21 @@
 
 use super::{AcmeFixture, dgate};
 use crate::server::tls::client::{Client, trusting};
-use dgate_tests::client::{DEADLINE, ask};
+use dgate_tests::client::{DEADLINE, send_raw};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::{Ipv6Addr, TcpListener};
 
-fn prepare_dir() -> Place {
-    Place::new()
-        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_LOG__FORMAT", "json")
+fn prepare_dir() -> TestDir {
+    TestDir::new()
+        .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .env("DGATE_LOG__FORMAT", "json")
 }
 
 /// Starts a site with only an HTTPS listener.
-fn local(dir: Place, upstream: &TestUpstream) -> Process {
+fn local(dir: TestDir, upstream: &TestUpstream) -> Process {
     dir.serve(&[
         "--domain",
         "localhost:0",
@@ -38,13 +38,13 @@ async fn a_public_name_gets_https_a_redirect_and_its_host() {
     let upstream = TestUpstream::echo();
     let [http, tls] = [0, 1].map(|at| fixture.ports[at].addr());
     let dir = prepare_dir()
-        .variable("DGATE_PROXY__LISTEN", &http.to_string())
-        .variable("DGATE_PROXY__TLS__LISTEN", &tls.to_string())
-        .variable(
+        .env("DGATE_PROXY__LISTEN", &http.to_string())
+        .env("DGATE_PROXY__TLS__LISTEN", &tls.to_string())
+        .env(
             "DGATE_PROXY__TLS__ACME__DIRECTORY",
             &fixture.pebble.directory,
         )
-        .variable(
+        .env(
             "DGATE_PROXY__TLS__ACME__CA_CERT_FILE",
             &fixture.pebble.ca_file,
         );
@@ -59,10 +59,10 @@ async fn a_public_name_gets_https_a_redirect_and_its_host() {
         (seen.header("host"), seen.header("x-forwarded-proto")),
         (Some("app.test"), Some("https"))
     );
-    let plain = ask(http, "GET /a?b HTTP/1.1\r\nHost: app.test\r\n\r\n").await;
+    let plain = send_raw(http, "GET /a?b HTTP/1.1\r\nHost: app.test\r\n\r\n").await;
     assert_eq!(plain.header("location"), Some("https://app.test/a?b"));
     assert_eq!(
-        ask(http, "GET / HTTP/1.1\r\nHost: other.test\r\n\r\n")
+        send_raw(http, "GET / HTTP/1.1\r\nHost: other.test\r\n\r\n")
             .await
             .status,
         404
@@ -83,17 +83,14 @@ async fn localhost_gets_a_local_certificate_that_stays_and_so_do_later_changes()
 
     let without_flags = process
         .kill()
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
         .serve(&[]);
     without_flags.wait_for_line("no HTTPS listener for `redirect_https`");
     let explained = dgate(&without_flags, &["explain", "http://localhost/"]).stdout;
     assert!(explained.contains("no HTTPS listener"), "{explained}");
     let status = dgate(&without_flags, &["status"]).stdout;
     assert!(status.contains("1 domain redirects to HTTPS"), "{status}");
-    let process = local(
-        without_flags.kill().variable("DGATE_PROXY__LISTEN", ""),
-        &second,
-    );
+    let process = local(without_flags.kill().env("DGATE_PROXY__LISTEN", ""), &second);
     let mut again = connect(&process, "localhost").await;
     assert_eq!(
         (again.get("localhost").await.unwrap().0, again.shown),
@@ -116,7 +113,7 @@ async fn explain_sends_to_a_local_name_with_its_certificate() {
         &upstream.url(),
     ]);
     let pem = dgate(&process, &["certificate", "show", "blog.localhost"]).stdout;
-    process.place().write("blog.pem", &pem);
+    process.dir().write("blog.pem", &pem);
     let url = format!("https://blog.localhost:{}/", process.addr().port());
     let sent = dgate(
         &process,
@@ -152,7 +149,7 @@ async fn an_expired_local_certificate_is_replaced_before_the_first_client() {
     let path = "/api/v1/document/plugins.dgate.internal/acme.certificates.sealed/localhost";
     let stopped = process
         .kill()
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
         .serve(&[]);
     assert_eq!(
         call(stopped.admin_addr(), "PUT", path, &[], Some(record))
@@ -160,17 +157,14 @@ async fn an_expired_local_certificate_is_replaced_before_the_first_client() {
             .status,
         200
     );
-    let process = local(
-        stopped.kill().variable("DGATE_PROXY__LISTEN", ""),
-        &upstream,
-    );
+    let process = local(stopped.kill().env("DGATE_PROXY__LISTEN", ""), &upstream);
     assert_ne!(connect(&process, "localhost").await.shown, expired.der);
 }
 
 #[tokio::test]
 async fn a_site_serves_ipv4_and_ipv6() {
     let upstream = TestUpstream::echo();
-    let reserved = Reserved::any();
+    let reserved = ReservedPort::any();
     let port = reserved.addr().port();
     let process = prepare_dir().serve(&[
         "--domain",
@@ -242,7 +236,7 @@ async fn commands_for_the_namespace_app_reach_a_new_site() {
     let admin = format!("http://{}", process.admin_addr());
     let run = |args: &[&str]| {
         process
-            .place()
+            .dir()
             .run(&[args, &["--admin", &admin]].concat())
             .code
     };
@@ -502,9 +496,7 @@ async fn a_change_of_a_bare_app_warns_that_the_site_is_elsewhere() {
 /// A site that starts on a storage with these resources.
 async fn site_after(resources: Value, upstream: &TestUpstream) -> Process {
     let place = prepare_dir().file("dgate.yaml", "{version: 1, storage: {}}");
-    let before = place
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
-        .serve(&[]);
+    let before = place.env("DGATE_PROXY__LISTEN", "127.0.0.1:0").serve(&[]);
     let applied = call(
         before.admin_addr(),
         "POST",
@@ -514,7 +506,7 @@ async fn site_after(resources: Value, upstream: &TestUpstream) -> Process {
     )
     .await;
     assert_eq!(applied.status, 200, "{}", applied.text());
-    local(before.kill().variable("DGATE_PROXY__LISTEN", ""), upstream)
+    local(before.kill().env("DGATE_PROXY__LISTEN", ""), upstream)
 }
 
 /// A site with authentication, as earlier releases store it.
@@ -532,7 +524,7 @@ async fn the_backup_of_an_earlier_site_replaces_a_new_one() {
     let upstream = TestUpstream::echo();
     let earlier = site_after(earlier_site("localhost"), &upstream).await;
     let phrase = ["--passphrase-file", "phrase"];
-    earlier.place().write("phrase", "open sesame, please");
+    earlier.dir().write("phrase", "open sesame, please");
     dgate(
         &earlier,
         &[&["export", "--with-secrets", "backup"][..], &phrase].concat(),
@@ -540,7 +532,7 @@ async fn the_backup_of_an_earlier_site_replaces_a_new_one() {
     let mut process = earlier;
     for (storage, has_further_route) in [("second", false), ("third", true)] {
         process = local(
-            process.kill().variable("DGATE_STORAGE__PATH", storage),
+            process.kill().env("DGATE_STORAGE__PATH", storage),
             &upstream,
         );
         if has_further_route {
@@ -629,8 +621,8 @@ async fn a_site_that_is_restored_without_https_gets_a_command_that_serves_it() {
     dgate(&old, &["backup", "backup", "--passphrase-file", "phrase"]);
     let new = old
         .kill()
-        .variable("DGATE_STORAGE__PATH", "new")
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_STORAGE__PATH", "new")
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
         .serve(&[]);
     for advice in [
         dgate(&new, &["restore", "backup", "--passphrase-file", "phrase"]).stderr,
@@ -639,7 +631,7 @@ async fn a_site_that_is_restored_without_https_gets_a_command_that_serves_it() {
     ] {
         assert!(advice.contains(COMMAND), "{advice}");
     }
-    let restarted = local(new.kill().variable("DGATE_PROXY__LISTEN", ""), &upstream);
+    let restarted = local(new.kill().env("DGATE_PROXY__LISTEN", ""), &upstream);
     restarted.wait_for_line("serving https://localhost");
     let mut client = connect(&restarted, "localhost").await;
     assert_eq!(client.get("localhost").await.unwrap().0, 401);
@@ -663,7 +655,7 @@ fn a_start_that_cannot_work_says_why() {
             ".dgate",
         ),
     ] {
-        let mut process = place.begin(args);
+        let mut process = place.spawn_serve(args);
         assert_eq!(process.wait(DEADLINE), Some(code), "{args:?}");
         process.wait_for_line(message);
     }
@@ -697,7 +689,7 @@ async fn a_site_moves_with_one_start_and_one_restore() {
     let upstream = TestUpstream::echo();
     let start = || {
         local(
-            prepare_dir().variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase"),
+            prepare_dir().env("DGATE_BACKUP_PASSPHRASE", "a long passphrase"),
             &upstream,
         )
     };
@@ -709,7 +701,7 @@ async fn a_site_moves_with_one_start_and_one_restore() {
         settings.contains("--domain localhost:0") && settings.contains(" flag "),
         "{settings}"
     );
-    let backup = old.place().path().join("a.backup").display().to_string();
+    let backup = old.dir().path().join("a.backup").display().to_string();
     dgate(&old, &["backup", &backup]);
 
     let new = start();
@@ -735,9 +727,9 @@ async fn a_site_moves_with_one_start_and_one_restore() {
 #[tokio::test]
 async fn a_site_that_awaits_a_restore_stays_closed_until_then() {
     let upstream = TestUpstream::echo();
-    let place = || prepare_dir().variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    let place = || prepare_dir().env("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
     let old = local(place(), &upstream);
-    let backup = old.place().path().join("a.backup").display().to_string();
+    let backup = old.dir().path().join("a.backup").display().to_string();
     dgate(&old, &["backup", &backup]);
 
     let url = upstream.url();

@@ -3,13 +3,13 @@
 use super::AcmeFixture;
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-fn program(fixture: &mut AcmeFixture, body: &str) -> Place {
-    let dir = Place::new().file(
+fn program(fixture: &mut AcmeFixture, body: &str) -> TestDir {
+    let dir = TestDir::new().file(
         "hook",
         &format!("#!/bin/sh\nPATH=/usr/bin:/bin\necho \"$*\" >>\"$0.calls\"\n{body}\n"),
     );
@@ -118,7 +118,7 @@ async fn a_cancelled_order_ends_its_hook_and_removes_its_record() {
     let status = format!("/proc/{}/status", read("hook.pid").trim());
     fixture.config["proxy"]["tls"]["acme"]["email"] = "ops@shop.test".into();
     fs::write(
-        fixture.process().place().path().join("dgate.yaml"),
+        fixture.process().dir().path().join("dgate.yaml"),
         fixture.config.to_string(),
     )
     .unwrap();

@@ -1,6 +1,6 @@
 //! Tests of bundles, which are applied atomically and are active when the response arrives.
 
-use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
@@ -206,7 +206,7 @@ async fn accepts_yaml_bundles_and_returns_400_for_syntax_errors() {
             "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Type: {media}\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
-        ask(gateway.admin_addr(), head + body).await
+        send_raw(gateway.admin_addr(), head + body).await
     };
     let yaml = "services:\n  - name: from-yaml\n    urls: [http://a]\n";
     assert_eq!(
@@ -231,7 +231,11 @@ async fn accepts_yaml_bundles_and_returns_400_for_syntax_errors() {
     assert_problem(&post("application/json", "[]").await, 422, "invalid");
     let head = "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
     let broken = [head.as_bytes(), b"\xff\xfe"].concat();
-    assert_problem(&ask(gateway.admin_addr(), broken).await, 400, "malformed");
+    assert_problem(
+        &send_raw(gateway.admin_addr(), broken).await,
+        400,
+        "malformed",
+    );
 }
 
 #[tokio::test]

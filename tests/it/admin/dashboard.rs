@@ -1,9 +1,9 @@
 //! Tests of how the Admin API serves the dashboard and guards its origin. `tests/node/dashboard.test.js` uses the page in
 //! a browser.
 
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ async fn script(admin: SocketAddr) -> String {
 async fn write(admin: SocketAddr, lines: &str) -> u16 {
     let request =
         format!("POST /api/v1/apply HTTP/1.1\r\n{lines}\r\nContent-Length: 2\r\n\r\n{{}}");
-    ask(admin, request).await.status
+    send_raw(admin, request).await.status
 }
 
 fn with_key(mut admin: Value) -> Process {
@@ -142,7 +142,7 @@ async fn without_authentication_only_the_own_origin_can_write() {
     }
     let linked = get(admin, "/", &[("Sec-Fetch-Site", "cross-site")]).await;
     assert_eq!(linked.status, 200, "an alert can link to the page");
-    let named = ask(admin, "GET / HTTP/1.1\r\nHost: other.test\r\n\r\n").await;
+    let named = send_raw(admin, "GET / HTTP/1.1\r\nHost: other.test\r\n\r\n").await;
     assert_eq!(named.status, 403);
     assert!(named.text().contains("admin.public_url"));
 }
@@ -176,7 +176,7 @@ async fn only_the_dashboard_gets_no_password_prompt() {
 #[test]
 fn rejects_a_public_url_without_a_scheme() {
     let file = "version: 1\nadmin: { public_url: ops.example/dgate }\n";
-    let output = Place::new()
+    let output = TestDir::new()
         .file("dgate.yaml", file)
         .run(&["check", "dgate.yaml"]);
     assert!(
@@ -188,7 +188,7 @@ fn rejects_a_public_url_without_a_scheme() {
 
 #[test]
 fn the_demo_prints_the_address() {
-    let process = Place::new().serve(&["--demo"]);
+    let process = TestDir::new().serve(&["--demo"]);
     let line = process.wait_for_line("dashboard is available");
     assert!(
         line.contains(&format!("http://{}/", process.admin_addr())),

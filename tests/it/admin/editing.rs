@@ -1,6 +1,6 @@
 //! Tests of the endpoints that editors use: search, references, validation, messages, and test runs of unsaved modules.
 
-use dgate_tests::client::{Reply, ask, get};
+use dgate_tests::client::{Reply, get, send_raw};
 use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -54,7 +54,7 @@ async fn check(gateway: &TestGateway, kind: &str, yaml: &str) -> Value {
         "POST /api/v1/check/{kind} HTTP/1.1\r\nHost: {admin}\r\nContent-Type: application/yaml\r\n\
          Content-Length: {length}\r\n\r\n{yaml}"
     );
-    ok(ask(admin, request).await)
+    ok(send_raw(admin, request).await)
 }
 
 async fn tried(gateway: &TestGateway, source: &str, mut more: Value) -> Value {

@@ -1,9 +1,9 @@
 //! Tests of `/api/v1/logs`: the latest lines independent of stderr, with filters, pages and following.
 
-use dgate_tests::client::{Conn, DEADLINE, Reply, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, Reply, get, poll_until, send_raw};
 use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
@@ -55,7 +55,7 @@ async fn wait_for(admin: SocketAddr, query: &str, count: usize) -> Vec<Value> {
 
 #[tokio::test]
 async fn keeps_module_output_independent_of_the_log_settings() {
-    let ports = [Reserved::any(), Reserved::any()];
+    let ports = [ReservedPort::any(), ReservedPort::any()];
     let proxy = ports[0].addr();
     let admin = ports[1].addr();
     let config = json!({
@@ -65,7 +65,7 @@ async fn keeps_module_output_independent_of_the_log_settings() {
         "admin": {"listen": admin.to_string()},
         "resources": logging_bundle(),
     });
-    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    let dir = TestDir::new().file("dgate.yaml", &config.to_string());
     let process = dir.serve_on(proxy, admin);
     let id = get(proxy, "/one").await.text();
     let found = lines(admin, "?module=one").await;
@@ -128,7 +128,7 @@ async fn access_records_and_failures_have_the_request_id() {
     let proxy = process.addr();
     let admin = process.admin_addr();
     let request = "GET /dead?token=hush HTTP/1.1\r\nHost: a\r\nX-Request-Id: mine-1\r\nAuthorization: Bearer hush\r\n\r\n";
-    assert_eq!(ask(proxy, request).await.status, 502);
+    assert_eq!(send_raw(proxy, request).await.status, 502);
     let found = wait_for(admin, "?route=dead", 2).await;
     let access = found.iter().find(|l| l["kind"] == "access").unwrap();
     let failure = found.iter().find(|l| l["kind"] == "gateway").unwrap();

@@ -25,7 +25,7 @@ mod stats;
 mod status;
 mod writes;
 
-use dgate_tests::client::{DEADLINE, Reply, ask, get};
+use dgate_tests::client::{DEADLINE, Reply, get, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -291,7 +291,7 @@ async fn rejects_integers_above_64_bits() {
             "PUT {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
-        ask(gateway.admin_addr(), head + &body).await
+        send_raw(gateway.admin_addr(), head + &body).await
     };
     let refused = assert_problem(&put("123456789012345678901234567890").await, 422, "invalid");
     assert_eq!(pointers(&refused), ["/data/n/0"], "{refused}");
@@ -553,11 +553,11 @@ async fn rejects_requests_of_web_pages() {
     assert_problem(&response, 403, "cross_origin");
     let rebound = "GET /api/v1/export HTTP/1.1\r\nHost: evil.test\r\n\r\n";
     assert_problem(
-        &ask(gateway.admin_addr(), rebound).await,
+        &send_raw(gateway.admin_addr(), rebound).await,
         403,
         "cross_origin",
     );
-    let named = ask(
+    let named = send_raw(
         gateway.admin_addr(),
         "GET /healthz HTTP/1.1\r\nHost: gate.test\r\n\r\n",
     )
@@ -565,7 +565,7 @@ async fn rejects_requests_of_web_pages() {
     let named = assert_problem(&named, 403, "cross_origin");
     assert!(named.to_string().contains("Host"), "{named}");
     for host in ["localhost:9080", "127.0.0.1", "[::1]:9080"] {
-        let response = ask(
+        let response = send_raw(
             gateway.admin_addr(),
             format!("GET /healthz HTTP/1.1\r\nHost: {host}\r\n\r\n"),
         )

@@ -3,7 +3,7 @@
 use super::{ALL, SVC, gateway};
 use dgate_tests::client::Reply;
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 
 const WARNING: &str = "has the address of the Admin API";
@@ -57,7 +57,7 @@ async fn a_service_in_use_cannot_get_any_spelling_of_the_address() {
         let fields = json!({"urls": [gateway.url(), format!("http://{host}:{port}/api")]});
         assert_eq!(patch(&gateway, SVC, fields).await, Refused, "{host}");
     }
-    let dir = Place::new();
+    let dir = TestDir::new();
     for url in [
         gateway.url(),
         format!("unix:{}/{port}", dir.path().display()),
@@ -193,7 +193,7 @@ async fn a_restored_route_blocks_neither_other_writes_nor_a_rollback() {
 #[tokio::test]
 async fn a_route_of_a_file_works_with_warnings_until_the_admin_api_has_authentication() {
     const KEY: &str = "0123456789abcdef0123456789abcdef";
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     let resources = proxy_to(format!("http://{}", port.addr()));
     let mut config = json!({"admin": {"listen": port.addr()}, "storage": {"path": "data"}, "resources": resources});
     let process = Process::start(config.clone());
@@ -211,7 +211,7 @@ async fn a_route_of_a_file_works_with_warnings_until_the_admin_api_has_authentic
         .await;
         assert_eq!(status.status, 200);
         assert_eq!(status.text().contains(PROBLEM), warns, "{}", status.text());
-        let checked = process.place().run(&["check", "dgate.yaml"]);
+        let checked = process.dir().run(&["check", "dgate.yaml"]);
         assert_eq!(checked.code, Some(0), "{checked:?}");
         assert_eq!(checked.stderr.contains(WARNING), warns, "{checked:?}");
     };
@@ -224,7 +224,7 @@ async fn a_route_of_a_file_works_with_warnings_until_the_admin_api_has_authentic
 
 #[test]
 fn the_import_warns() {
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     let old = json!({"version": "v1", "storage": {"type": "memory"},
     "admin": {"host": "127.0.0.1", "port": port.addr().port()},
     "proxy": {"init_resources": {
@@ -232,7 +232,7 @@ fn the_import_warns() {
         "services": [{"name": "admin", "namespace": "default", "urls": [format!("http://{}", port.addr())]}],
         "routes": [{"name": "admin", "namespace": "default", "paths": ["/*"], "methods": ["*"], "service": "admin"}],
     }}});
-    let output = Place::new()
+    let output = TestDir::new()
         .file("old.json", &old.to_string())
         .run(&["import", "old.json", "--from", "dgate1"]);
     assert_eq!(output.code, Some(0), "{output:?}");

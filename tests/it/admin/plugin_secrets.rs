@@ -5,7 +5,7 @@ use dgate::plugin::{HttpUrl, Sensitive};
 use dgate::{BoxError, DGate, Exchange, FieldError, Flow, Plugin, Request, Setup};
 use dgate_tests::fixtures::route;
 use dgate_tests::gateway::{call_api, loaded};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -300,7 +300,7 @@ async fn a_rollout_keeps_the_values_and_its_repetition_starts_no_other() {
 fn commands_neither_show_nor_lose_a_client_secret() {
     let gateway = start();
     let admin = format!("http://{}", gateway.admin_addr());
-    let dir = Place::new().variable("DGATE_ADMIN_API", &admin);
+    let dir = TestDir::new().env("DGATE_ADMIN_API", &admin);
     let run = |line: &str| {
         let output = dir.run(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(output.code, Some(0), "{line}: {output:?}");

@@ -2,7 +2,7 @@
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -54,7 +54,7 @@ fn at_time(name: &str, time: &str) -> String {
 
 #[tokio::test]
 async fn a_scheduled_backup_restores_another_gateway() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let directory = dir.path().join("new/backups");
     let process = Process::start(json!({"storage": {"path": "state"}}));
     assert_eq!(status(&process).await.get("backups"), None);
@@ -78,8 +78,8 @@ async fn a_scheduled_backup_restores_another_gateway() {
     let other = Process::start(json!({}));
     let admin = format!("http://{}", other.admin_addr());
     let client = dir
-        .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
-        .variable("DGATE_ADMIN_API", &admin);
+        .env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
+        .env("DGATE_ADMIN_API", &admin);
     let restored = client.run(&["apply", "-f", file.to_str().unwrap()]);
     assert_eq!(restored.code, Some(0), "{restored:?}");
     assert_eq!(
@@ -90,8 +90,8 @@ async fn a_scheduled_backup_restores_another_gateway() {
     );
 
     let own_admin = format!("http://{}", process.admin_addr());
-    let shown = Place::new()
-        .variable("DGATE_ADMIN_API", &own_admin)
+    let shown = TestDir::new()
+        .env("DGATE_ADMIN_API", &own_admin)
         .run(&["status"]);
     assert!(shown.stdout.contains("backup:   2"), "{shown:?}");
     let metrics = get(process.admin_addr(), "/metrics").await.text();
@@ -110,7 +110,7 @@ async fn a_scheduled_backup_restores_another_gateway() {
 
 #[tokio::test]
 async fn a_missed_backup_is_made_up_for_and_only_old_ones_of_this_gateway_are_removed() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let directory = dir.path();
     let process = Process::start(config(directory, RARELY, 2));
     let first_time = recent_backup(&process).await;
@@ -147,7 +147,7 @@ async fn a_missed_backup_is_made_up_for_and_only_old_ones_of_this_gateway_are_re
 
 #[tokio::test]
 async fn a_gateway_that_starts_empty_and_is_restored_keeps_the_backups_of_the_lost_one() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let directory = dir.path();
     let lost = Process::start(config(directory, RARELY, 1));
     recent_backup(&lost).await;
@@ -156,9 +156,9 @@ async fn a_gateway_that_starts_empty_and_is_restored_keeps_the_backups_of_the_lo
 
     let empty = Process::start(config(directory, "* * * * * *", 1));
     let admin = format!("http://{}", empty.admin_addr());
-    let client = Place::new()
-        .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
-        .variable("DGATE_ADMIN_API", &admin);
+    let client = TestDir::new()
+        .env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
+        .env("DGATE_ADMIN_API", &admin);
     let restored = client.run(&["apply", "-f", directory.join(&valuable).to_str().unwrap()]);
     assert_eq!(restored.code, Some(0), "{restored:?}");
     let written = || empty.output().matches("backup written").count();
@@ -175,7 +175,7 @@ async fn a_gateway_that_starts_empty_and_is_restored_keeps_the_backups_of_the_lo
 
 #[tokio::test]
 async fn a_failed_backup_is_reported_removes_nothing_and_is_tried_again() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let directory = dir.path();
     let process = Process::start(config(directory, RARELY, 1));
     recent_backup(&process).await;
@@ -206,7 +206,7 @@ async fn a_failed_backup_is_reported_removes_nothing_and_is_tried_again() {
 
 #[tokio::test]
 async fn a_gateway_without_any_change_makes_no_backup() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let mut file = config(dir.path(), RARELY, 1);
     file["resources"] = Value::Null;
     let process = Process::start(file);
@@ -239,7 +239,7 @@ fn mistakes_in_the_section_are_reported() {
         let mut file = config(Path::new("backups"), RARELY, 7);
         file["version"] = 1.into();
         *file.pointer_mut(pointer).unwrap() = value;
-        let checked = Place::new()
+        let checked = TestDir::new()
             .file("dgate.yaml", &file.to_string())
             .run(&["check", "dgate.yaml"]);
         assert_eq!(checked.code, Some(78), "{checked:?}");

@@ -9,7 +9,7 @@ use dgate::config::{Format, parse};
 use dgate::resource::Kind;
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Setup, plugin};
 use dgate_tests::gateway::{TestGateway, loaded};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use jsonschema::Validator;
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ static BUNDLE: LazyLock<Validator> = LazyLock::new(|| validator(&printed(&["sche
 static CONFIG: LazyLock<Validator> = LazyLock::new(|| validator(&printed(&["schema", "config"])));
 
 fn printed(words: &[&str]) -> Value {
-    let output = Place::new().run(words);
+    let output = TestDir::new().run(words);
     assert_eq!(output.code, Some(0), "{output:?}");
     serde_json::from_str(&output.stdout).unwrap()
 }
@@ -100,7 +100,7 @@ resources:
 #[test]
 fn an_editor_accepts_what_check_accepts() {
     let module = "export function requestHandler() { return 'hello' }";
-    let dir = Place::new().file("hello.js", module);
+    let dir = TestDir::new().file("hello.js", module);
     for (schema, text) in [(&BUNDLE, BUNDLE_FILE), (&CONFIG, CONFIG_FILE)] {
         dir.write("file.yaml", text);
         let output = dir.run(&["check", "file.yaml"]);

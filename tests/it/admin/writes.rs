@@ -418,7 +418,7 @@ async fn a_request_cannot_set_read_only_fields() {
 #[test]
 fn output_of_list_can_be_put_back_unchanged() {
     let gateway = Process::start(json!({"resources": shop()}));
-    let dir = client(&gateway).variable("HOME", "/root");
+    let dir = client(&gateway).env("HOME", "/root");
     let mock = r#"plugins:=[{"name": "mock", "config": {"body": "${HOME} $${HOME} ${UNSET}"}}]"#;
     assert_succeeds(&dir, &["put", "route", "shop/help", "paths=/help", mock]);
     for (kind, form) in [
@@ -551,7 +551,7 @@ async fn pages_and_exports_show_only_the_namespaces_of_the_caller() {
 
 #[test]
 fn json_after_a_plain_equals_sign_gets_a_hint() {
-    let dir = dgate_tests::process::Place::new();
+    let dir = dgate_tests::process::TestDir::new();
     for (field, hint) in [
         (r#"plugins=[{"name": "mock", "config": {}}]"#, "`plugins:=`"),
         (r#"timeouts={"request": "1s"}"#, "`timeouts:=`"),

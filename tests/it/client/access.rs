@@ -16,7 +16,7 @@ fn routes_yaml(routes: &[&str]) -> String {
 }
 
 /// A gateway that has got these routes as its last revision.
-fn gateway_with(routes: &[&str]) -> (Process, Place) {
+fn gateway_with(routes: &[&str]) -> (Process, TestDir) {
     let gateway = Process::start(json!({}));
     let dir = client(&gateway).file("live.yaml", &routes_yaml(routes));
     assert_succeeds(&dir, &["apply", "-f", "live.yaml"]);
@@ -32,7 +32,7 @@ fn row<'a>(table: &'a str, text: &str) -> Vec<&'a str> {
 }
 
 #[track_caller]
-fn warns(dir: &Place, args: &[&str], code: i32) {
+fn warns(dir: &TestDir, args: &[&str], code: i32) {
     let output = assert_exit_code(dir.run(args), code);
     assert!(
         output.stderr.contains("opens:admin"),
@@ -91,7 +91,7 @@ fn side_doors_alone_do_not_fail_the_status() {
 fn check_prints_the_position_of_the_open_route() {
     let text = routes_yaml(&[API, SITE]);
     let indented = text.replace('\n', "\n  ");
-    let dir = Place::new().file("a.yaml", &text).file(
+    let dir = TestDir::new().file("a.yaml", &text).file(
         "config.yaml",
         &format!("version: 1\nresources:\n  {indented}"),
     );
@@ -106,7 +106,7 @@ fn check_prints_the_position_of_the_open_route() {
 
 #[test]
 fn files_are_examined_together_with_overlays_and_global_plugins() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("all/a.yaml", &routes_yaml(&[API]))
         .file("all/b.yaml", &format!("routes: [{SITE}]"))
         .file("fix.yaml", "routes: [{ name: api, paths: ['/api/**'] }]")
@@ -133,7 +133,7 @@ fn files_are_examined_together_with_overlays_and_global_plugins() {
 
 #[test]
 fn invalid_files_give_no_table() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("a.yaml", &format!("routes: [{SITE}]"))
         .file("one.yaml", "version: 1\nproxy: {}")
         .file("two.yaml", "version: 1\nproxy: {}");
@@ -231,7 +231,7 @@ fn the_deployment_of_a_worker_warns() {
 fn a_restored_backup_warns() {
     let (_gateway, dir) = gateway_with(&[OPEN_ADMIN]);
     let dir = dir
-        .variable("DGATE_BACKUP_PASSPHRASE", "a long enough passphrase")
+        .env("DGATE_BACKUP_PASSPHRASE", "a long enough passphrase")
         .file("closed.yaml", &routes_yaml(&[ADMIN]));
     assert_succeeds(&dir, &["export", "--with-secrets", "backup"]);
     assert_succeeds(&dir, &["apply", "-f", "closed.yaml"]);
@@ -254,9 +254,9 @@ fn an_older_gateway_lists_its_routes_and_gives_no_all_clear() {
             .body(body.to_string());
         async move { response.unwrap() }
     });
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("a.yaml", SERVICE)
-        .variable("DGATE_ADMIN_API", &server.url());
+        .env("DGATE_ADMIN_API", &server.url());
     let table = assert_succeeds(&dir, &["list", "routes"]);
     assert!(
         table.contains("site") && !table.contains("ACCESS"),

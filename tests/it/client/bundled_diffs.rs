@@ -8,7 +8,7 @@ fn bundled(code: &str, map: &str) -> String {
     format!("{code}\n{MAP}{}\n", map.repeat(5000))
 }
 
-fn declare(dir: &Place, source: &str) {
+fn declare(dir: &TestDir, source: &str) {
     let modules = json!({"modules": [{"name": "app", "type": "javascript", "source": source}]});
     dir.write("app.json", &modules.to_string());
 }

@@ -1,22 +1,22 @@
 //! `dgate-cli`, and the errors of the Admin API for calls of DGate 1 and 2.
 
-use dgate_tests::client::ask;
-use dgate_tests::process::{CommandOutput, Place, Process, binary};
+use dgate_tests::client::send_raw;
+use dgate_tests::process::{CommandOutput, Process, TestDir, binary};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 /// A directory in which commands are those of `dgate-cli` for this gateway.
-struct Script(Place);
+struct Script(TestDir);
 
 impl Script {
     fn new(gateway: &Process) -> Self {
-        let place = Place::new();
+        let place = TestDir::new();
         let link = place.path().join("dgate-cli");
         std::os::unix::fs::symlink(binary(), &link).unwrap();
         let admin = format!("http://{}", gateway.admin_addr());
         let place = place.program(link.to_str().unwrap());
-        Self(place.variable("DGATE_ADMIN_API", &admin))
+        Self(place.env("DGATE_ADMIN_API", &admin))
     }
 
     fn run(&self, line: &str) -> CommandOutput {
@@ -216,7 +216,7 @@ fn credentials_come_from_the_option_the_variable_or_stdin() {
         .unwrap();
     writeln!(child.stdin.take().unwrap(), "correct:horse").unwrap();
     assert!(child.wait().unwrap().success());
-    Script(script.0.variable("DGATE_ADMIN_AUTH", "ops:correct:horse")).json("svc ls");
+    Script(script.0.env("DGATE_ADMIN_AUTH", "ops:correct:horse")).json("svc ls");
 }
 
 #[tokio::test]
@@ -274,7 +274,7 @@ async fn old_calls_are_refused_and_name_the_new_ones() {
         let request = format!(
             "{call} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
         );
-        let reply = ask(gateway.admin_addr(), request).await;
+        let reply = send_raw(gateway.admin_addr(), request).await;
         assert!(
             reply.status == status && reply.text().contains(says),
             "{call}: {reply:?}"

@@ -1,7 +1,7 @@
 //! Tests of files as editors and shells save them: with byte order marks, in UTF-16, and with other line ends.
 
 use super::*;
-use dgate_tests::client::{ask, get};
+use dgate_tests::client::{get, send_raw};
 
 const BUNDLE: &str = "routes:\n  - name: hello\n    paths: [/hello/:id]\n    plugins:\n      - name: mock\n        \
                       config:\n          body: |\n            grüß\n            dich\n";
@@ -30,7 +30,7 @@ fn forms(text: &str) -> Vec<Vec<u8>> {
     ["\n", "\r\n", "\r"].into_iter().flat_map(with).collect()
 }
 
-fn save(dir: &Place, name: &str, bytes: &[u8]) {
+fn save(dir: &TestDir, name: &str, bytes: &[u8]) {
     std::fs::write(dir.path().join(name), bytes).unwrap();
 }
 
@@ -58,7 +58,7 @@ fn errors_have_the_same_position_in_all_forms() {
         ("a.toml", "version = 1\n[proxy]\nlistne = 1\n", "a.toml:3:1"),
         ("a.json", "{\"version\": 1,\n\"proxi\": 1}\n", "a.json:2:1"),
     ] {
-        let dir = Place::new();
+        let dir = TestDir::new();
         for form in forms(text) {
             save(&dir, name, &form);
             let message = assert_exit_code(dir.run(&["check", name]), 78).stderr;
@@ -105,7 +105,7 @@ fn syntax_errors_name_what_a_copy_has_brought_along() {
         ("a.yaml", "version: 1\nl\0o\0g\0:\0", "UTF-16"),
     ] {
         let message =
-            assert_exit_code(Place::new().file(name, text).run(&["check", name]), 78).stderr;
+            assert_exit_code(TestDir::new().file(name, text).run(&["check", name]), 78).stderr;
         assert!(message.contains(cause), "{message}");
     }
 }
@@ -118,7 +118,7 @@ async fn the_admin_api_reads_bodies_like_files() {
             "PUT /api/v1/namespace/shop HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
             form.len()
         );
-        let response = ask(gateway.admin_addr(), [head.as_bytes(), &form[..]].concat()).await;
+        let response = send_raw(gateway.admin_addr(), [head.as_bytes(), &form[..]].concat()).await;
         assert_eq!(
             response.json()["tags"],
             json!(["grüß"]),
@@ -141,7 +141,7 @@ async fn keys_from_files_work_in_all_forms() {
             save(&dir, "key", &encodings(&format!("{key}{end}"))[form]);
             assert_succeeds(&dir, &["credential", "add", "ann", "key=@key"]);
             let request = format!("GET / HTTP/1.1\r\nHost: h\r\napikey: {key}\r\n\r\n");
-            assert_eq!(ask(gateway.addr(), request).await.status, 200, "{key}");
+            assert_eq!(send_raw(gateway.addr(), request).await.status, 200, "{key}");
         }
     }
 }
@@ -179,7 +179,7 @@ fn backups_and_passphrases_work_in_utf16() {
     assert_succeeds(&dir, &diff);
 
     // Older releases encrypted with the mark.
-    let older = client(&gateway).variable("DGATE_BACKUP_PASSPHRASE", marked.trim_end());
+    let older = client(&gateway).env("DGATE_BACKUP_PASSPHRASE", marked.trim_end());
     dir.write(
         "backup",
         &assert_succeeds(&older, &["export", "--with-secrets", "-"]),

@@ -3,7 +3,7 @@
 use super::{assert_succeeds, client, gateway};
 use dgate_tests::client::get;
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
 const TEXTS: &str = "${NAME} ${UNSET} $${NAME} ${NAME:-x} ${a.b} ${{ env }} ${";
@@ -34,8 +34,8 @@ async fn export(gateway: &Process, format: &str) -> String {
     get(gateway.admin_addr(), &path).await.text()
 }
 
-fn prepare_dir(gateway: &Process) -> Place {
-    client(gateway).variable("NAME", "replaced")
+fn prepare_dir(gateway: &Process) -> TestDir {
+    client(gateway).env("NAME", "replaced")
 }
 
 #[tokio::test]

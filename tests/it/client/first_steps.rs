@@ -101,7 +101,7 @@ fn messages_may_start_with_a_hyphen_but_not_be_missing() {
 #[test]
 fn output_of_get_can_be_put_back_unchanged() {
     let gateway = gateway();
-    let dir = client(&gateway).variable("HOME", "/root");
+    let dir = client(&gateway).env("HOME", "/root");
     let text = "set ${HOME} first, $${HOME} and ${UNSET}";
     let plugin = json!([{"name": "mock", "config": {"body": text}}]);
     let plugins = format!("plugins:={plugin}");
@@ -134,7 +134,7 @@ fn output_of_get_can_be_put_back_unchanged() {
 #[tokio::test]
 async fn hints_lead_to_a_single_page_application_in_one_command() {
     let gateway = Process::start(json!({}));
-    gateway.place().write("index.html", "app");
+    gateway.dir().write("index.html", "app");
     let dir = client(&gateway);
     let hint = "'paths=/**' plugins.files.root=FOLDER";
     assert!(assert_succeeds(&dir, &["get", "plugin", "files"]).contains(hint));
@@ -196,7 +196,7 @@ async fn a_request_without_a_key_learns_where_to_put_it() {
 fn check_and_serve_say_how_an_export_becomes_a_configuration() {
     let gateway = gateway();
     let export = assert_succeeds(&client(&gateway), &["export"]);
-    let dir = Place::new().file("dgate.yaml", &export);
+    let dir = TestDir::new().file("dgate.yaml", &export);
     for (command, code) in [(&["check", "dgate.yaml"][..], 0), (&["serve"], 78)] {
         let message = assert_exit_code(dir.run(command), code).stderr;
         assert!(

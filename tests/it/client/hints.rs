@@ -6,12 +6,12 @@ use super::*;
 
 /// Runs a command that must succeed. Returns its stderr.
 #[track_caller]
-fn notes(dir: &Place, args: &[&str]) -> String {
+fn notes(dir: &TestDir, args: &[&str]) -> String {
     assert_exit_code(dir.run(args), 0).stderr
 }
 
 fn check(bundle: &Value) -> String {
-    let dir = Place::new().file("a.json", &bundle.to_string());
+    let dir = TestDir::new().file("a.json", &bundle.to_string());
     notes(&dir, &["check", "a.json"])
 }
 
@@ -23,7 +23,7 @@ fn bundle_with_route_field(field: &str, value: Value) -> Value {
 
 #[test]
 fn a_common_mistake_in_the_arguments_gets_one_tip() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     for (line, tip) in [
         ("run", "`dgate serve`"),
         ("start --config a.yaml", "`dgate serve`"),
@@ -267,8 +267,8 @@ fn a_refusal_names_the_needed_role_and_mentions_changes_only_for_writes() {
     let viewer = json!({"name": "guest", "key": key, "role": "viewer", "namespaces": ["shop"]});
     let gateway = Process::start(json!({"admin": {"auth": {"type": "key", "keys": [viewer]}}}));
     let dir = client(&gateway)
-        .variable("DGATE_ADMIN_KEY", key)
-        .variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+        .env("DGATE_ADMIN_KEY", key)
+        .env("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
     assert_fails(
         &dir,
         &["backup", "file"],
@@ -287,7 +287,7 @@ fn a_refusal_names_the_needed_role_and_mentions_changes_only_for_writes() {
 #[test]
 fn a_conflict_with_a_backup_names_prune() {
     let gateway = gateway();
-    let dir = client(&gateway).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    let dir = client(&gateway).env("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
     assert_succeeds(&dir, &["backup", "file"]);
     assert_succeeds(&dir, &["delete", "route", "all"]);
     assert_succeeds(
@@ -304,7 +304,7 @@ fn a_conflict_with_a_backup_names_prune() {
 fn a_field_name_of_another_gateway_suggests_the_equivalent() {
     let mut bundle = bundle_with_route_field("upstream", json!("api"));
     bundle["services"] = json!([{"name": "api", "targets": ["http://127.0.0.1:9"]}]);
-    let dir = Place::new().file("a.json", &bundle.to_string());
+    let dir = TestDir::new().file("a.json", &bundle.to_string());
     let message = assert_exit_code(dir.run(&["check", "a.json"]), 78).stderr;
     assert!(
         message.contains("`upstream`, did you mean `service`?"),

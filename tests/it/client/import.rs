@@ -1,14 +1,14 @@
 //! `dgate import`, and old configuration files.
 
 use dgate::config::{Format, parse};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
 /// The output and the notes for a file.
 #[track_caller]
 fn import_file(name: &str, text: &str, flags: &[&str]) -> (Value, String) {
-    let dir = Place::new().file(name, text).variable("PORT", "1234");
+    let dir = TestDir::new().file(name, text).env("PORT", "1234");
     let output = dir.run(&[&["import", name], flags].concat());
     assert_eq!(output.code, Some(0), "{output:?}");
     (
@@ -130,7 +130,9 @@ fn unknown_fields_are_named_as_they_were_written() {
 #[test]
 fn names_that_become_equal_are_reported() {
     let old = "version: v1\nproxy: {init_resources: {namespaces: [{name: Shop}, {name: shop}]}}";
-    let output = Place::new().file("a.yaml", old).run(&["import", "a.yaml"]);
+    let output = TestDir::new()
+        .file("a.yaml", old)
+        .run(&["import", "a.yaml"]);
     assert!(
         output.code == Some(78) && !output.stdout.is_empty(),
         "{output:?}"
@@ -176,7 +178,9 @@ fn other_input_is_an_error_without_output() {
         "version: v1\nproxy: {init_resources: [1]}",
         "version: v1\nproxy: {init_resources: {routes: [{methods: []}]}}",
     ] {
-        let output = Place::new().file("a.yaml", text).run(&["import", "a.yaml"]);
+        let output = TestDir::new()
+            .file("a.yaml", text)
+            .run(&["import", "a.yaml"]);
         assert_eq!(
             (output.code, &*output.stdout),
             (Some(78), ""),
@@ -187,13 +191,13 @@ fn other_input_is_an_error_without_output() {
 
 #[test]
 fn old_files_are_refused_in_one_line() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "config.dgate.yaml",
             "version: v1\ndebug: true\nproxy: {port: 0}\n",
         )
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0");
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0");
     for args in [
         &["check", "config.dgate.yaml"][..],
         &["serve", "-c", "config.dgate.yaml"],
@@ -208,7 +212,7 @@ fn old_files_are_refused_in_one_line() {
         assert!(output.stderr.contains("dgate import"), "{output:?}");
     }
     dir.write(".dgate/note", "");
-    let running = dir.variable("DGATE_LOG__FORMAT", "json").serve(&[]);
+    let running = dir.env("DGATE_LOG__FORMAT", "json").serve(&[]);
     running.wait_for_line("dgate import");
 }
 
@@ -247,7 +251,7 @@ fn a_running_gateway_gives_all_pages_and_no_secrets() {
     let old = TestUpstream::with(async |request| {
         http::Response::new(version_1(request.path()).to_string())
     });
-    let output = Place::new().run(&["import", &old.url(), "--auth", "a:b"]);
+    let output = TestDir::new().run(&["import", &old.url(), "--auth", "a:b"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     let new = parse(&output.stdout, Format::Yaml).unwrap().to_json();
     assert_eq!(new["documents"].as_array().unwrap().len(), 1001);
@@ -289,7 +293,7 @@ fn errors_of_a_gateway_show_no_credentials() {
             (old.url(), cause),
             (format!("http://a:hush@{}", old.addr()), "invalid URL"),
         ] {
-            let output = Place::new().run(&["import", &url, "--auth", "a:hush"]);
+            let output = TestDir::new().run(&["import", &url, "--auth", "a:hush"]);
             assert!(
                 output.code != Some(0) && output.stdout.is_empty(),
                 "{output:?}"

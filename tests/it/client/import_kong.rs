@@ -1,19 +1,19 @@
 //! Tests of `dgate import` for Kong files. Each test serves the output and sends requests to it.
 
 use dgate_tests::client::{Reply, send_lines};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 
 /// Imports a file, in which `@UP@` is the address of the upstream, and serves the output.
 pub(super) fn serve_imported(text: &str, options: &[&str], upstream: &TestUpstream) -> Process {
     let text = text.replace("@UP@", &upstream.addr().to_string());
-    let dir = Place::new().file("source.yaml", &text);
+    let dir = TestDir::new().file("source.yaml", &text);
     let output = super::assert_succeeds(&dir, &[&["import", "source.yaml"], options].concat());
     dir.file("dgate.yaml", &output.replace(":8443", "127.0.0.1:0"))
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_PROXY__TRUSTED_PROXIES", "127.0.0.1")
-        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_LOG__FORMAT", "json")
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_PROXY__TRUSTED_PROXIES", "127.0.0.1")
+        .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .env("DGATE_LOG__FORMAT", "json")
         .serve(&[])
 }
 
@@ -282,7 +282,7 @@ consumers:
 fn a_closed_route_with_a_login_gets_no_warning() {
     let file = "_format_version: '3.0'
 services: [{url: 'http://app', routes: [{paths: [/]}], plugins: [{name: key-auth}, {name: own}]}]";
-    let dir = Place::new().file("kong.yml", file);
+    let dir = TestDir::new().file("kong.yml", file);
     let output = super::assert_exit_code(dir.run(&["import", "kong.yml"]), 0);
     assert!(output.stdout.contains("returns 500"), "{output:?}");
     assert!(!output.stderr.contains("warning"), "{output:?}");
@@ -290,7 +290,7 @@ services: [{url: 'http://app', routes: [{paths: [/]}], plugins: [{name: key-auth
 
 #[test]
 fn a_file_with_broken_yaml_is_recognized_and_gets_its_line() {
-    let dir = Place::new().file(
+    let dir = TestDir::new().file(
         "kong.yml",
         "_format_version: '3.0'\nservices:\n  - a: b: c\n",
     );
@@ -303,7 +303,7 @@ fn a_file_with_broken_yaml_is_recognized_and_gets_its_line() {
 
 #[test]
 fn an_option_for_another_source_is_an_error() {
-    let dir = Place::new().file("kong.yml", "_format_version: '3.0'\n");
+    let dir = TestDir::new().file("kong.yml", "_format_version: '3.0'\n");
     for option in ["--validate-bodies", "--upstream=http://app", "--key=k"] {
         let output = super::assert_exit_code(dir.run(&["import", "kong.yml", option]), 78);
         assert!(output.stderr.contains("apply only to"), "{output:?}");

@@ -3,9 +3,9 @@
 use super::assert_succeeds;
 use super::import_kong::serve_imported;
 use crate::tables::{assert_responses, send};
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::TestGateway;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -62,7 +62,7 @@ components:
             "Host: a.test\r\nContent-Type: application/json\r\nContent-Length: {}",
             body.len()
         );
-        let reply = ask(
+        let reply = send_raw(
             gateway.addr(),
             format!("{start} HTTP/1.1\r\n{headers}\r\n\r\n{body}"),
         )
@@ -84,8 +84,8 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
       {document_file: api.yaml, base_path: /mock, mock: true, publish: /mock/api.json}}]}]";
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(json!({}));
-    let dir = Place::new()
-        .variable(
+    let dir = TestDir::new()
+        .env(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
         )
@@ -140,7 +140,7 @@ async fn referenced_files_are_embedded_and_diffs_list_operations() {
 #[test]
 fn route_names_do_not_depend_on_the_order_of_operations() {
     let routes = |paths: &str| {
-        let dir = Place::new().file("api.yaml", &format!("openapi: 3.1.0\npaths: {{{paths}}}"));
+        let dir = TestDir::new().file("api.yaml", &format!("openapi: 3.1.0\npaths: {{{paths}}}"));
         let output = assert_succeeds(&dir, &["import", "api.yaml", "--upstream", "http://app"]);
         let mut lines = Vec::from_iter(
             output

@@ -1,7 +1,7 @@
 //! What `dgate logs` retains and explains during an incident.
 
 use super::*;
-use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
 use dgate_tests::gateway::proxy_to;
 use dgate_tests::upstream::{ClosedPort, RawUpstream};
 
@@ -78,7 +78,7 @@ async fn a_malformed_request_gets_its_cause_without_header_values() {
         ("GET / HTTP/1.7", "version"),
         ("G(T / HTTP/1.1", "method"),
     ] {
-        let reply = ask(gateway.addr(), format!("{head}\r\nHost: a.test\r\n\r\n")).await;
+        let reply = send_raw(gateway.addr(), format!("{head}\r\nHost: a.test\r\n\r\n")).await;
         assert_eq!(reply.status, 400);
         let logged = assert_succeeds(&client(&gateway), &["logs", "--status", "400", "-n", "1"]);
         for text in [String::from_utf8_lossy(&reply.body).into_owned(), logged] {

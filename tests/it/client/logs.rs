@@ -40,7 +40,7 @@ async fn prints_logs_oldest_first_and_filters_them() {
 }
 
 /// Follows the log until the first line has arrived.
-fn follow(dir: &Place) -> (Child, BufReader<ChildStdout>) {
+fn follow(dir: &TestDir) -> (Child, BufReader<ChildStdout>) {
     let mut child = dir.spawn(&["logs", "-f", "-n", "1", "-o", "json"], Stdio::piped());
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();

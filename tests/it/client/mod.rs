@@ -27,7 +27,7 @@ mod rollout_flag;
 mod settings;
 mod streams;
 
-use dgate_tests::process::{CommandOutput, Place, Process};
+use dgate_tests::process::{CommandOutput, Process, TestDir};
 use serde_json::{Value, json};
 
 /// A gateway with service `svc` and route `all` in namespace `default`.
@@ -40,8 +40,8 @@ fn gateway() -> Process {
 }
 
 /// A directory in which commands use `gateway`.
-pub(crate) fn client(gateway: &Process) -> Place {
-    Place::new().variable(
+pub(crate) fn client(gateway: &Process) -> TestDir {
+    TestDir::new().env(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
     )
@@ -62,20 +62,20 @@ pub(crate) fn assert_exit_code(output: CommandOutput, code: i32) -> CommandOutpu
 
 /// Runs a command that must succeed. Returns its stdout.
 #[track_caller]
-pub(crate) fn assert_succeeds(dir: &Place, args: &[&str]) -> String {
+pub(crate) fn assert_succeeds(dir: &TestDir, args: &[&str]) -> String {
     assert_exit_code(dir.run(args), 0).stdout
 }
 
 /// Like [`assert_succeeds`], for JSON output.
 #[track_caller]
-pub(crate) fn json_output(dir: &Place, args: &[&str]) -> Value {
+pub(crate) fn json_output(dir: &TestDir, args: &[&str]) -> Value {
     let text = assert_succeeds(dir, &[args, &["-o", "json"]].concat());
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{e}: {text}"))
 }
 
 /// Runs a command that must fail, with empty stdout, and an error and a hint on stderr.
 #[track_caller]
-pub(crate) fn assert_fails(dir: &Place, args: &[&str], code: i32, expected: &[&str]) {
+pub(crate) fn assert_fails(dir: &TestDir, args: &[&str], code: i32, expected: &[&str]) {
     let output = assert_exit_code(dir.run(args), code);
     let complains = output.stderr.starts_with("dgate: ") && output.stderr.contains("\nhint: ");
     assert!(output.stdout.is_empty() && complains, "{output:?}");

@@ -26,10 +26,10 @@ const COMMANDS: [&[&str]; 9] = [
     &["export"],
 ];
 
-fn prepare_dir(server: &TestUpstream) -> Place {
-    Place::new()
+fn prepare_dir(server: &TestUpstream) -> TestDir {
+    TestDir::new()
         .file("a.yaml", "namespaces: [{ name: shop }]\n")
-        .variable("DGATE_ADMIN_API", &server.url())
+        .env("DGATE_ADMIN_API", &server.url())
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn reports_changes_with_unknown_result() {
 }
 
 /// A gateway of another release below the path `/gate`. It knows no query parameters and no other endpoints.
-fn other_release(path: &'static str, body: Value) -> (TestUpstream, Place) {
+fn other_release(path: &'static str, body: Value) -> (TestUpstream, TestDir) {
     let server = TestUpstream::with(move |request| {
         let is_known = request.path() == format!("/gate{path}");
         let response = Response::builder()
@@ -89,7 +89,7 @@ fn other_release(path: &'static str, body: Value) -> (TestUpstream, Place) {
             .body(body.to_string());
         async move { response.unwrap() }
     });
-    let dir = prepare_dir(&server).variable("DGATE_ADMIN_API", &format!("{}/gate", server.url()));
+    let dir = prepare_dir(&server).env("DGATE_ADMIN_API", &format!("{}/gate", server.url()));
     (server, dir)
 }
 

@@ -3,8 +3,8 @@
 
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate::config::{Format, parse};
-use dgate_tests::client::ask;
-use dgate_tests::process::{CommandOutput, Place, Process, Reserved, binary};
+use dgate_tests::client::send_raw;
+use dgate_tests::process::{CommandOutput, Process, ReservedPort, TestDir, binary};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http::Response;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn words(line: &str) -> Vec<&str> {
 
 /// Runs a command that must fail with `-o json`. Returns the only value on stdout.
 #[track_caller]
-fn failure(dir: &Place, line: &str, code: i32) -> Value {
+fn failure(dir: &TestDir, line: &str, code: i32) -> Value {
     let output = assert_exit_code(dir.run(&words(&format!("{line} -o json"))), code);
     serde_json::from_str(&output.stdout)
         .unwrap_or_else(|error| panic!("{line}: {error}: {output:?}"))
@@ -33,7 +33,7 @@ fn service(tag: &str) -> String {
 /// A server that responds with the status and the body for a method and a path, like a gateway if the body is JSON.
 fn server(
     answer: impl Fn(&str, &str) -> (u16, String) + Send + Sync + 'static,
-) -> (TestUpstream, Place) {
+) -> (TestUpstream, TestDir) {
     let server = TestUpstream::with(move |request| {
         let (status, body) = answer(request.method.as_str(), request.path());
         let mut response = Response::builder().status(status);
@@ -42,7 +42,7 @@ fn server(
         }
         std::future::ready(response.body(body).unwrap())
     });
-    let dir = Place::new().variable("DGATE_ADMIN_API", &server.url());
+    let dir = TestDir::new().env("DGATE_ADMIN_API", &server.url());
     (server, dir.file("a.yaml", &service("new")))
 }
 
@@ -89,7 +89,7 @@ fn failures_are_json_with_the_same_exit_code_and_stderr() {
         assert_eq!(at, json!(["invalid", "a:1: b.yaml", 3, 13]), "{json}");
         assert!(error["detail"].as_str().unwrap().starts_with("route "));
     }
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     let gone = format!("list routes --admin {}", closed.addr());
     for (line, exit, code) in [
         ("get service s", 1, "not_found"),
@@ -274,10 +274,10 @@ fn wait_outlasts_a_load_balancer_without_gateway_and_an_election() {
 
 #[tokio::test]
 async fn wait_ends_if_nothing_listens_or_the_server_hangs() {
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     let silent = RawUpstream::silent();
     for address in [closed.addr(), silent.addr()] {
-        let dir = Place::new().file("a.yaml", &service("a"));
+        let dir = TestDir::new().file("a.yaml", &service("a"));
         let line = format!("apply -f a.yaml --wait 100ms --admin {address}");
         let json = failure(&dir, &line, 1);
         assert_eq!(json["code"], "timeout");
@@ -287,7 +287,7 @@ async fn wait_ends_if_nothing_listens_or_the_server_hangs() {
 
 #[test]
 fn wait_names_the_node_that_lacks_a_change() {
-    let ports = [Reserved::any(), Reserved::any()];
+    let ports = [ReservedPort::any(), ReservedPort::any()];
     let node = |id: usize| {
         let cluster = json!({"listen": ports[id - 1].addr().to_string(), "bootstrap": id == 1, "secret": "a secret of the test cluster"});
         Process::start(json!({"node": {"id": id}, "storage": {"path": "data"}, "cluster": cluster}))
@@ -351,7 +351,7 @@ fn block(after: &str) -> String {
 
 /// Runs the jobs of the workflow in the page, like GitHub Actions.
 struct Runner {
-    repository: Place,
+    repository: TestDir,
     /// The values of expressions.
     context: HashMap<&'static str, String>,
 }
@@ -361,7 +361,7 @@ impl Runner {
         let workflow = block("`.github/workflows/gateway.yaml`");
         let workflow = parse(&workflow, Format::Yaml).unwrap().to_json();
         let job = &workflow["jobs"][name];
-        let temp = Place::new().file("path", "").file("output", "");
+        let temp = TestDir::new().file("path", "").file("output", "");
         let read = |file: &str| fs::read_to_string(temp.path().join(file)).unwrap();
         let mut all = CommandOutput {
             code: Some(0),
@@ -421,16 +421,16 @@ impl Runner {
 async fn the_repository_in_the_manual_works_when_copied() {
     let viewer = "the-key-of-the-viewer";
     let deployer = "the-key-of-the-deployer";
-    let gateway = Place::new()
+    let gateway = TestDir::new()
         .file("dgate.yaml", &block("## Set it up"))
-        .variable("SHOP_VIEWER_KEY", viewer)
-        .variable("SHOP_DEPLOY_KEY", deployer)
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_LOG__FORMAT", "json")
+        .env("SHOP_VIEWER_KEY", viewer)
+        .env("SHOP_DEPLOY_KEY", deployer)
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .env("DGATE_LOG__FORMAT", "json")
         .serve(&[]);
     let orders = TestUpstream::echo();
-    let repository = Place::new();
+    let repository = TestDir::new();
     for file in [
         "gateway/shop.yaml",
         "gateway/version.yaml",
@@ -440,7 +440,7 @@ async fn the_repository_in_the_manual_works_when_copied() {
         let text = block(&format!("`{file}`"));
         repository.write(file, &text.replace("http://10.2.0.5:9000", &orders.url()));
     }
-    let download = Place::new().file("dgate-1/README.md", "");
+    let download = TestDir::new().file("dgate-1/README.md", "");
     std::os::unix::fs::symlink(binary(), download.path().join("dgate-1/dgate")).unwrap();
     let mut pack = Command::new("tar");
     pack.args(["-czf", "dgate.tar.gz", "dgate-1"])
@@ -472,13 +472,13 @@ async fn the_repository_in_the_manual_works_when_copied() {
     );
     assert_exit_code(runner.job("deploy"), 0);
     let request = "GET /orders/7 HTTP/1.1\r\nHost: shop.example.com\r\n\r\n";
-    assert_eq!(ask(gateway.addr(), request).await.status, 200);
+    assert_eq!(send_raw(gateway.addr(), request).await.status, 200);
     assert_eq!(
         orders.requests()[0].header("authorization"),
         Some("Bearer hush")
     );
     assert_eq!(orders.requests()[0].header("x-version"), Some("1"));
-    let by_hand = client(&gateway).variable("DGATE_ADMIN_KEY", deployer);
+    let by_hand = client(&gateway).env("DGATE_ADMIN_KEY", deployer);
     assert_eq!(
         json_output(&by_hand, &["revisions"])[0]["message"],
         "- orders $(move)"

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The plugins of route `all` with their configuration.
-fn plugins(dir: &Place) -> Value {
+fn plugins(dir: &TestDir) -> Value {
     json_output(dir, &["get", "route", "all"])["plugins"].clone()
 }
 

@@ -168,7 +168,7 @@ fn reports_invalid_fields_with_positions() {
 
 #[test]
 fn wrong_usage_exits_with_2() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     for args in [
         &["list", "servcie"][..],
         &["list", "service", "-o", "xml"],
@@ -202,9 +202,9 @@ fn reports_unreachable_gateways() {
         &["healthcheck"],
         &["logs", "-f"],
     ] {
-        let dir = Place::new()
+        let dir = TestDir::new()
             .file("a.yaml", "{}")
-            .variable("DGATE_ADMIN_API", address);
+            .env("DGATE_ADMIN_API", address);
         assert_fails(&dir, args, 1, &[address, "--admin"]);
     }
 }
@@ -226,13 +226,13 @@ fn trusts_private_authorities_with_ca_cert() {
             "routes": [{"name": "all", "paths": ["/**"], "service": "admin"}],
         },
     });
-    let front = Place::new()
+    let front = TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .file("cert.pem", &cert)
         .file("key.pem", &key.serialize_pem())
         .serve(&[]);
     let address = format!("https://{}", front.addr());
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("ca.pem", &cert)
         .file("none.pem", "nothing");
     let list = ["list", "service", "--admin", &address, "--ca-cert"];
@@ -303,12 +303,12 @@ fn reports_rejected_certificates_with_a_hint() {
         let tls = json!({"cert_file": "c.pem", "key_file": "k.pem"});
         let config = json!({"version": 1, "log": {"format": "json"}, "proxy": {"listen": "127.0.0.1:0"},
             "admin": {"listen": "127.0.0.1:0", "tls": tls}});
-        let gateway = Place::new()
+        let gateway = TestDir::new()
             .file("c.pem", &cert)
             .file("k.pem", &key)
             .file("dgate.json", &config.to_string())
             .serve(&[]);
-        let dir = Place::new().file("ca.pem", trusted.unwrap_or(&cert));
+        let dir = TestDir::new().file("ca.pem", trusted.unwrap_or(&cert));
         let address = gateway.admin_addr();
         let https = format!("https://{address}");
         let args = ["list", "ns", "--ca-cert", "ca.pem", "--admin"];
@@ -319,7 +319,7 @@ fn reports_rejected_certificates_with_a_hint() {
     let plain = gateway();
     let https = format!("https://{}", plain.admin_addr());
     assert_fails(
-        &Place::new(),
+        &TestDir::new(),
         &["list", "ns", "--admin", &https],
         1,
         &["try http://"],

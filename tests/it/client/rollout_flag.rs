@@ -134,7 +134,7 @@ fn a_patch_does_not_revert_a_write_that_came_before_its_start() {
             .body(body.to_string());
         async move { response.unwrap() }
     });
-    let dir = Place::new().variable("DGATE_ADMIN_API", &busy_gateway.url());
+    let dir = TestDir::new().env("DGATE_ADMIN_API", &busy_gateway.url());
     assert_fails(&dir, &command, 1, &["rollout 1 was aborted", "repeat"]);
 }
 

@@ -30,27 +30,27 @@ fn with_keys(mut config: Value) -> Value {
     config
 }
 
-fn start(dir: Place, config: &Value) -> Process {
+fn start(dir: TestDir, config: &Value) -> Process {
     dir.file("dgate.yaml", &config.to_string()).serve(&[])
 }
 
 /// Replaces the gateway's file without a reload, and returns its path.
 fn save(gateway: &Process, config: &Value) -> String {
-    gateway.place().write("dgate.yaml", &config.to_string());
+    gateway.dir().write("dgate.yaml", &config.to_string());
     gateway
-        .place()
+        .dir()
         .path()
         .join("dgate.yaml")
         .display()
         .to_string()
 }
 
-fn setting(dir: &Place, name: &str) -> Value {
+fn setting(dir: &TestDir, name: &str) -> Value {
     json_output(dir, &["settings", name])["items"][0].take()
 }
 
 /// The detail of a notice. Notices must not fail `--exit-code`.
-fn notice(dir: &Place, code: &str) -> Option<String> {
+fn notice(dir: &TestDir, code: &str) -> Option<String> {
     let status = json_output(dir, &["status", "--exit-code"]);
     assert_eq!(status["health"], "ok");
     let notices = status["notices"].as_array().unwrap();
@@ -74,13 +74,13 @@ fn lists_each_setting_with_its_source_and_without_secrets() {
     config["proxy"]["plugins"] = json!([{"name": "oidc", "config": {
         "issuer": "http://127.0.0.1:9", "client_id": "app", "client_secret": "hush-client", "emails": ["*@example.com"],
     }}]);
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("token", "hush-token")
-        .variable("DGATE_TOKEN_FILE", "token")
-        .variable("VIA", "edge")
-        .variable("DGATE_PROXY__LIMITS", r#"{"max_headers": 50}"#);
+        .env("DGATE_TOKEN_FILE", "token")
+        .env("VIA", "edge")
+        .env("DGATE_PROXY__LIMITS", r#"{"max_headers": 50}"#);
     let gateway = start(dir, &config);
-    let dir = client(&gateway).variable("DGATE_ADMIN_KEY", ADMIN_KEY);
+    let dir = client(&gateway).env("DGATE_ADMIN_KEY", ADMIN_KEY);
     for (name, source, value) in [
         ("proxy.expose_module_errors", "file", json!(false)),
         ("proxy.strict_requests", "default", json!(false)),
@@ -112,7 +112,7 @@ fn lists_each_setting_with_its_source_and_without_secrets() {
 
 #[test]
 fn an_edit_is_reported_until_it_is_reloaded_and_then_until_the_restart() {
-    let gateway = start(Place::new(), &config());
+    let gateway = start(TestDir::new(), &config());
     let dir = client(&gateway);
     save(&gateway, &config());
     assert_eq!(notice(&dir, "file_changed"), None);
@@ -155,8 +155,8 @@ fn an_edit_is_reported_until_it_is_reloaded_and_then_until_the_restart() {
 fn drift_is_reported_across_restarts_until_the_file_is_applied() {
     let mut config = with_keys(config());
     config["storage"] = json!({});
-    let admin = |gateway: &Process| client(gateway).variable("DGATE_ADMIN_KEY", ADMIN_KEY);
-    let gateway = start(Place::new(), &config);
+    let admin = |gateway: &Process| client(gateway).env("DGATE_ADMIN_KEY", ADMIN_KEY);
+    let gateway = start(TestDir::new(), &config);
     let dir = admin(&gateway);
     assert_eq!(notice(&dir, "drift"), None);
     let patched = assert_exit_code(
@@ -169,7 +169,7 @@ fn drift_is_reported_across_restarts_until_the_file_is_applied() {
         &notice(&dir, "drift").unwrap(),
         &["default/all", "`plugins`"],
     );
-    let team = client(&gateway).variable("DGATE_ADMIN_KEY", TEAM_KEY);
+    let team = client(&gateway).env("DGATE_ADMIN_KEY", TEAM_KEY);
     assert_eq!(notice(&team, "drift"), None);
 
     let gateway = gateway.kill().serve(&[]);
@@ -202,11 +202,11 @@ fn drift_is_reported_across_restarts_until_the_file_is_applied() {
 fn a_gateway_without_storage_reports_temporary_writes_and_unused_data() {
     let mut stored = config();
     stored["storage"] = json!({});
-    let gateway = start(start(Place::new(), &stored).kill(), &config());
+    let gateway = start(start(TestDir::new(), &stored).kill(), &config());
     let dir = client(&gateway);
     assert_mentions(&notice(&dir, "storage_off").unwrap(), &["storage: {}"]);
     assert_mentions(&notice(&dir, "storage_unused").unwrap(), &[".dgate"]);
-    std::fs::remove_dir_all(gateway.place().path().join(".dgate")).unwrap();
+    std::fs::remove_dir_all(gateway.dir().path().join(".dgate")).unwrap();
     assert_eq!(notice(&dir, "storage_unused"), None);
     for (line, warnings) in [
         ("put consumer ann --dry-run", 0),
@@ -231,11 +231,11 @@ async fn diff_compares_settings_and_access_with_the_overrides_of_the_gateway() {
     let mut config = with_keys(config());
     let limit = json!({"name": "rate-limit", "config": {"limit": "${LIMIT}", "window": "1m"}});
     config["proxy"]["plugins"] = json!(["key-auth", limit]);
-    let variables = Place::new()
-        .variable("DGATE_PROXY__VIA", "edge")
-        .variable("LIMIT", "7319");
+    let variables = TestDir::new()
+        .env("DGATE_PROXY__VIA", "edge")
+        .env("LIMIT", "7319");
     let gateway = start(variables, &config);
-    let dir = client(&gateway).variable("LIMIT", "7319");
+    let dir = client(&gateway).env("LIMIT", "7319");
     let diff = |config: &Value, options: &[&str]| {
         let file = save(&gateway, config);
         let args = [
@@ -286,8 +286,8 @@ fn diff_fails_only_for_settings_that_weaken_access_control() {
     config["proxy"]["trusted_proxies"] = json!(["10.0.0.0/16"]);
     config["proxy"]["strict_requests"] = true.into();
     config["admin"]["allow"] = json!(["127.0.0.0/8"]);
-    let gateway = start(Place::new(), &config);
-    let dir = client(&gateway).variable("DGATE_ADMIN_KEY", VIEWER_KEY);
+    let gateway = start(TestDir::new(), &config);
+    let dir = client(&gateway).env("DGATE_ADMIN_KEY", VIEWER_KEY);
     for (section, name, value, code) in [
         ("proxy", "trusted_proxies", json!(["10.0.0.0/8"]), 4),
         (
@@ -320,18 +320,17 @@ fn diff_fails_only_for_settings_that_weaken_access_control() {
 
 #[tokio::test]
 async fn restore_names_missing_global_plugins_before_it_publishes_routes() {
-    let with_passphrase = |gateway: &Process| {
-        client(gateway).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase")
-    };
-    let old = start(Place::new(), &config());
-    let backup = old.place().path().join("a.backup").display().to_string();
+    let with_passphrase =
+        |gateway: &Process| client(gateway).env("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    let old = start(TestDir::new(), &config());
+    let backup = old.dir().path().join("a.backup").display().to_string();
     assert_succeeds(&with_passphrase(&old), &["backup", &backup]);
 
     let mut config = config();
     config["resources"].take();
     config["storage"] = json!({});
     config["proxy"]["plugins"] = json!([]);
-    let new = start(Place::new(), &config);
+    let new = start(TestDir::new(), &config);
     let dir = with_passphrase(&new);
     let restore = ["restore", &backup, "--fail-on-open"];
     assert_fails(
@@ -354,11 +353,11 @@ async fn restore_names_missing_global_plugins_before_it_publishes_routes() {
 fn restore_reports_reordered_plugins_and_never_suggests_a_mask_as_a_secret() {
     let mut old_config = with_keys(config());
     old_config["proxy"]["plugins"] = json!(["key-auth", "request-id"]);
-    let old = start(Place::new(), &old_config);
+    let old = start(TestDir::new(), &old_config);
     let mut new_config = config();
     new_config["proxy"]["plugins"] = json!(["request-id", "key-auth"]);
-    let new = start(Place::new(), &new_config);
-    let dir = client(&old).variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
+    let new = start(TestDir::new(), &new_config);
+    let dir = client(&old).env("DGATE_BACKUP_PASSPHRASE", "a long passphrase");
     assert_succeeds(&dir, &["backup", "a.backup", "--key", ADMIN_KEY]);
     let target = format!("http://{}", new.admin_addr());
     let message = assert_exit_code(dir.run(&["restore", "a.backup", "--admin", &target]), 0).stderr;

@@ -1,7 +1,7 @@
 //! Streams as resources: in the commands, the history, backups and rollouts. No test here opens a connection to one.
 
 use super::*;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 
 const BUNDLE: &str = "
 services: [{ name: db, urls: ['tcp://127.0.0.1:9'] }]
@@ -9,14 +9,14 @@ streams: [{ name: db, ports: [5432], service: db, idle_timeout: 60m }]
 ";
 
 /// A gateway with the stream and the service `db`, and a folder with their file.
-fn with_stream() -> (Process, Place) {
+fn with_stream() -> (Process, TestDir) {
     let gateway = gateway();
     let dir = client(&gateway).file("db.yaml", BUNDLE);
     assert_succeeds(&dir, &["apply", "-f", "db.yaml"]);
     (gateway, dir)
 }
 
-fn streams(dir: &Place) -> Vec<Value> {
+fn streams(dir: &TestDir) -> Vec<Value> {
     let exported = json_output(dir, &["export"]);
     exported["streams"].as_array().cloned().unwrap_or_default()
 }
@@ -60,12 +60,12 @@ fn an_owner_prunes_a_stream_together_with_its_service() {
 fn a_backup_restores_streams() {
     let (_gateway, dir) = with_stream();
     let passphrase = "six words that nobody would guess";
-    let dir = dir.variable("DGATE_BACKUP_PASSPHRASE", passphrase);
+    let dir = dir.env("DGATE_BACKUP_PASSPHRASE", passphrase);
     let backup = assert_succeeds(&dir, &["export", "--with-secrets", "-"]);
     let other = Process::start(json!({}));
     let restored = client(&other)
         .file("backup", &backup)
-        .variable("DGATE_BACKUP_PASSPHRASE", passphrase);
+        .env("DGATE_BACKUP_PASSPHRASE", passphrase);
     assert_succeeds(&restored, &["apply", "-f", "backup"]);
     assert_eq!(streams(&restored).len(), 1);
     assert_eq!(streams(&restored), streams(&dir));
@@ -118,7 +118,7 @@ fn a_rollout_changes_neither_a_stream_nor_its_service() {
 
 #[test]
 fn a_port_without_a_listener_gets_a_warning_with_the_real_ones() {
-    let reserved = Reserved::any();
+    let reserved = ReservedPort::any();
     let open = reserved.addr().port();
     let mut config = json!({"version": 1, "proxy": {"streams": {"listen": reserved.addr()}}});
     let gateway = Process::start(config.clone());
@@ -151,7 +151,7 @@ fn a_port_without_a_listener_gets_a_warning_with_the_real_ones() {
 #[test]
 fn a_stream_listener_needs_an_address_of_its_own_and_a_restart() {
     let clash = "{version: 1, proxy: {listen: '127.0.0.1:81', streams: {listen: '127.0.0.1:81'}}}";
-    let checked = Place::new()
+    let checked = TestDir::new()
         .file("dgate.yaml", clash)
         .run(&["check", "dgate.yaml"]);
     assert!(

@@ -61,7 +61,7 @@ async fn a_jump_of_all_clocks_expires_nothing_and_an_election_still_works() {
     let mut nodes = cluster_with_clocks([0, 0, 0]).await;
     create_expiring(&nodes[0]).await;
     for node in &nodes {
-        shift_clock(node.place(), HOUR);
+        shift_clock(node.dir(), HOUR);
     }
     for node in &nodes {
         has_offset(node, HOUR).await;

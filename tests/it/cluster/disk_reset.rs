@@ -6,7 +6,7 @@ use std::process::Command;
 const PROBLEM: &str = "runs with an older copy of its storage";
 
 /// Three nodes, of which the last one is a follower.
-async fn three_nodes(place: impl Fn(usize) -> Place) -> [Process; 3] {
+async fn three_nodes(place: impl Fn(usize) -> TestDir) -> [Process; 3] {
     let mut nodes = [0, 1, 2].map(|at| place(at).serve(&[]));
     for node in &nodes {
         wait_until_ready(node).await;
@@ -56,7 +56,7 @@ async fn a_reset_node_counts_as_missing_until_it_is_replaced() {
     let addresses = three_addresses();
     let [first, second, third] = three_nodes(|at| {
         let settings = with_long_times(json!({"bootstrap": at == 0, "seeds": addresses}));
-        configured(Place::new(), at as u64 + 1, &addresses[at], settings)
+        configured(TestDir::new(), at as u64 + 1, &addresses[at], settings)
     })
     .await;
     let third = reset(third).await;
@@ -104,7 +104,7 @@ async fn with_expect_a_reset_node_joins_as_a_new_one() {
     let addresses = three_addresses();
     let [first, second, third] = three_nodes(|at| {
         let settings = with_long_times(json!({"expect": 3, "seeds": addresses}));
-        configured(Place::new(), 1, &addresses[at], settings)
+        configured(TestDir::new(), 1, &addresses[at], settings)
     })
     .await;
     let third = reset(third).await;
@@ -120,7 +120,7 @@ async fn a_reset_node_can_be_recovered_if_no_other_one_is_left() {
     let second = reset(learner(&first, &free_address()).await).await;
     second.wait_for_line(PROBLEM);
     // The log line can precede the write, and without a leader the next start cannot detect the loss again.
-    let database = second.place().path().join("data/state/db");
+    let database = second.dir().path().join("data/state/db");
     poll_until(DEADLINE, "the stored defect", async || {
         String::from_utf8_lossy(&std::fs::read(&database).unwrap()).contains("lost_entries")
     })

@@ -4,7 +4,7 @@
 use super::load::{Load, Node};
 use super::namespaces::{self, host};
 use super::{configured, three_addresses};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place};
+use dgate_tests::process::{PROCESS_TIMEOUT, TestDir};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ fn repeat(load: &Load, variable: &str, fault: impl Fn(&Node, u32) -> Duration) {
 #[ignore = "needs root and iproute2 for network namespaces"]
 fn stays_linearizable_through_kills_pauses_and_partitions() {
     let (switch, nodes) = namespaces::create().unwrap();
-    let certificates = Place::new();
+    let certificates = TestDir::new();
     assert_eq!(
         certificates.run(&["cluster", "cert", "init", "certs"]).code,
         Some(0)
@@ -62,7 +62,7 @@ fn stays_linearizable_through_kills_pauses_and_partitions() {
         let key = file(&format!("node-{own}.key"));
         let mut more = settings(id, &format!("{}:9090", host(1)));
         more["tls"] = json!({"ca_cert_file": file("ca.pem"), "cert_file": cert, "key_file": key});
-        configured(Place::new(), id as u64, &format!("{own}:9090"), more)
+        configured(TestDir::new(), id as u64, &format!("{own}:9090"), more)
     };
     Load::run(nodes, dir, |load| {
         repeat(load, "DGATE_KILLS", |leader, _| {
@@ -117,7 +117,7 @@ fn replace_each_node(previous: Option<std::path::PathBuf>) {
     let addresses = three_addresses();
     let dir = |id: usize| {
         configured(
-            Place::new().release(previous.clone()),
+            TestDir::new().release(previous.clone()),
             id as u64,
             &addresses[id - 1],
             settings(id, &addresses[0]),

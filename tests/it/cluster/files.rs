@@ -9,7 +9,7 @@ fn routes(text: &str) -> Value {
 }
 
 /// Changes the configuration file.
-fn edit(dir: &Place, change: impl FnOnce(&mut Value)) {
+fn edit(dir: &TestDir, change: impl FnOnce(&mut Value)) {
     let text = std::fs::read_to_string(dir.path().join("dgate.yaml")).unwrap();
     let mut config = serde_json::from_str(&text).unwrap();
     change(&mut config);
@@ -19,7 +19,7 @@ fn edit(dir: &Place, change: impl FnOnce(&mut Value)) {
 /// Gives a node a file with these resources, and waits until it has applied them.
 async fn declare(process: &Process, resources: Value) {
     call_with_retry(process, "GET", "namespace?consistent=true", None).await;
-    edit(process.place(), |config| config["resources"] = resources);
+    edit(process.dir(), |config| config["resources"] = resources);
     let reloads = || {
         process
             .output()
@@ -287,7 +287,7 @@ async fn an_old_file_does_not_restore_a_collection_for_its_documents() {
 
 #[test]
 fn a_new_node_does_not_start_with_an_unknown_global_plugin() {
-    let dir = configured(Place::new(), 2, &free_address(), json!({}));
+    let dir = configured(TestDir::new(), 2, &free_address(), json!({}));
     edit(&dir, |config| {
         config["proxy"]["plugins"] = json!([{"name": "ghost"}])
     });
@@ -315,7 +315,12 @@ async fn a_global_plugin_can_use_a_secret_of_the_same_file() {
 
 #[tokio::test]
 async fn reports_invalid_resources() {
-    let dir = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
+    let dir = configured(
+        TestDir::new(),
+        1,
+        &free_address(),
+        json!({"bootstrap": true}),
+    );
     let invalid = json!({"routes": [{"name": "r", "paths": ["/"], "service": "ghost"}]});
     edit(&dir, |config| config["resources"] = invalid);
     assert_eq!(dir.run(&["check", "dgate.yaml"]).code, Some(78));

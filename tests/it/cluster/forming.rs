@@ -3,7 +3,7 @@
 use super::*;
 
 /// The file of a node without `node.id`, with a route that responds with "shop".
-fn with_route(dir: Place, cluster: Value) -> Place {
+fn with_route(dir: TestDir, cluster: Value) -> TestDir {
     let route = json!({"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": "shop"}}]});
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"}, "cluster": cluster,
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
@@ -11,10 +11,10 @@ fn with_route(dir: Place, cluster: Value) -> Place {
     dir.file("dgate.yaml", &config.to_string())
 }
 
-fn sharing(addresses: &[String], at: usize) -> Place {
+fn sharing(addresses: &[String], at: usize) -> TestDir {
     let cluster =
         json!({"listen": addresses[at], "secret": SECRET, "seeds": addresses, "expect": 3});
-    with_route(Place::new(), cluster)
+    with_route(TestDir::new(), cluster)
 }
 
 /// `DGATE_STARTS` sets the number of rounds.
@@ -70,7 +70,7 @@ async fn nodes_with_one_file_form_one_cluster_and_replace_a_lost_volume() {
 
 #[tokio::test]
 async fn nodes_share_a_certificate_for_the_name_of_their_seeds() {
-    let authority = Place::new();
+    let authority = TestDir::new();
     for args in [&["init", "."][..], &["node", ".", "localhost"]] {
         assert_eq!(
             authority.run(&[&["cluster", "cert"], args].concat()).code,
@@ -85,7 +85,7 @@ async fn nodes_share_a_certificate_for_the_name_of_their_seeds() {
         .map(|at| at.replace("127.0.0.1", "localhost"));
     let nodes = addresses.map(|listen| {
         let cluster = json!({"listen": listen, "tls": tls, "seeds": seeds, "expect": 2});
-        with_route(Place::new(), cluster).serve(&[])
+        with_route(TestDir::new(), cluster).serve(&[])
     });
     wait_for_voters(&nodes[0], 2).await;
 
@@ -123,7 +123,7 @@ fn expect_needs_seeds_and_excludes_bootstrap() {
         ),
     ] {
         let output =
-            configured(Place::new(), 1, "127.0.0.1:1", cluster).run(&["check", "dgate.yaml"]);
+            configured(TestDir::new(), 1, "127.0.0.1:1", cluster).run(&["check", "dgate.yaml"]);
         assert!(
             output.code == Some(78) && output.stderr.contains(message),
             "{output:?}"
@@ -132,14 +132,14 @@ fn expect_needs_seeds_and_excludes_bootstrap() {
 }
 
 /// A stopped cluster of one, and a running node that has created a second cluster because its seed was silent.
-async fn two_clusters() -> (Place, Process) {
+async fn two_clusters() -> (TestDir, Process) {
     let old = free_address();
     let new = free_address();
     let older = node(2, &old, json!({"bootstrap": true}));
     change(&older, "namespace/old", json!({})).await;
     let older = older.kill();
     let cluster = json!({"listen": new, "secret": SECRET, "seeds": [old], "bootstrap": true});
-    let younger = with_route(Place::new(), cluster).serve(&[]);
+    let younger = with_route(TestDir::new(), cluster).serve(&[]);
     wait_until_ready(&younger).await;
     (older, younger)
 }
@@ -223,7 +223,7 @@ async fn nodes_find_each_other_by_one_seed_after_all_addresses_have_changed() {
         let more = json!({"bootstrap": at == 0, "seeds": [addresses[0]]});
         configured(place, at as u64 + 1, &addresses[at], more).serve(&[])
     };
-    let nodes = [0, 1, 2].map(|at| file(Place::new(), at, &addresses));
+    let nodes = [0, 1, 2].map(|at| file(TestDir::new(), at, &addresses));
     wait_for_voters(&nodes[2], 3).await;
     let places = nodes.map(Process::kill);
     addresses.rotate_left(1);

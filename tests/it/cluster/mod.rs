@@ -34,7 +34,7 @@ mod vocabulary;
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 use std::mem::ManuallyDrop;
 
@@ -42,7 +42,7 @@ const SECRET: &str = "a secret of the test cluster";
 
 /// Reserves a port until the test's process exits, so that no other test gets it while a node restarts.
 fn free_address() -> String {
-    ManuallyDrop::new(Reserved::any()).addr().to_string()
+    ManuallyDrop::new(ReservedPort::any()).addr().to_string()
 }
 
 /// Returns the addresses in ascending order, because the node with the lowest one creates a cluster that uses `expect`.
@@ -53,10 +53,10 @@ fn three_addresses() -> [String; 3] {
 }
 
 fn node(id: u64, address: &str, more: Value) -> Process {
-    configured(Place::new(), id, address, more).serve(&[])
+    configured(TestDir::new(), id, address, more).serve(&[])
 }
 
-fn configured(dir: Place, id: u64, address: &str, more: Value) -> Place {
+fn configured(dir: TestDir, id: u64, address: &str, more: Value) -> TestDir {
     let mut cluster = json!({"listen": address});
     if more["tls"].is_null() {
         cluster["secret"] = SECRET.into();
@@ -146,7 +146,7 @@ async fn wait_for_voters(process: &Process, count: usize) {
     .await;
 }
 
-fn without_volume(dir: Place) -> Place {
+fn without_volume(dir: TestDir) -> TestDir {
     std::fs::remove_dir_all(dir.path().join("data")).unwrap();
     dir
 }
@@ -345,9 +345,9 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
 async fn hashes_agree_after_a_restart_before_the_first_change() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let second = learner(&first, &free_address()).await;
-    first.place().write("data/snapshot.backup", "");
+    first.dir().write("data/snapshot.backup", "");
     let first = first.kill().serve(&[]);
-    assert!(first.place().path().join("data/snapshot.backup").exists());
+    assert!(first.dir().path().join("data/snapshot.backup").exists());
     let keys = json!({"credentials": [{"key": "the-first-key-of-alice"}]});
     change(&second, "consumer/default/alice", keys).await;
     call_with_retry(&first, "GET", "namespace?consistent=true", None).await;
@@ -420,7 +420,7 @@ async fn changes_from_outside_the_cluster_are_neither_replaced_nor_mixed_in() {
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
     for (place, message) in [
-        (Place::new(), "has its own data"),
+        (TestDir::new(), "has its own data"),
         (member, "ran without `cluster`"),
     ] {
         let alone = place.file("dgate.yaml", &config.to_string()).serve(&[]);
@@ -477,7 +477,7 @@ async fn nodes_share_a_rate_limit_for_each_key() {
 
 #[test]
 fn certificates_are_created_without_openssl() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     for args in [
         &["init", "certs"][..],
         &["node", "certs", "127.0.0.1", "node-1.test"],

@@ -35,10 +35,10 @@ async fn a_write_is_refused_for_all_nodes_or_applied_by_all() {
 const KEY: &str = "the-key-of-the-admins";
 
 fn require_key(node: &Process) {
-    let file = std::fs::read(node.place().path().join("dgate.yaml")).unwrap();
+    let file = std::fs::read(node.dir().path().join("dgate.yaml")).unwrap();
     let mut config: Value = serde_json::from_slice(&file).unwrap();
     config["admin"]["auth"] = json!({"type": "key", "keys": [{"name": "ops", "key": KEY}]});
-    node.place().write("dgate.yaml", &config.to_string());
+    node.dir().write("dgate.yaml", &config.to_string());
     node.signal("HUP");
 }
 
@@ -46,7 +46,7 @@ fn require_key(node: &Process) {
 fn succeeds(node: &Process, command: &[&str], with_warning: bool) -> bool {
     let admin = format!("--admin=http://{}", node.admin_addr());
     let args = [command, &["--exit-code", "--key", KEY, &admin]].concat();
-    let output = node.place().run(&args);
+    let output = node.dir().run(&args);
     output.code == Some(0) && output.stdout.contains("no authentication on node 2") == with_warning
 }
 

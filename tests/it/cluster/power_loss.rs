@@ -5,7 +5,7 @@ use super::{change, change_membership, configured, free_address, node};
 use crate::store::power_loss::assert_headers_follow_syncs;
 use crate::store::power_loss::disk::{Disk, Loss, Recorder, cut_times};
 use dgate_tests::client::{DEADLINE, get, poll_until};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use serde_json::json;
 
 const DOCUMENTS: usize = 8;
@@ -57,15 +57,15 @@ async fn a_snapshot_is_installed_completely_or_not_at_all() {
     );
     let address = free_address();
     let learner_on = |storage: &str| {
-        configured(Place::new(), 2, &address, json!({}))
-            .variable("DGATE_STORAGE__PATH", storage)
-            .variable("DGATE_PROXY__DRAIN_DELAY", "0s")
+        configured(TestDir::new(), 2, &address, json!({}))
+            .env("DGATE_STORAGE__PATH", storage)
+            .env("DGATE_PROXY__DRAIN_DELAY", "0s")
     };
     let recorder = Recorder::new();
     let start_recorded = || {
         let mut dir = learner_on(&recorder.folder());
         for (name, value) in recorder.variables() {
-            dir = dir.variable(name, &value);
+            dir = dir.env(name, &value);
         }
         dir.serve(&[])
     };

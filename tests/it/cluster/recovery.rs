@@ -4,7 +4,7 @@ use super::*;
 
 fn status_code(process: &Process) -> Option<i32> {
     let admin = format!("http://{}", process.admin_addr());
-    Place::new()
+    TestDir::new()
         .run(&["cluster", "status", "--exit-code", "--admin", &admin])
         .code
 }
@@ -47,7 +47,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     })
     .await;
 
-    let running = third.place().run(&["cluster", "recover", "--yes"]);
+    let running = third.dir().run(&["cluster", "recover", "--yes"]);
     assert!(
         running.code == Some(1) && running.stderr.contains("must be stopped"),
         "{running:?}"
@@ -131,7 +131,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
 
 #[test]
 fn a_storage_without_a_cluster_cannot_be_recovered() {
-    let dir = configured(Place::new(), 1, &free_address(), json!({}));
+    let dir = configured(TestDir::new(), 1, &free_address(), json!({}));
     let missing = dir.run(&["cluster", "recover", "--yes"]);
     assert!(
         missing.code == Some(1) && !dir.path().join("data").exists(),

@@ -50,7 +50,7 @@ async fn a_deployment_does_not_wait_for_a_stopped_learner() {
     second.signal("TERM");
     assert_eq!(second.wait(3 * DEADLINE), Some(0));
     let admin = format!("--admin=http://{}", first.admin_addr());
-    let pipeline = Place::new().file("shop.yaml", "namespaces: [{name: shop}]");
+    let pipeline = TestDir::new().file("shop.yaml", "namespaces: [{name: shop}]");
     let applied = pipeline.run(&["apply", "-f", "shop.yaml", "--wait", "20s", &admin]);
     assert_eq!(applied.code, Some(0), "{applied:?}");
     let listed = pipeline.run(&["cluster", "status", &admin]);

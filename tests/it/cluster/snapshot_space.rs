@@ -3,13 +3,13 @@
 use super::{change, change_membership, configured, free_address};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::disk::Disk;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::fs::File;
 
 fn node_on(disk: &Disk, id: u64, address: &str, settings: Value) -> Process {
     let path = disk.path().join("data");
-    let dir = Place::new().variable("DGATE_STORAGE__PATH", path.to_str().unwrap());
+    let dir = TestDir::new().env("DGATE_STORAGE__PATH", path.to_str().unwrap());
     configured(dir, id, address, settings).serve(&[])
 }
 

@@ -3,7 +3,7 @@
 use super::{expect_status, serve_again};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -37,16 +37,16 @@ export const requestHandler = (ctx) => collection("sessions")
 const KEY: &str = "a-key-that-expires-0123456789";
 
 /// A directory whose processes have a clock that is this many seconds ahead.
-pub(crate) fn place_with_clock(seconds: i64) -> Place {
-    let dir = Place::new().file("clock.c", LIBRARY);
+pub(crate) fn place_with_clock(seconds: i64) -> TestDir {
+    let dir = TestDir::new().file("clock.c", LIBRARY);
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"]);
     assert!(cc.current_dir(dir.path()).status().unwrap().success());
     shift_clock(&dir, seconds);
-    dir.variable("LD_PRELOAD", "./clock.so")
+    dir.env("LD_PRELOAD", "./clock.so")
 }
 
-pub(crate) fn shift_clock(dir: &Place, seconds: i64) {
+pub(crate) fn shift_clock(dir: &TestDir, seconds: i64) {
     dir.write("shift.new", &seconds.to_string());
     std::fs::rename(dir.path().join("shift.new"), dir.path().join("shift")).unwrap();
 }
@@ -146,13 +146,13 @@ async fn a_clock_that_jumps_ahead_expires_nothing() {
     for seconds in [HOUR, 8 * HOUR, 365 * 24 * HOUR] {
         let lock = seconds.to_string();
         assert_eq!(take_lock(&gateway, &lock).await, "taken");
-        shift_clock(gateway.place(), seconds);
+        shift_clock(gateway.dir(), seconds);
         assert_eq!(take_lock(&gateway, &lock).await, "conflict");
         has_offset(&gateway, seconds).await;
         nothing_has_expired(&gateway).await;
         let during = put_session(&gateway, "during").await;
 
-        shift_clock(gateway.place(), 0);
+        shift_clock(gateway.dir(), 0);
         has_offset(&gateway, 0).await;
         nothing_has_expired(&gateway).await;
         // What was written meanwhile does not live longer.
@@ -175,7 +175,7 @@ async fn a_start_with_a_clock_that_is_ahead_deletes_no_documents() {
         gateway = serve_again(dir);
         put_session(&gateway, "another").await;
     }
-    shift_clock(gateway.place(), 0);
+    shift_clock(gateway.dir(), 0);
     let path = "document/default/sessions/first";
     expect_status(gateway.admin_addr(), "GET", path, None, 200).await;
     put_session(&gateway, "after").await;
@@ -199,7 +199,7 @@ async fn schedules_and_expiry_go_on_while_the_clock_jumps() {
         counter["data"].as_u64().unwrap()
     };
     for seconds in [24 * HOUR, 0, -HOUR] {
-        shift_clock(gateway.place(), seconds);
+        shift_clock(gateway.dir(), seconds);
         let path = "document/default/brief/one";
         api(&gateway, "PUT", path, json!({"data": 1})).await;
         let before = runs().await;

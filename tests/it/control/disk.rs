@@ -87,7 +87,7 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_failed_sync_is_in_the_log_and_the_metrics() {
-    let dir = dgate_tests::process::Place::new();
+    let dir = dgate_tests::process::TestDir::new();
     // Syncs fail while the file `broken` exists.
     let source = "#include <errno.h>\n#include <unistd.h>\n\
                   int fdatasync(int fd) { if (access(\"broken\", F_OK)) return fsync(fd); errno = EIO; return -1; }";
@@ -98,7 +98,7 @@ async fn a_failed_sync_is_in_the_log_and_the_metrics() {
     let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
     let dir = dir.file("dgate.yaml", &config.to_string());
-    let process = dir.variable("LD_PRELOAD", "./disk.so").serve(&[]);
+    let process = dir.env("LD_PRELOAD", "./disk.so").serve(&[]);
     let admin = process.admin_addr();
     let metric = async |name: &str| -> f64 {
         let text = get(admin, "/metrics").await.text();
@@ -117,9 +117,9 @@ async fn a_failed_sync_is_in_the_log_and_the_metrics() {
     }
     assert_eq!(metric("failed").await, 0.0);
 
-    process.place().write("broken", "");
+    process.dir().write("broken", "");
     expect_status(admin, "PUT", "namespace/b", Some(json!({})), 503).await;
-    fs::remove_file(process.place().path().join("broken")).unwrap();
+    fs::remove_file(process.dir().path().join("broken")).unwrap();
     expect_status(admin, "PUT", "namespace/c", Some(json!({})), 503).await;
     assert_eq!(
         (metric("failed").await, metric("writable").await),

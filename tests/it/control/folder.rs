@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use serde_json::json;
 
 use super::{expect_status, serve_again, start_persistent};
@@ -14,15 +14,15 @@ fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().mode() & 0o7777
 }
 
-fn prepare_dir() -> Place {
+fn prepare_dir() -> TestDir {
     let config = json!({
         "version": 1, "log": {"format": "json"}, "storage": {"path": "data"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
     });
-    Place::new().file("dgate.json", &config.to_string())
+    TestDir::new().file("dgate.json", &config.to_string())
 }
 
-fn ended(mut process: Process) -> Place {
+fn ended(mut process: Process) -> TestDir {
     process.signal("TERM");
     assert_eq!(
         process.wait(PROCESS_TIMEOUT),
@@ -40,7 +40,7 @@ fn removes_permissions_of_others_but_not_of_the_group() {
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, Permissions::from_mode(0o2775)).unwrap();
     let process = dir.serve(&[]);
-    let data = process.place().path().join("data");
+    let data = process.dir().path().join("data");
     assert_eq!(mode(&data), 0o2770);
     assert_eq!(mode(&data.join("state")) & 0o007, 0);
 }
@@ -58,10 +58,10 @@ fn allows_access_of_a_group_as_in_kubernetes() {
         }
     }
     let process = serve_again(dir);
-    let key = process.place().path().join("data/secret.key");
+    let key = process.dir().path().join("data/secret.key");
     assert_eq!(mode(&key), 0o660);
     // The new key has the same permissions as the old one.
-    let output = process.place().run(&["storage", "rotate-key"]);
+    let output = process.dir().run(&["storage", "rotate-key"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(mode(&key), 0o660);
 }
@@ -72,14 +72,14 @@ async fn excludes_all_files_from_git() {
     let secret = Some(json!({"data": "pk-live"}));
     expect_status(process.admin_addr(), "PUT", "secret/default/s", secret, 201).await;
     let git = |args: &[&str]| {
-        let folder = process.place().path();
+        let folder = process.dir().path();
         let output = Command::new("git").args(args).current_dir(folder).output();
         let output = output.expect("git is installed");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
     // The file of a cluster.
-    process.place().write("data/snapshot", "");
+    process.dir().write("data/snapshot", "");
     git(&["init", "-q"]);
     git(&["add", "."]);
     assert_eq!(git(&["ls-files", "data"]), "");

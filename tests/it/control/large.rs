@@ -86,7 +86,7 @@ async fn routes_with_equal_plugins_have_the_secrets_of_their_namespace_and_their
     expect_status(gateway.admin_addr(), "POST", "apply", Some(bundle), 200).await;
     for host in ["other.test", "shop.test"] {
         let request = format!("GET /a HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        let reply = dgate_tests::client::ask(gateway.addr(), request).await;
+        let reply = dgate_tests::client::send_raw(gateway.addr(), request).await;
         assert_eq!(reply.text(), host);
     }
 

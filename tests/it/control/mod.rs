@@ -27,7 +27,7 @@ use dgate::config::Node;
 use dgate::control::ChangeSet;
 use dgate::resource::read_bundle;
 use dgate_tests::gateway::{call, call_api};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
 /// A gateway process that stores its state in `data` of its directory.
@@ -46,7 +46,7 @@ fn configured(bundle: Value, storage: Value) -> Process {
 }
 
 /// Starts the next process in the same directory.
-fn serve_again(dir: Place) -> Process {
+fn serve_again(dir: TestDir) -> Process {
     dir.serve(&[])
 }
 

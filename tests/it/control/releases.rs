@@ -3,7 +3,7 @@
 
 use dgate_tests::client::{self, DEADLINE, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -114,12 +114,12 @@ async fn restores_the_backup_of_each_release() {
         let unpacked = release.unpack();
         let folder = unpacked.path().join("single");
         let gateway = serve(&folder, "restored");
-        let output = Place::new()
-            .variable(
+        let output = TestDir::new()
+            .env(
                 "DGATE_ADMIN_API",
                 &format!("http://{}", gateway.admin_addr()),
             )
-            .variable("DGATE_ADMIN_KEY", ADMIN_KEY)
+            .env("DGATE_ADMIN_KEY", ADMIN_KEY)
             .run(&[
                 "restore",
                 folder.join("gate.backup").to_str().unwrap(),
@@ -181,7 +181,7 @@ impl Release {
     }
 
     async fn assert_serves(&self, gateway: &Process) {
-        let body = client::ask(gateway.addr(), self.request).await.text();
+        let body = client::send_raw(gateway.addr(), self.request).await.text();
         assert!(body.contains(self.response), "{}: {body}", self.archive);
     }
 }
@@ -229,14 +229,14 @@ fn serve(folder: &Path, storage: &str) -> Process {
     let config = folder.join("dgate.yaml");
     let storage = folder.join(storage);
     println!("opening {}", storage.display());
-    Place::new()
-        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_PROXY__TLS__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_PROXY__WORKERS", "1")
-        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_LOG__LEVEL", "info")
-        .variable("DGATE_LOG__FORMAT", "json")
-        .variable("DGATE_STORAGE__PATH", storage.to_str().unwrap())
+    TestDir::new()
+        .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .env("DGATE_PROXY__TLS__LISTEN", "127.0.0.1:0")
+        .env("DGATE_PROXY__WORKERS", "1")
+        .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .env("DGATE_LOG__LEVEL", "info")
+        .env("DGATE_LOG__FORMAT", "json")
+        .env("DGATE_STORAGE__PATH", storage.to_str().unwrap())
         .serve(&["-c", config.to_str().unwrap()])
 }
 

@@ -429,7 +429,7 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
         texts.iter().all(|secret| !log.contains(secret.as_str())),
         "{log}"
     );
-    assert_nowhere(&texts, &process.place().path().join("data"));
+    assert_nowhere(&texts, &process.dir().path().join("data"));
 
     // The domain has its key again; otherwise its certificate would not compile. The credentials are restored too,
     // because the hash of the state includes them. The secret keeps its value from before the rollback.

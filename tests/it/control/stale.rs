@@ -352,7 +352,7 @@ async fn older_revisions_use_the_current_credentials() {
     assert_eq!((stale.serving, stale.newest), (1, 3));
     for (key, status) in [("leaked", 401), ("old", 401), ("new", 200), ("newest", 200)] {
         let request = format!("GET / HTTP/1.1\r\nHost: a\r\napikey: {key}\r\n\r\n");
-        let response = dgate_tests::client::ask(second.addr(), request).await;
+        let response = dgate_tests::client::send_raw(second.addr(), request).await;
         assert_eq!(response.status, status, "{key}");
     }
 }

@@ -4,7 +4,7 @@
 
 use super::expect_status;
 use dgate_tests::client;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::hash::{BuildHasher, RandomState};
 use std::process::Command;
@@ -22,8 +22,8 @@ fn declared() -> Value {
     })
 }
 
-fn prepare_dir(resources: &Value) -> Place {
-    let dir = Place::new();
+fn prepare_dir(resources: &Value) -> TestDir {
+    let dir = TestDir::new();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/data/format-1.tar.gz");
     let tar = Command::new("tar")
         .args(["-xzf", archive, "-C"])
@@ -44,7 +44,7 @@ async fn whole(process: &Process) -> Value {
         "export": expect_status(admin, "GET", "export", None, 200).await,
         "revisions": expect_status(admin, "GET", "revision?limit=1000", None, 200).await["items"],
         "early": expect_status(admin, "GET", "revision/7", None, 200).await,
-        "who": client::ask(process.addr(), who).await.json(),
+        "who": client::send_raw(process.addr(), who).await.json(),
     })
 }
 
@@ -96,7 +96,7 @@ async fn survives_a_kill_at_any_time_during_the_migration() {
     let start = begun.elapsed();
     for n in 0..12 {
         let percent = n * 10 + (RandomState::new().hash_one(n) % 10) as u32;
-        let process = prepare_dir(&declared()).begin(&[]);
+        let process = prepare_dir(&declared()).spawn_serve(&[]);
         std::thread::sleep(
             start
                 .mul_f64(f64::from(percent) / 100.0)

@@ -106,7 +106,7 @@ async fn refusals_are_explained_and_lose_nothing() {
         let url = format!("redis://{login}{}", redis.addr());
         wait_for_failure(
             &Process::start(json!({"counters": {"redis": url}})),
-            "refuses the login",
+            "rejected the credentials",
         )
         .await;
     }

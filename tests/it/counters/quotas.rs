@@ -95,7 +95,7 @@ async fn an_acl_without_hashes_is_reported_and_loses_no_usage() {
 #[tokio::test]
 async fn a_single_shard_cluster_works_with_the_prefix_that_the_error_names() {
     let mut redis = Redis::stopped();
-    let bus = dgate_tests::process::Reserved::any();
+    let bus = dgate_tests::process::ReservedPort::any();
     let bus_port = bus.addr().port().to_string();
     redis
         .start(&["--cluster-enabled", "yes", "--cluster-port", &bus_port])

@@ -1,7 +1,7 @@
 //! A `redis-server` for one test.
 
 use dgate_tests::client::{DEADLINE, poll_until};
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 pub(super) const PASSWORD: &str = "s3cr/et+#?@:=";
 
 pub(super) struct Redis {
-    port: Reserved,
+    port: ReservedPort,
     folder: TempDir,
     process: Option<Child>,
 }
@@ -19,7 +19,7 @@ pub(super) struct Redis {
 impl Redis {
     pub(super) fn stopped() -> Self {
         Self {
-            port: Reserved::any(),
+            port: ReservedPort::any(),
             folder: TempDir::new().unwrap(),
             process: None,
         }

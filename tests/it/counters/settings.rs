@@ -1,6 +1,6 @@
 //! Tests of parsing and validating the `counters` section.
 
-use dgate_tests::process::{Place, Reserved};
+use dgate_tests::process::{ReservedPort, TestDir};
 
 #[test]
 fn errors_say_what_to_do_and_hide_the_password() {
@@ -42,7 +42,7 @@ fn errors_say_what_to_do_and_hide_the_password() {
         ),
         ("'redis://:hunter2@localhost'", "expected a map"),
     ] {
-        let dir = Place::new().file("dgate.yaml", &format!("version: 1\ncounters: {section}\n"));
+        let dir = TestDir::new().file("dgate.yaml", &format!("version: 1\ncounters: {section}\n"));
         let output = dir.run(&["check", "dgate.yaml"]);
         assert_ne!(output.code, Some(0), "{section}");
         assert!(output.stderr.contains(expected), "{output:?}");
@@ -52,12 +52,12 @@ fn errors_say_what_to_do_and_hide_the_password() {
 
 #[test]
 fn a_variable_can_have_the_url() {
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     let file = "{version: 1, log: {format: json}, proxy: {listen: '127.0.0.1:0'}, admin: {listen: '127.0.0.1:0'}}";
     let url = format!("valkey://{}\n", closed.addr());
-    let gateway = Place::new()
+    let gateway = TestDir::new()
         .file("dgate.yaml", file)
-        .variable("DGATE_COUNTERS__REDIS", &url)
+        .env("DGATE_COUNTERS__REDIS", &url)
         .serve(&[]);
     let line = gateway.wait_for_line("Redis is unavailable");
     assert!(line.contains(&closed.addr().to_string()), "{line}");

@@ -2,7 +2,7 @@
 
 use super::redis::{PASSWORD, Redis};
 use super::*;
-use dgate_tests::process::{Place, Reserved};
+use dgate_tests::process::{ReservedPort, TestDir};
 
 #[tokio::test]
 async fn gateways_share_a_limit_and_a_plan() {
@@ -127,7 +127,7 @@ async fn a_node_of_a_cluster_counts_in_redis() {
     chat(&single, 30).await;
     single.signal("TERM");
     single.wait(DEADLINE);
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     file["storage"] = json!({"path": "state"});
     file["cluster"] =
         json!({"listen": port.addr(), "bootstrap": true, "secret": KEY_OF_ANN.repeat(2)});
@@ -195,12 +195,12 @@ async fn a_stored_budget_moves_to_redis_or_stays_on_its_node() {
 #[tokio::test]
 async fn a_user_with_the_rights_of_the_manual_connects_with_certificates() {
     let signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let files = Place::new()
+    let files = TestDir::new()
         .file("cert", &signed.cert.pem())
         .file("key", &signed.signing_key.serialize_pem());
     let cert = files.path().join("cert").display().to_string();
     let key = files.path().join("key").display().to_string();
-    let reserved = Reserved::any();
+    let reserved = ReservedPort::any();
     let port = reserved.addr().port().to_string();
     let mut redis = Redis::stopped();
     redis

@@ -6,7 +6,7 @@ use crate::plugins::quotas::{
     command, expect, expect_remaining, expect_usage, monthly, paid_api, restart,
 };
 use dgate_tests::client::DEADLINE;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -37,7 +37,7 @@ fn config() -> Value {
     json!({"storage": {"path": "data"}, "resources": paid_api(monthly(LIMIT))})
 }
 
-fn stop(mut gateway: Process) -> Place {
+fn stop(mut gateway: Process) -> TestDir {
     gateway.signal("TERM");
     assert_eq!(gateway.wait(3 * DEADLINE), Some(0));
     gateway.kill()
@@ -61,7 +61,7 @@ fn copy_files(gateways: Vec<Process>) -> Vec<Process> {
 /// After each step, both gateways serve requests, and their totals are compared with the model.
 async fn check(history: &[(usize, Step)]) {
     let redis = Redis::running().await;
-    let folder = Place::new();
+    let folder = TestDir::new();
     let file = |index: usize| format!("{}/{index}.backup", folder.path().display());
     let mut gateways = vec![Process::start(config()), Process::start(config())];
     let mut stored = [Requests::new(), Requests::new()];

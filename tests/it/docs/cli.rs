@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 use super::check;
 
@@ -47,7 +47,7 @@ struct Entry {
 
 #[test]
 fn the_reference_has_each_command_and_option() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let mut shared = Help::read(&dir, &["list"]).groups;
     shared.retain(|group| SHARED.contains(&group.heading.as_str()));
     assert_eq!(shared.len(), SHARED.len());
@@ -69,7 +69,7 @@ fn the_reference_has_each_command_and_option() {
 }
 
 /// Writes the section of a command, and those of its subcommands.
-fn describe(dir: &Place, command: &[&str], shared: &[Group], page: &mut String) {
+fn describe(dir: &TestDir, command: &[&str], shared: &[Group], page: &mut String) {
     let help = Help::read(dir, command);
     writeln!(page, "### dgate {}\n", command.join(" ")).unwrap();
     writeln!(page, "```text\n{}\n```\n", help.usage.join("\n")).unwrap();
@@ -152,7 +152,7 @@ fn escape(text: &str) -> String {
 }
 
 impl Help {
-    fn read(dir: &Place, command: &[&str]) -> Self {
+    fn read(dir: &TestDir, command: &[&str]) -> Self {
         let output = dir.run(&[command, &["--help"]].concat());
         assert_eq!(output.code, Some(0), "{output:?}");
         let (about, rest) = output.stdout.split_once("\nUsage: ").unwrap();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use dgate::config::{Config, schema_of};
 use dgate::resource::Kind;
 use dgate::{DGate, ErrorKind};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::{Map, Value};
 
 /// The sections of the configuration file that have their own table. A section comes before the one that contains it.
@@ -116,7 +116,7 @@ fn the_example_for_a_public_gateway_is_valid() {
     let (_, example) = section.split_once("```yaml\n").unwrap();
     let (example, _) = example.split_once("```").unwrap();
     let made = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
-    let output = Place::new()
+    let output = TestDir::new()
         .file("dgate.yaml", example)
         .file("shop.pem", &made.cert.pem())
         .file("shop.key", &made.signing_key.serialize_pem())

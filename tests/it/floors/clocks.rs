@@ -34,7 +34,7 @@ const READERS: &[&str] = &[
     "dgate/state/store/src/sled/",
     "plugins/dgate-plugin-files/",
     // Logs and statistics, which include the last use of a credential.
-    "dgate/manage/admin/src/figures/",
+    "dgate/manage/admin/src/traffic/",
     "dgate/manage/admin/src/logs.rs",
     "dgate/core/src/context/consumer/found.rs",
     "dgate/core/src/recording/",

@@ -1,6 +1,6 @@
 //! Tests of what existing applications need: large uploads, redirects, prefixes, HTTP/2 and the case of header names.
 
-use dgate_tests::client::{Conn, Reply, ask, get};
+use dgate_tests::client::{Conn, Reply, get, send_raw};
 use dgate_tests::fixtures::proxy_with;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::process::Process;
@@ -16,7 +16,7 @@ fn below_app() -> Value {
 
 /// Requests `http://shop.test/app/x` with additional header lines.
 async fn visit(addr: SocketAddr, lines: &str) -> Reply {
-    ask(
+    send_raw(
         addr,
         format!("GET /app/x HTTP/1.1\r\nHost: shop.test\r\n{lines}\r\n"),
     )
@@ -31,7 +31,7 @@ async fn upload(addr: SocketAddr, length: usize, chunked: bool) -> Reply {
     } else {
         format!("Content-Length: {length}\r\n\r\n{body}")
     };
-    ask(
+    send_raw(
         addr,
         format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n{rest}"),
     )

@@ -1,6 +1,6 @@
 //! Tests of the forwarded headers of requests and responses, in a whole gateway.
 
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 /// Sends a GET request with these headers after `Host: shop.test`. Returns the request that the upstream got.
 async fn seen(gateway: &TestGateway, upstream: &TestUpstream, headers: &str) -> RecordedRequest {
     let head = format!("GET /x HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n");
-    let response = ask(gateway.addr(), head).await;
+    let response = send_raw(gateway.addr(), head).await;
     assert_eq!(response.status, 200, "{}", response.text());
     upstream.requests().pop().unwrap()
 }
@@ -182,7 +182,11 @@ async fn clients_of_trusted_proxies_cannot_choose_their_address() {
         }
         head.extend(b"\r\n");
         let shown = String::from_utf8_lossy(&head).into_owned();
-        assert_eq!(ask(gateway.addr(), head).await.status, status, "{shown}");
+        assert_eq!(
+            send_raw(gateway.addr(), head).await.status,
+            status,
+            "{shown}"
+        );
     }
 }
 
@@ -234,7 +238,11 @@ async fn strict_requests_rejects_unusual_methods_and_paths() {
         ("GET /..a/b?c=/../..", 200),
     ] {
         let head = format!("{line} HTTP/1.1\r\nHost: shop.test\r\n\r\n");
-        assert_eq!(ask(gateway.addr(), head).await.status, status, "{line}");
+        assert_eq!(
+            send_raw(gateway.addr(), head).await.status,
+            status,
+            "{line}"
+        );
     }
 }
 
@@ -253,13 +261,17 @@ async fn strict_requests_rejects_unusual_hosts_and_headers() {
         (long.as_str(), 400),
     ] {
         let head = format!("GET /a HTTP/1.1\r\nHost: {lines}\r\n\r\n");
-        assert_eq!(ask(gateway.addr(), head).await.status, status, "{lines}");
+        assert_eq!(
+            send_raw(gateway.addr(), head).await.status,
+            status,
+            "{lines}"
+        );
     }
     let head = format!(
         "GET /{} HTTP/1.1\r\nHost: shop.test\r\n\r\n",
         "a".repeat(1020)
     );
-    assert_eq!(ask(gateway.addr(), head).await.status, 414);
+    assert_eq!(send_raw(gateway.addr(), head).await.status, 414);
 }
 
 #[tokio::test]
@@ -270,7 +282,11 @@ async fn strict_requests_rejects_a_repeated_header_that_a_route_tests() {
     let gateway = TestGateway::configured(bundle, json!({"proxy": {"strict_requests": true}}));
     for (lines, status) in [("X-Key: tea", 200), ("X-Key: no\r\nX-Key: tea", 400)] {
         let head = format!("GET /a HTTP/1.1\r\nHost: shop.test\r\n{lines}\r\n\r\n");
-        assert_eq!(ask(gateway.addr(), head).await.status, status, "{lines}");
+        assert_eq!(
+            send_raw(gateway.addr(), head).await.status,
+            status,
+            "{lines}"
+        );
     }
 }
 
@@ -294,7 +310,7 @@ async fn via_lists_this_hop_last() {
 async fn request_loops_are_a_508() {
     let gateway = TestGateway::start(json!({}));
     gateway.apply(proxy_to(gateway.url())).await;
-    let response = ask(gateway.addr(), "GET /round HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response = send_raw(gateway.addr(), "GET /round HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(
         (response.status, response.json()["code"].clone()),
         (508, "loop_detected".into())
@@ -347,12 +363,12 @@ async fn continues_or_starts_a_trace() {
 
 #[tokio::test]
 async fn removes_hop_by_hop_headers_in_both_directions() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nConnection: X-Private\r\nX-Private: 1\r\nKeep-Alive: timeout=9\r\nX-Public: 2\r\n\
          Set-Cookie: a=1; Path=/\r\nSet-Cookie: b=2, 3\r\nContent-Length: 1\r\n\r\nh",
     );
     let gateway = TestGateway::start(proxy_to(upstream.url()));
-    let response = ask(
+    let response = send_raw(
         gateway.addr(),
         "GET / HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, X-Secret-Hop\r\nX-Secret-Hop: 1\r\nKeep-Alive: timeout=5\r\n\
          TE: gzip\r\nProxy-Connection: keep-alive\r\nX-Kept: 2\r\nX-Empty:\r\n\r\n",
@@ -401,7 +417,7 @@ async fn sends_the_host_of_the_service_or_the_original_one() {
     ] {
         // An absolute target has the same meaning as Host.
         for target in [path.to_owned(), format!("http://shop.test:8443{path}")] {
-            let response = ask(
+            let response = send_raw(
                 gateway.addr(),
                 format!("GET {target} HTTP/1.1\r\nHost: shop.test:8443\r\n\r\n"),
             )
@@ -434,7 +450,7 @@ async fn adds_response_headers_to_every_response() {
         json!({"proxy": {"response_headers": {"X-Edge": "edge-1"}}}),
     );
     for (path, status) in [("/x", 200), ("/dead", 502)] {
-        let response = ask(
+        let response = send_raw(
             gateway.addr(),
             format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"),
         )
@@ -459,7 +475,7 @@ async fn adds_response_headers_when_the_request_cannot_be_parsed() {
         (format!("GET /{long} HTTP/1.1\r\nHost: h\r\n\r\n"), 414),
         (format!("GET / HTTP/1.1\r\nX-A: {long}\r\n\r\n"), 431),
     ] {
-        let response = ask(gateway.addr(), request).await;
+        let response = send_raw(gateway.addr(), request).await;
         assert_eq!(response.status, status);
         assert_eq!(response.header("x-escaped"), Some("{client.ip}"));
         assert_eq!(
@@ -485,7 +501,7 @@ async fn problem_documents_reveal_no_internal_details() {
         ("/dead", 502, "upstream_connect_failed"),
         ("/none", 404, "no_route"),
     ] {
-        let response = ask(
+        let response = send_raw(
             gateway.addr(),
             format!("GET {path} HTTP/1.1\r\nHost: h\r\nX-Request-Id: abc-1\r\n\r\n"),
         )
@@ -508,7 +524,7 @@ async fn problem_documents_reveal_no_internal_details() {
             problem["title"].is_string() && !response.text().contains("127.0.0.1"),
             "{problem}"
         );
-        let head = ask(
+        let head = send_raw(
             gateway.addr(),
             format!("HEAD {path} HTTP/1.1\r\nHost: h\r\n\r\n"),
         )
@@ -523,7 +539,7 @@ async fn slow_upstreams_are_a_504() {
     let mut bundle = proxy_to(upstream.url());
     bundle["services"][0]["timeouts"] = json!({"request": "200ms"});
     let gateway = TestGateway::start(bundle);
-    let response: Reply = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response: Reply = send_raw(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(
         (response.status, response.json()["code"].clone()),
         (504, "upstream_timeout".into())
@@ -532,11 +548,11 @@ async fn slow_upstreams_are_a_504() {
 
 #[tokio::test]
 async fn unsupported_transfer_codings_are_a_502() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
     );
     let gateway = TestGateway::start(proxy_to(upstream.url()));
-    let response = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response = send_raw(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(response.status, 502, "{}", response.text());
     assert_eq!(response.json()["code"], "upstream_protocol");
 }
@@ -544,12 +560,12 @@ async fn unsupported_transfer_codings_are_a_502() {
 #[tokio::test]
 async fn ignores_content_length_of_chunked_responses() {
     for length in [4, 100] {
-        let upstream = RawUpstream::answering(format!(
+        let upstream = RawUpstream::with_response(format!(
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nContent-Length: {length}\r\n\r\n\
              a\r\n0123456789\r\n0\r\n\r\n"
         ));
         let gateway = TestGateway::start(proxy_to(upstream.url()));
-        let response = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        let response = send_raw(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
         assert_eq!(
             (response.status, response.text().as_str()),
             (200, "0123456789")
@@ -569,7 +585,7 @@ async fn global_headers_keep_cookies_of_the_application() {
     let headers = json!({"Set-Cookie": "region=eu", "Server": "edge"});
     let config = json!({"proxy": {"response_headers": headers}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
-    let response = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response = send_raw(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let all = |name: &str| response.headers_named(name).collect::<Vec<_>>();
     assert_eq!(all("set-cookie"), ["session=7", "region=eu"]);
     assert_eq!(all("server"), ["edge"]);

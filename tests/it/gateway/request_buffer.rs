@@ -1,6 +1,6 @@
 //! A service's `request_buffer`.
 
-use dgate_tests::client::{Conn, ask, get};
+use dgate_tests::client::{Conn, get, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
@@ -28,7 +28,9 @@ async fn chunked_bodies_arrive_with_their_length() {
         ),
     ] {
         assert_eq!(
-            ask(gateway.addr(), format!("{CHUNKED}{rest}")).await.status,
+            send_raw(gateway.addr(), format!("{CHUNKED}{rest}"))
+                .await
+                .status,
             200
         );
         let seen = upstream.requests().pop().unwrap();
@@ -50,17 +52,17 @@ async fn a_failed_upload_never_reaches_the_upstream() {
     bundle["services"][0]["require_auth"] = json!(["/private"]);
     let gateway = TestGateway::start(bundle.clone());
     let large = format!("{CHUNKED}\r\n4\r\n1234\r\n3\r\n567\r\n0\r\n\r\n");
-    let reply = ask(gateway.addr(), &large).await;
+    let reply = send_raw(gateway.addr(), &large).await;
     assert_eq!(reply.status, 413);
     assert!(reply.text().contains("`request_buffer`"));
     assert_eq!(
-        ask(gateway.addr(), large.replacen('/', "/private", 1))
+        send_raw(gateway.addr(), large.replacen('/', "/private", 1))
             .await
             .status,
         403
     );
     assert_eq!(
-        ask(gateway.addr(), format!("{CHUNKED}\r\n1\r\na\r\nzz\r\n"))
+        send_raw(gateway.addr(), format!("{CHUNKED}\r\n1\r\na\r\nzz\r\n"))
             .await
             .status,
         400

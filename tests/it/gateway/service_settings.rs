@@ -223,7 +223,7 @@ async fn counts_bodies_too_large_for_a_retry() {
         "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 11\r\n\r\n{}",
         "x".repeat(11)
     );
-    let response = dgate_tests::client::ask(gateway.addr(), put).await;
+    let response = dgate_tests::client::send_raw(gateway.addr(), put).await;
     assert_eq!((response.status, origin.requests().len()), (503, 1));
     let metrics = gateway.admin("GET", "/metrics", None).await.text();
     let counted = r#"dgate_retries_skipped_total{namespace="too-large",route="all",reason="body_too_large"} 1"#;

@@ -1,6 +1,6 @@
 //! Sends random requests directly and through the gateway, and compares what the upstream and the client receive.
 
-use dgate_tests::client::{Conn, ask};
+use dgate_tests::client::{Conn, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, RecordedRequest, TestUpstream};
 use fastrand::Rng;
@@ -218,11 +218,11 @@ async fn compress_and_cache_change_nothing_for_signed_requests() {
 
 #[tokio::test]
 async fn a_pass_through_handler_keeps_response_trailers() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntrailer: x-sum\r\n\r\n1\r\na\r\n0\r\nx-sum: 1\r\n\r\n",
     );
     let gateway = start(upstream.url(), &[], Some(HANDLER));
-    let reply = ask(
+    let reply = send_raw(
         gateway.addr(),
         "GET / HTTP/1.1\r\nhost: h\r\nte: trailers\r\n\r\n",
     )
@@ -241,7 +241,7 @@ async fn a_request_that_a_module_signs_is_still_cached_and_compressed() {
     let signer = "export function requestModifier(ctx) { ctx.request.headers.set('authorization', 'AWS key:1'); }";
     let gateway = start(upstream.url(), &["compress", "cache"], Some(signer));
     for _ in 0..2 {
-        let reply = ask(
+        let reply = send_raw(
             gateway.addr(),
             "GET / HTTP/1.1\r\nhost: h\r\naccept-encoding: gzip\r\n\r\n",
         )

@@ -1,6 +1,6 @@
 //! Modules with `api: v1`, and the messages about old modules without that field.
 
-use dgate_tests::client::{Conn, Reply, ask, get};
+use dgate_tests::client::{Conn, Reply, get, send_raw};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ async fn post(gateway: &TestGateway, target: &str, headers: &str, body: &[u8]) -
     let length = body.len();
     let head =
         format!("POST {target} HTTP/1.1\r\nHost: a\r\n{headers}Content-Length: {length}\r\n\r\n");
-    ask(gateway.addr(), [head.as_bytes(), body].concat()).await
+    send_raw(gateway.addr(), [head.as_bytes(), body].concat()).await
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tests of the `json`, `module` and `unsupported` bindings in `env`.
 
 use super::{gateway, modules_bundle};
-use dgate_tests::client::{Conn, ask, get, poll_until};
+use dgate_tests::client::{Conn, get, poll_until, send_raw};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -131,11 +131,7 @@ async fn failures_reject_the_call_and_name_their_reason() {
             "export const requestHandler = (ctx) => ctx.next();",
             "not possible in a call of a service binding",
         ),
-        (
-            "await env.NEXT.fetch('/relative');",
-            &fine,
-            "not an absolute one",
-        ),
+        ("await env.NEXT.fetch('/relative');", &fine, "not absolute"),
         (
             "await env.NEXT.sum(1, 2);",
             &fine,
@@ -228,7 +224,7 @@ async fn a_guard_asks_another_module_with_a_clone_of_the_upload() {
     );
     for (body, status) in [("good", 200), ("evil", 403)] {
         let request = format!("POST /a/ HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\n\r\n{body}");
-        assert_eq!(ask(gateway.addr(), request).await.status, status);
+        assert_eq!(send_raw(gateway.addr(), request).await.status, status);
     }
     assert_eq!(upstream.requests().len(), 1);
 }
@@ -268,7 +264,7 @@ async fn a_cache_knows_the_headers_that_a_callee_reads() {
         .await;
     for referer in ["http://one.test/", "http://two.test/"] {
         let request = format!("GET / HTTP/1.1\r\nHost: h\r\nReferer: {referer}\r\n\r\n");
-        assert_eq!(ask(gateway.addr(), request).await.text(), referer);
+        assert_eq!(send_raw(gateway.addr(), request).await.text(), referer);
     }
 }
 

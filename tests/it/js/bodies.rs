@@ -1,7 +1,7 @@
 //! Tests of bodies through modules. They are complete, framed by the gateway, and streamed where possible.
 
 use super::{gateway, loopback_permissions};
-use dgate_tests::client::{ask, get};
+use dgate_tests::client::{get, send_raw};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -23,7 +23,7 @@ async fn modules_cannot_change_the_framing() {
         export const requestModifier = (ctx) => lie(ctx.request.headers);
         export const responseModifier = (ctx) => lie(ctx.response.headers);";
     let gateway = gateway(&[("m", source, json!({}))], Some(&upstream.url()));
-    let response = ask(gateway.addr(), post("/m/x", "a body of 20 bytes..")).await;
+    let response = send_raw(gateway.addr(), post("/m/x", "a body of 20 bytes..")).await;
     assert_eq!(response.status, 200, "{}", response.text());
     assert_eq!(response.header("x-a"), Some("kept"));
     assert_eq!(response.header("transfer-encoding"), None);
@@ -51,14 +51,18 @@ async fn completely_and_partly_read_bodies_are_forwarded() {
     ];
     let gateway = gateway(&modules, Some(&upstream.url()));
     assert_eq!(
-        ask(gateway.addr(), post("/read/", "hello")).await.status,
+        send_raw(gateway.addr(), post("/read/", "hello"))
+            .await
+            .status,
         200
     );
     assert_eq!(
-        ask(gateway.addr(), post("/looked/", "hello")).await.status,
+        send_raw(gateway.addr(), post("/looked/", "hello"))
+            .await
+            .status,
         200
     );
-    let begun = ask(gateway.addr(), post("/begun/", "hello")).await;
+    let begun = send_raw(gateway.addr(), post("/begun/", "hello")).await;
     assert_eq!(begun.status, 200);
     let seen = upstream.requests();
     assert_eq!(seen.len(), 3);
@@ -72,7 +76,10 @@ async fn on_error_continue_forwards_the_original_request() {
     let source = "export const requestModifier = async (ctx) => { ctx.request.headers.set('x-mark', '1'); await ctx.request.text(); throw new Error('x'); };";
     let lenient = json!({"on_error": "continue"});
     let gateway = gateway(&[("m", source, lenient)], Some(&upstream.url()));
-    assert_eq!(ask(gateway.addr(), post("/m/", "hello")).await.status, 200);
+    assert_eq!(
+        send_raw(gateway.addr(), post("/m/", "hello")).await.status,
+        200
+    );
     let seen = upstream.requests();
     assert_eq!(
         (seen[0].header("x-mark"), &seen[0].body[..]),

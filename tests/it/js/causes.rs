@@ -2,7 +2,7 @@
 
 use super::{gateway, modules_bundle};
 use dgate_tests::client::get;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ fn commands_show_the_cause() {
     let error = "new Error('outer', { cause: new Error('no' + 'stock') })";
     let test =
         format!("import {{ test }} from 'dgate/test'; test('t', () => {{ throw {error}; }});");
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "hook.js",
             &format!("export function requestHandler() {{ throw {error}; }}"),

@@ -1,7 +1,7 @@
 //! Tests of `ctx`, and of the log output of modules.
 
 use super::{assert_problem, gateway, modules_bundle};
-use dgate_tests::client::{ask, get};
+use dgate_tests::client::{get, send_raw};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use serde_json::json;
@@ -23,7 +23,7 @@ async fn context_describes_the_request() {
     config["routes"][0]["tags"] = json!(["t"]);
     let gateway = dgate_tests::gateway::TestGateway::start(config);
     let request = "PUT /m/a%20b/c?a=1&b=2&a=%C3%A9 HTTP/1.1\r\nHost: shop.test:81\r\nContent-Length: 0\r\n\r\n";
-    let response = ask(gateway.addr(), request).await;
+    let response = send_raw(gateway.addr(), request).await;
     let mut seen = response.json();
     let id = seen["id"].take();
     assert_eq!(response.header("x-id"), id.as_str());

@@ -1,8 +1,8 @@
 //! Tests of what modules see of built-in objects: their log output, stacks, the time and the query.
 
 use super::{gateway, modules_bundle};
-use dgate_tests::client::{ask, get};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::client::{get, send_raw};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::json;
 
 #[tokio::test]
@@ -18,7 +18,7 @@ async fn logs_the_contents_of_built_in_objects() {
     let module = ("m", source, json!({"limits": {"cpu": "2s"}}));
     let process = Process::start(json!({"resources": modules_bundle(&[module], None)}));
     let request = "POST /m/x HTTP/1.1\r\nHost: a.test\r\nX-Tenant: shop\r\nCookie: id=7\r\nContent-Length: 4\r\n\r\nbody";
-    assert_eq!(ask(process.addr(), request).await.text(), "body");
+    assert_eq!(send_raw(process.addr(), request).await.text(), "body");
     for shown in [
         "Headers { 'a' => '1' } URLSearchParams { 'b' => '2' } Map(1) { 'c' => 3 } Set(1) { 4 } Map Iterator { <items unknown> }",
         "TextDecoder { encoding: 'utf-8'",
@@ -62,7 +62,7 @@ fn to_equal_compares_built_in_objects_by_content() {
         test('the message shows both, with half an emoji: ' + '😀'[0], () => {
             expect(() => expect(made.headers(1)).toEqual(made.headers(2))).toThrow(/'n' => '1'.*'n' => '2'/);
         });";
-    let output = Place::new()
+    let output = TestDir::new()
         .file("a.test.js", test)
         .run(&["module", "test"]);
     assert!(output.stdout.ends_with("\n13 passed\n"), "{output:?}");
@@ -136,7 +136,7 @@ async fn the_query_belongs_to_the_url() {
     for path in ["query-first", "url-first"] {
         let request = format!("GET /m/{path}??a=1&token=x HTTP/1.1\r\nHost: a.test\r\n\r\n");
         assert_eq!(
-            ask(gateway.addr(), &request).await.json(),
+            send_raw(gateway.addr(), &request).await.json(),
             json!([
                 "1",
                 "?%3Fa=1",

@@ -2,7 +2,7 @@
 
 use super::{assert_problem, gateway, loopback_permissions, metric};
 use dgate_tests::client::{Conn, DEADLINE, Reply, get, poll_until};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -536,7 +536,7 @@ async fn stored_requests_do_not_hold_their_body() {
     let post = async || {
         let head = "POST /m/?how=read HTTP/1.1\r\nHost: a\r\nConnection: close\r\n";
         let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
-        dgate_tests::client::ask(process.addr(), request)
+        dgate_tests::client::send_raw(process.addr(), request)
             .await
             .status
     };
@@ -570,7 +570,7 @@ async fn an_upload_that_ends_early_is_an_error_of_the_client() {
 #[test]
 fn the_default_cpu_limit_is_500_ms() {
     let source = "export function requestHandler() { for (;;); }";
-    let dir = Place::new().production_limits().file("spin.ts", source);
+    let dir = TestDir::new().production_limits().file("spin.ts", source);
     let output = dir.run(&["module", "run", "spin.ts"]);
     assert!(output.stderr.contains("500ms"), "{output:?}");
 }

@@ -2,7 +2,7 @@
 
 use super::modules_bundle;
 use dgate_tests::client::get;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
 /// A gateway with two workers, on a machine with this `TZ`.
@@ -14,7 +14,7 @@ fn serve(zone: &str, source: &str) -> Process {
         "log": {"format": "json"},
         "resources": modules_bundle(&[("m", source, json!({"limits": {"cpu": "5s"}}))], None),
     });
-    let dir = Place::new().variable("TZ", zone);
+    let dir = TestDir::new().env("TZ", zone);
     dir.file("dgate.yaml", &config.to_string()).serve(&[])
 }
 

@@ -273,7 +273,7 @@ async fn responses_without_a_body_have_the_right_length_or_none() {
 
 #[tokio::test]
 async fn redirects_of_a_passed_request_reach_the_client() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 303 See Other\r\nLocation: /me\r\nSet-Cookie: a=1\r\nContent-Length: 0\r\n\r\n",
     );
     let gateway = gateway_of(

@@ -1,7 +1,7 @@
 //! Tests of `AsyncLocalStorage`, `node:stream` and `scrypt` with real requests. `tests/modules` has their details.
 
 use super::{assert_problem, gateway, modules_bundle};
-use dgate_tests::client::{ask, get};
+use dgate_tests::client::{get, send_raw};
 use dgate_tests::process::Process;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -145,7 +145,7 @@ async fn a_body_passes_through_node_streams() {
         }";
     let gateway = gateway(&[("m", source, generous())], None);
     let request = "POST /m HTTP/1.1\r\nHost: a.test\r\nContent-Length: 4\r\n\r\nbody";
-    assert_eq!(ask(gateway.addr(), request).await.text(), "BODY");
+    assert_eq!(send_raw(gateway.addr(), request).await.text(), "BODY");
 }
 
 #[tokio::test]

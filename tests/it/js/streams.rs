@@ -2,7 +2,7 @@
 //! the receiver disconnects.
 
 use super::{assert_problem, gateway};
-use dgate_tests::client::{Cause, Conn, ask, get, poll_until};
+use dgate_tests::client::{Cause, Conn, get, poll_until, send_raw};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -67,7 +67,7 @@ async fn unfinished_module_uploads_do_not_look_complete() {
     };
     let upstream = TestUpstream::echo();
     let whole = gateway(&[("m", SOURCE, json!({}))], Some(&upstream.url()));
-    assert_eq!(ask(whole.addr(), post("end")).await.status, 200);
+    assert_eq!(send_raw(whole.addr(), post("end")).await.status, 200);
     let seen = upstream.requests();
     assert_eq!(&seen[0].body[..], "part".repeat(3).as_bytes());
     assert!(seen[0].complete);
@@ -79,7 +79,7 @@ async fn unfinished_module_uploads_do_not_look_complete() {
             "fail" => "module_error",
             _ => "module_limit",
         };
-        assert_problem(&ask(gateway.addr(), post(then)).await, 500, code);
+        assert_problem(&send_raw(gateway.addr(), post(then)).await, 500, code);
         poll_until(WAIT_LIMIT, "the upstream to see the end", async || {
             !upstream.requests().is_empty()
         })
@@ -108,7 +108,7 @@ async fn stream_sources_may_use_the_context_and_the_response() {
         };";
     let gateway = gateway(&[("m", source, json!({}))], Some(&upstream.url()));
     let request = "POST /m/x HTTP/1.1\r\nHost: h\r\nX-A: b\r\nContent-Length: 1\r\n\r\nx";
-    let response = ask(gateway.addr(), request).await;
+    let response = send_raw(gateway.addr(), request).await;
     assert_eq!(
         (response.status, response.text().as_str()),
         (200, "/m/x own")

@@ -1,7 +1,7 @@
 //! Tests of Cloudflare Workers compatibility: the `cloudflare:*` modules, `Headers`, `scheduler`, logging and client disconnects.
 
 use super::{gateway, loopback_permissions, modules_bundle};
-use dgate_tests::client::{Conn, ask, get, poll_until};
+use dgate_tests::client::{Conn, get, poll_until, send_raw};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -192,14 +192,14 @@ async fn fetch_leaves_via_alone_and_still_detects_loops() {
     let gateway = gateway(&[("m", source, loopback_permissions())], None);
     let request =
         |to: String| format!("GET /m/ HTTP/1.1\r\nHost: h\r\nVia: 1.1 edge\r\nX-To: {to}\r\n\r\n");
-    let response = ask(gateway.addr(), request(upstream.url())).await;
+    let response = send_raw(gateway.addr(), request(upstream.url())).await;
     assert!(
         !response.text().contains("1.1 dgate"),
         "{}",
         response.text()
     );
     assert_eq!(upstream.requests()[0].header("via"), Some("1.1 edge"));
-    let looped = ask(gateway.addr(), request(format!("{}/m/", gateway.url()))).await;
+    let looped = send_raw(gateway.addr(), request(format!("{}/m/", gateway.url()))).await;
     assert_eq!(looped.text(), "loop_detected");
 }
 

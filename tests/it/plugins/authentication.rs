@@ -4,7 +4,7 @@
 use data_encoding::BASE64;
 use dgate::consumer::Credential;
 use dgate::resource::{Key, Kind, Spec};
-use dgate_tests::client::{DEADLINE, Reply, ask, get, poll_until};
+use dgate_tests::client::{DEADLINE, Reply, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -28,7 +28,7 @@ async fn with(addr: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Reply {
     for (name, value) in headers {
         request += &format!("{name}: {value}\r\n");
     }
-    ask(addr, request + "\r\n").await
+    send_raw(addr, request + "\r\n").await
 }
 
 const FORGED: [(&str, &str); 6] = [
@@ -111,7 +111,7 @@ async fn trailers_cannot_contain_restricted_headers() {
         "X-Forwarded-For",
     ];
     let body = trailers.map(|name| format!("{name}: 7\r\n")).concat();
-    let response = ask(
+    let response = send_raw(
         gateway.addr(),
         format!(
             "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nTrailer: {}\r\n\r\n2\r\nhi\r\n0\r\n{body}\r\n",
@@ -307,7 +307,7 @@ async fn ignores_consumers_of_other_namespaces() {
     let gateway = TestGateway::start(bundle);
     let status = async |host: &str, key: &str| {
         let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\napikey: {key}\r\n\r\n");
-        ask(gateway.addr(), request).await.status
+        send_raw(gateway.addr(), request).await.status
     };
     assert_eq!(status("other.test", "key-of-eve").await, 200);
     assert_eq!(status("other.test", "key-of-ann").await, 401);

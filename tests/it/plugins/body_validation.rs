@@ -2,7 +2,7 @@
 
 use super::{Site, header_driven_upstream};
 use crate::tables::{assert_diagnostics, assert_responses, send};
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
@@ -85,7 +85,7 @@ async fn large_and_chunked_bodies_are_checked_whole_up_to_the_limit() {
         let head = "POST / HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked";
         let body = body(size, "name");
         assert_eq!(
-            ask(
+            send_raw(
                 gateway.addr(),
                 format!("{head}\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len())
             )

@@ -200,7 +200,7 @@ async fn a_body_that_outgrows_the_limit_and_trailers_reach_the_client() {
         "{HEAD}Transfer-Encoding: chunked\r\n\r\n{}0\r\n\r\n",
         "5\r\nhello\r\n".repeat(30_000)
     );
-    let upstream = RawUpstream::answering(chunks);
+    let upstream = RawUpstream::with_response(chunks);
     let gateway = TestGateway::start(proxy_with_plugins(
         upstream.url(),
         json!([{"name": "cache", "config": {"max_body": "100KiB"}}]),
@@ -212,7 +212,7 @@ async fn a_body_that_outgrows_the_limit_and_trailers_reach_the_client() {
         );
     }
     assert_eq!(upstream.connections(), 2);
-    let upstream = RawUpstream::answering(format!(
+    let upstream = RawUpstream::with_response(format!(
         "{HEAD}Trailer: x-sum\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nx-sum: 1\r\n\r\n"
     ));
     let gateway = cached(upstream.url());

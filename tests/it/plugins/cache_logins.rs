@@ -6,7 +6,7 @@ use dgate::{Body, BoxError, Exchange, Flow, Interrupt, Next, Plugin, Request, Re
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::{TestGateway, loaded};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -330,7 +330,7 @@ async fn a_refresh_in_the_background_stays_behind_the_login() {
 
 #[tokio::test]
 async fn files_in_front_of_a_handler_stay_cached() {
-    let dir = Place::new().file("a.txt", "file");
+    let dir = TestDir::new().file("a.txt", "file");
     let files =
         json!({"name": "files", "config": {"root": dir.path(), "cache_control": "max-age=600"}});
     let site = site(json!([cache(), files]), &[WORKER]);

@@ -4,7 +4,7 @@ use super::{Site, header_driven_upstream};
 use crate::tables::send;
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
-use dgate_tests::process::{Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort};
 use serde_json::json;
 
 #[tokio::test]
@@ -80,8 +80,8 @@ async fn a_purge_removes_what_it_names() {
 #[tokio::test]
 async fn a_purge_reaches_every_node() {
     let upstream = header_driven_upstream();
-    let ports = [(); 2].map(|()| Reserved::any());
-    let addresses = ports.each_ref().map(Reserved::addr);
+    let ports = [(); 2].map(|()| ReservedPort::any());
+    let addresses = ports.each_ref().map(ReservedPort::addr);
     let resources = proxy_with_plugins(
         upstream.url(),
         json!([{"name": "cache", "config": {"ttl": "1h"}}]),
@@ -100,7 +100,7 @@ async fn a_purge_reaches_every_node() {
         .await;
     }
     let admin = format!("http://{}", nodes[0].admin_addr());
-    let output = nodes[0].place().run(&[
+    let output = nodes[0].dir().run(&[
         "cache",
         "purge",
         "default/all",

@@ -6,7 +6,7 @@ use data_encoding::BASE64;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
@@ -36,7 +36,7 @@ fn start(plugins: Value, consumers: Value) -> (TestGateway, TestUpstream) {
     (TestGateway::start(bundle), upstream)
 }
 
-fn users_file(dir: &Place) -> Value {
+fn users_file(dir: &TestDir) -> Value {
     json!({"name": "basic-auth", "config": {"users_file": dir.path().join("users")}})
 }
 
@@ -56,7 +56,7 @@ fn received(upstream: &TestUpstream, expected: Value) {
 #[tokio::test]
 async fn hashes_of_htpasswd_work_in_a_file_and_in_consumers() {
     let lines = HASHES.map(|(name, hash)| format!("{name}:{hash}\n"));
-    let dir = Place::new().file("users", &lines.concat());
+    let dir = TestDir::new().file("users", &lines.concat());
     let consumers = HASHES.map(|(name, hash)| json!({"name": name, "credentials": [{"basic": {"username": name, "password_hash": hash}}]}));
     for (gateway, upstream) in [
         start(json!([users_file(&dir)]), json!([])),
@@ -83,7 +83,7 @@ async fn a_file_can_have_comments_more_fields_and_windows_line_ends() {
     let text = format!(
         "\u{feff}ann:{SHA}\r\n# staff\r\n\r\n#bob:{SHA}\r\ncy:{SHA}:Cy:room 7\r\nplain:{PASSWORD}\r\nlast:{SHA}\r\n\r\n"
     );
-    let dir = Place::new().file("users", &text);
+    let dir = TestDir::new().file("users", &text);
     let (gateway, _upstream) = start(json!([users_file(&dir)]), json!([]));
     for (names, status) in [
         (["ann", "cy", "last"], 200),
@@ -99,7 +99,7 @@ async fn a_file_can_have_comments_more_fields_and_windows_line_ends() {
 
 #[tokio::test]
 async fn a_file_that_lets_nobody_in_gets_a_warning() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("empty", "# nobody\n")
         .file("broken", "ann\n");
     let rows = [
@@ -113,7 +113,7 @@ async fn a_file_that_lets_nobody_in_gets_a_warning() {
 
 #[tokio::test]
 async fn changes_of_the_file_take_effect_without_a_reload() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let (gateway, _upstream) = start(json!([users_file(&dir)]), json!([]));
     let rows = json!([[login("ann", PASSWORD), 503, {"code": "auth_unavailable"}]]);
     assert_responses(&gateway, rows).await;
@@ -228,7 +228,7 @@ async fn messages_about_users_in_a_secret_are_clear_and_quote_nothing() {
 
 #[tokio::test]
 async fn users_of_a_file_are_the_consumers_of_their_name() {
-    let dir = Place::new().file("users", &format!("ann:{SHA}\nbob:{SHA}\n"));
+    let dir = TestDir::new().file("users", &format!("ann:{SHA}\nbob:{SHA}\n"));
     let add = json!({"headers": {"X-User": "{consumer.name}/{consumer.metadata.plan}"}});
     let plugins = json!([users_file(&dir), {"name": "request-transform", "config": {"placeholders": true, "add": add}}]);
     let consumers = json!([
@@ -305,7 +305,7 @@ async fn keep_passes_the_headers_of_protocols_and_of_the_gateway() {
 
 #[tokio::test]
 async fn a_login_after_keep_works_whether_or_not_its_header_is_listed() {
-    let dir = Place::new().file("users", &format!("ann:{SHA}\n"));
+    let dir = TestDir::new().file("users", &format!("ann:{SHA}\n"));
     for listed in [json!(["Authorization"]), json!([])] {
         let keep = transform(&json!({"keep": {"headers": listed}}));
         let (gateway, upstream) = start(json!([keep, users_file(&dir)]), json!([]));
@@ -323,7 +323,7 @@ async fn a_login_after_keep_works_whether_or_not_its_header_is_listed() {
 
 #[tokio::test]
 async fn a_password_on_the_service_is_for_the_upstream_unless_the_file_has_its_user() {
-    let dir = Place::new().file("users", &format!("ann:{SHA}\n"));
+    let dir = TestDir::new().file("users", &format!("ann:{SHA}\n"));
     let upstream = TestUpstream::echo();
     for (user, status_of_strangers) in [("provider", 401), ("ann", 200)] {
         let encoded = BASE64.encode(format!("{user}:{PASSWORD}").as_bytes());
@@ -401,7 +401,7 @@ fn check_warns_about_jwt_without_an_issuer() {
     let mut bundle = proxy_to(&url);
     bundle["routes"][0]["plugins"] = json!([{"name": "jwt", "config": {"jwks_uri": url}}]);
     let config = json!({"version": 1, "resources": bundle}).to_string();
-    let output = Place::new()
+    let output = TestDir::new()
         .file("dgate.yaml", &config)
         .run(&["check", "dgate.yaml"]);
     assert_eq!(output.code, Some(0), "{output:?}");

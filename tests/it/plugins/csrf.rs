@@ -1,7 +1,7 @@
 //! Tests of `csrf`.
 
 use crate::tables::{assert_diagnostics, assert_responses};
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ async fn hosts_are_compared_without_case_and_the_default_port() {
     ] {
         let request = format!("POST / HTTP/1.1\r\nHost: {host}\r\nOrigin: {origin}\r\n\r\n");
         assert_eq!(
-            ask(gateway.addr(), request).await.status,
+            send_raw(gateway.addr(), request).await.status,
             status,
             "{host} {origin}"
         );

@@ -3,7 +3,7 @@
 use crate::tables::{assert_diagnostics, assert_responses, send};
 use dgate::{Body, DGate, Error, ErrorKind, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_error_pages::{ErrorPagesConfig, ErrorPagesLayer, Page};
-use dgate_tests::client::{DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{DEADLINE, get, poll_until, send_raw};
 use dgate_tests::fixtures::route;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
@@ -363,7 +363,7 @@ async fn the_server_of_a_page_gets_no_invalid_host() {
         ("<b>", &*own),
     ] {
         let head = format!("GET /%zz HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         assert_eq!((reply.status, &*reply.text()), (400, expected), "{host}");
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use dgate::Body;
 use dgate_tests::client::get;
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use http_body_util::BodyExt;
 use hyper_util::client::legacy::Client;
@@ -17,11 +17,11 @@ use serde_json::{Value, json};
 use crate::tables::{assert_diagnostics, assert_responses, send};
 
 /// A folder whose root is `.site`: only the names below a root count as hidden. Each file contains its name.
-fn site() -> Place {
+fn site() -> TestDir {
     let names = "index.html index.html.gz docs/index.html docs/start.htm bare/x.txt app.js app.js.gz app.js.br app.js.zst \
         style.css style.css.gz LICENSE LICENSE.gz only.js.gz a.tar.gz ü.svg .env .git/config .well-known/acme/x \
         .well-known/.x .well-known-old/x ..2026/config.json";
-    let dir = Place::new().file("secret.txt", "secret");
+    let dir = TestDir::new().file("secret.txt", "secret");
     for name in names.split(' ') {
         dir.write(&format!(".site/{name}"), name);
     }
@@ -29,7 +29,7 @@ fn site() -> Place {
         .file(".site/empty.txt", "")
 }
 
-fn plugin(site: &Place, mut config: Value) -> Value {
+fn plugin(site: &TestDir, mut config: Value) -> Value {
     config["root"] = json!(site.path().join(".site"));
     json!({"name": "files", "config": config})
 }
@@ -38,12 +38,12 @@ fn routed(routes: Value) -> TestGateway {
     TestGateway::start(json!({"namespaces": [{"name": "default"}], "routes": routes}))
 }
 
-fn serving(site: &Place, config: Value) -> TestGateway {
+fn serving(site: &TestDir, config: Value) -> TestGateway {
     routed(json!([{"name": "all", "paths": ["/**"], "plugins": [plugin(site, config)]}]))
 }
 
 /// Overwrites a file, and sets its time in seconds since 1970. The time of a clock has a fraction.
-fn deploy(site: &Place, name: &str, text: &str, time: f64) {
+fn deploy(site: &TestDir, name: &str, text: &str, time: f64) {
     let path = site.path().join(".site").join(name);
     fs::write(&path, text).unwrap();
     let distance = Duration::from_secs_f64(time.abs());

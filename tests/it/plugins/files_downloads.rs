@@ -1,7 +1,7 @@
 //! Tests of `accel_redirect` in the plugin `files`: the upstream names the file that a client gets.
 
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -10,12 +10,12 @@ use crate::tables::{assert_diagnostics, assert_responses, send};
 struct Site {
     gateway: TestGateway,
     upstream: TestUpstream,
-    _place: Place,
+    _place: TestDir,
 }
 
 /// The upstream responds with each header `Send-NAME` of a request as `NAME`, and repeats `X-Accel-Redirect`.
 fn site(before: &[Value], after: &[Value]) -> Site {
-    let mut dir = Place::new().file("secret.txt", "secret");
+    let mut dir = TestDir::new().file("secret.txt", "secret");
     for name in ["ü @!.txt", "90%?.txt", ".env", "sub/index.html", "plain"] {
         dir = dir.file(&format!("data/{name}"), name);
     }

@@ -1,7 +1,7 @@
 //! Tests of `forward-auth`.
 
 use crate::tables::{assert_diagnostics, assert_responses, send};
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
@@ -183,7 +183,7 @@ async fn the_service_and_the_upstream_cannot_see_different_requests() {
     }
     let request = "POST /a..b HTTP/1.1\r\nHost: A.Test.:80\r\nCookie: session=ann\r\nRemote-Name: root\r\nTransfer-Encoding: chunked\r\n\
                    Trailer: Remote-Name, X-Sum\r\n\r\n1\r\na\r\n0\r\nRemote-Name: root\r\nX-Sum: 1\r\n\r\n";
-    assert_eq!(ask(gateway.addr(), request).await.status, 200);
+    assert_eq!(send_raw(gateway.addr(), request).await.status, 200);
     received(
         &service,
         json!({"x-forwarded-host": "a.test:80", "remote-name": null}),
@@ -364,7 +364,7 @@ async fn sign_in_gets_the_original_url_and_a_page_can_read_the_redirect() {
         ]);
         let gateway = TestGateway::start(proxy_with_plugins(upstream.url(), plugins));
         let request = "GET /a%2Fb%20c?d=1+2&e=%26 HTTP/1.1\r\nHost: a.test:8080\r\nOrigin: https://app.test\r\nStatus: 401\r\nSay-Set-Cookie: state=1\r\n\r\n";
-        let reply = ask(gateway.addr(), request).await;
+        let reply = send_raw(gateway.addr(), request).await;
         let location = format!(
             "https://login.test/start?rd=http://{expected_host}%2Fa%252Fb%2520c%3Fd%3D1%2B2%26e%3D%2526"
         );

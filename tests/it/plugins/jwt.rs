@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::tables::{assert_diagnostics, assert_responses, send};
 use axum_core::body::Body;
-use dgate_tests::client::{DEADLINE, Reply, ask, poll_until};
+use dgate_tests::client::{DEADLINE, Reply, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use flate2::Compression;
@@ -70,7 +70,7 @@ async fn bear(gateway: &TestGateway, token: &str) -> Reply {
     let request = format!(
         "GET / HTTP/1.1\r\nHost: a\r\nX-Consumer-Username: root\r\nAuthorization: Bearer {token}\r\n\r\n"
     );
-    ask(gateway.addr(), request).await
+    send_raw(gateway.addr(), request).await
 }
 
 /// The value of a header that the upstream got.

@@ -2,7 +2,7 @@
 
 use super::metrics;
 use crate::tables::{assert_diagnostics, assert_responses, send};
-use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, poll_until, send_raw};
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
@@ -41,7 +41,7 @@ async fn the_copy_is_what_the_upstream_gets() {
     send(&gateway, "GET /api/empty?a=1").await;
     send(&gateway, &format!("POST /api/large\n\n{large}")).await;
     for (path, chunks) in [("chunks", "2\r\nab\r\n1\r\nc\r\n"), ("no-chunks", "")] {
-        ask(gateway.addr(), format!("PUT /api/{path} HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n")).await;
+        send_raw(gateway.addr(), format!("PUT /api/{path} HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n")).await;
     }
     for original in main.requests() {
         let copy = copy_of(&mirror, &original.uri.to_string()).await;
@@ -77,7 +77,7 @@ async fn no_part_of_a_body_is_copied() {
     let mirror = TestUpstream::echo();
     let gateway = TestGateway::start(mirrored(&main, mirror.url(), json!({"max_body": 4})));
     send(&gateway, "POST /declared\n\n12345").await;
-    ask(gateway.addr(), "POST /chunks HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n123\r\n2\r\n45\r\n0\r\n\r\n").await;
+    send_raw(gateway.addr(), "POST /chunks HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n123\r\n2\r\n45\r\n0\r\n\r\n").await;
     assert!(main.requests().iter().all(|req| req.body == "12345"));
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send("POST /broken HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n12")

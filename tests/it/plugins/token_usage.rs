@@ -1,7 +1,7 @@
 //! `token-usage` in a whole gateway: what operators and teams read.
 
 use super::budgets::{provider, token_usage};
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::{TestGateway, call};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
@@ -32,7 +32,7 @@ async fn chat(process: &Process, consumer: &str, tokens: &str) {
     let request = format!(
         "POST /generate HTTP/1.1\r\nHost: {consumer}.test\r\napikey: {key}\r\ntokens: {tokens}\r\nContent-Length: 0\r\n\r\n"
     );
-    let reply = ask(process.addr(), request).await;
+    let reply = send_raw(process.addr(), request).await;
     assert_eq!(reply.status, 200, "{}", reply.text());
 }
 

@@ -61,7 +61,8 @@ async fn another_zone_limit_or_namespace_has_its_own_count() {
     ]);
     assert_responses(&gateway, rows).await;
     let reply =
-        dgate_tests::client::ask(gateway.addr(), "GET /d HTTP/1.1\r\nHost: b.test\r\n\r\n").await;
+        dgate_tests::client::send_raw(gateway.addr(), "GET /d HTTP/1.1\r\nHost: b.test\r\n\r\n")
+            .await;
     assert_eq!(reply.status, 200);
 }
 

@@ -7,7 +7,7 @@ use dgate::{
     BoxError, DGate, Exchange, Flow, Interrupt, Pipeline, Plugin, Request, Response, Setup, plugin,
 };
 use dgate_core::Body;
-use dgate_tests::client::{self, Conn, ask};
+use dgate_tests::client::{self, Conn, send_raw};
 use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -298,7 +298,7 @@ async fn a_custom_stack_can_be_a_route() {
                 .unwrap(),
         );
     let gateway = TestGateway::serving(DGate::builder().route("/orders/**", stack));
-    let response = ask(gateway.addr(), "GET /orders/7 HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let response = send_raw(gateway.addr(), "GET /orders/7 HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(
         (response.status, response.header("x-own")),
         (200, Some("1"))

@@ -1,19 +1,19 @@
 //! Tests of `dgate module new`, of the stacks that `dgate dev` prints, and of the output for tables and spies.
 
 use dgate_tests::client::get;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
-fn read(dir: &Place, name: &str) -> String {
+fn read(dir: &TestDir, name: &str) -> String {
     std::fs::read_to_string(dir.path().join(name)).unwrap()
 }
 
-fn file_count(dir: &Place) -> usize {
+fn file_count(dir: &TestDir) -> usize {
     std::fs::read_dir(dir.path()).unwrap().count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_modules_pass_their_tests_and_are_served() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     for name in ["hello", "user-profile"] {
         let output = dir.run(&["module", "new", name]);
         assert_eq!(output.code, Some(0), "{}", output.stderr);
@@ -31,7 +31,7 @@ async fn new_modules_pass_their_tests_and_are_served() {
 #[test]
 fn new_writes_nothing_if_the_name_is_taken() {
     for taken in ["hello.ts", "hello.js", "hello.test.ts"] {
-        let dir = Place::new().file(taken, "mine");
+        let dir = TestDir::new().file(taken, "mine");
         let before = file_count(&dir);
         let output = dir.run(&["module", "new", "hello"]);
         assert_eq!(output.code, Some(1));
@@ -43,7 +43,7 @@ fn new_writes_nothing_if_the_name_is_taken() {
 
 #[test]
 fn new_keeps_types_and_settings() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("api/dgate.d.ts", "mine")
         .file("api/tsconfig.json", "{}")
         .file("api/dgate.yaml", "version: 1\n");
@@ -62,7 +62,7 @@ fn new_keeps_types_and_settings() {
 
 #[test]
 fn new_refuses_names_that_would_not_be_served() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let before = file_count(&dir);
     for name in ["", "userProfile", "hello.ts", "a.test", "a/b", "dgate"] {
         assert_eq!(dir.run(&["module", "new", name]).code, Some(2), "{name}");
@@ -76,13 +76,13 @@ async fn dev_prints_a_line_for_each_frame_and_indents_the_text_of_modules() {
 function inner() { throw new Error(text); }
 export default { fetch() { console.log(text); inner(); } };
 "#;
-    let process = Place::new().file("boom.ts", source).dev(&[]);
+    let process = TestDir::new().file("boom.ts", source).dev(&[]);
     assert_eq!(get(process.addr(), "/boom").await.status, 500);
     process.wait_for_line("answered");
     let frame = process.wait_for_line("at inner (boom.ts:2:");
     assert!(frame.starts_with("        at inner"), "{frame}");
     let at_the_top = source.replace("export default", "inner();\nexport default");
-    process.place().write("boom.ts", &at_the_top);
+    process.dir().write("boom.ts", &at_the_top);
     process.wait_for_line("stays active");
     let output = process.output();
     assert!(!output.contains(['\x1b', '\r', '\u{2028}']), "{output}");
@@ -117,7 +117,7 @@ test("fails", () => {
   expect(send).toHaveBeenCalledWith(expect.any(Number));
 });
 "#;
-    let output = Place::new()
+    let output = TestDir::new()
         .file("a.test.ts", source)
         .run(&["module", "test"]);
     for expected in [

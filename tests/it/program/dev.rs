@@ -2,21 +2,21 @@
 
 use crate::client::assert_exit_code;
 use dgate_tests::client::{get, poll_until};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use std::fs;
 use std::net::SocketAddr;
 
 /// Replaces a file atomically. A write in place truncates it first, and an empty module is a valid revision.
 pub(super) fn replace_file(process: &Process, name: &str, text: &str) {
-    let staging = Place::new().file(name, text);
-    fs::rename(staging.path().join(name), process.place().path().join(name)).unwrap();
+    let staging = TestDir::new().file(name, text);
+    fs::rename(staging.path().join(name), process.dir().path().join(name)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn modules_without_a_handler_run_in_front_of_the_upstream() {
     let upstream = TestUpstream::echo();
-    let process = Place::new()
+    let process = TestDir::new()
         .file(
             "mark.ts",
             "export function responseModifier(ctx) { ctx.response.headers.set('x-mark', 'one'); }\n",
@@ -35,7 +35,7 @@ async fn modules_without_a_handler_run_in_front_of_the_upstream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_wait_for_the_first_revision() {
-    let process = Place::new()
+    let process = TestDir::new()
         .file("hello.ts", "export const requestHandler = () => 'hello;\n")
         .dev(&[]);
     let line = process.wait_for_line("nothing is served yet");
@@ -57,14 +57,14 @@ async fn requests_wait_for_the_first_revision() {
     assert_eq!((response.status, response.text().as_str()), (200, "hello"));
     assert_eq!(get(process.admin_addr(), "/readyz").await.status, 200);
     // The last valid version keeps running.
-    process.place().write("hello.ts", "export const = 1;\n");
+    process.dir().write("hello.ts", "export const = 1;\n");
     process.wait_for_line("stays active");
     assert_eq!(get(process.admin_addr(), "/readyz").await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_get_the_error_while_there_is_no_revision() {
-    let process = Place::new()
+    let process = TestDir::new()
         .file("hello.ts", "export const = 1;\n")
         .dev(&[]);
     let refusal = async || {
@@ -91,8 +91,8 @@ async fn clients_get_the_error_while_there_is_no_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_do_not_see_errors_that_quote_the_configuration() {
     let file = "version: 1\nresources: {services: [{name: s, urls: ['http://127.0.0.1:9/?key=${TOKEN}']}]}\n";
-    let process = Place::new()
-        .variable("TOKEN", "sesame")
+    let process = TestDir::new()
+        .env("TOKEN", "sesame")
         .file("dgate.yaml", file)
         .dev(&[]);
     let response = get(process.addr(), "/").await;
@@ -102,14 +102,14 @@ async fn clients_do_not_see_errors_that_quote_the_configuration() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_without_a_file_has_the_settings_of_the_environment_and_a_log() {
-    let process = Place::new()
-        .variable("DGATE_PROXY__LIMITS__MAX_URI", "1KiB")
+    let process = TestDir::new()
+        .env("DGATE_PROXY__LIMITS__MAX_URI", "1KiB")
         .dev(&[]);
     let long = format!("/{}", "a".repeat(2000));
     assert_eq!(get(process.addr(), &long).await.status, 414);
     let admin = format!("http://{}", process.admin_addr());
     poll_until(PROCESS_TIMEOUT, "the request in the log", async || {
-        let log = assert_exit_code(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+        let log = assert_exit_code(process.dir().run(&["logs", "--admin", &admin]), 0).stdout;
         log.contains("GET localhost/aaa")
     })
     .await;
@@ -120,7 +120,7 @@ async fn an_exception_is_shown_once_with_its_source_line_in_short_lines() {
     let source = "export function requestHandler() {
   throw new Error('sold' + 'out' + '!'.repeat(5000), { cause: 'no' + 'stock' });
 }";
-    let process = Place::new().file("shop.js", source).dev(&[]);
+    let process = TestDir::new().file("shop.js", source).dev(&[]);
     assert_eq!(get(process.addr(), "/shop/cart").await.status, 500);
     process.wait_for_line("status=500 latency_ms=");
     let output = process.output();
@@ -129,13 +129,13 @@ async fn an_exception_is_shown_once_with_its_source_line_in_short_lines() {
     }
     assert!(output.lines().all(|line| line.len() < 350), "{output}");
     let admin = format!("http://{}", process.admin_addr());
-    let log = assert_exit_code(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+    let log = assert_exit_code(process.dir().run(&["logs", "--admin", &admin]), 0).stdout;
     assert!(log.contains("request failed"), "{log}");
 }
 
 #[test]
 fn rejects_upstream_with_a_configuration() {
-    let dir = Place::new().file("dgate.yaml", "version: 1\n");
+    let dir = TestDir::new().file("dgate.yaml", "version: 1\n");
     let output = assert_exit_code(dir.run(&["dev", "--upstream", "http://127.0.0.1:9"]), 78);
     assert!(output.stderr.contains("remove --upstream"), "{output:?}");
 }
@@ -159,16 +159,16 @@ async fn serves(addr: SocketAddr, text: &str) {
 }
 
 fn remove(process: &Process, folder: &str) {
-    fs::remove_dir_all(process.place().path().join(folder)).unwrap();
+    fs::remove_dir_all(process.dir().path().join(folder)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follows_folders_that_are_replaced() {
-    let process = Place::new()
+    let process = TestDir::new()
         .file("d/dgate.yaml", &config("build/out/app.js"))
         .file("d/build/out/app.js", &says("first"))
         .dev(&["d"]);
-    let dir = process.place();
+    let dir = process.dir();
     let saved = async |texts: [&str; 2]| {
         for text in texts {
             dir.write("d/build/out/app.js", &says(text));
@@ -188,12 +188,12 @@ async fn follows_folders_that_are_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recovers_from_broken_modules_and_configurations() {
-    let process = Place::new()
+    let process = TestDir::new()
         .file("dgate.yaml", &config("app.js"))
         .file("app.js", &says("first"))
         .file("elsewhere/other.txt", "")
         .dev(&[]);
-    let dir = process.place();
+    let dir = process.dir();
     serves(process.addr(), "first").await;
     for round in 1..=3 {
         let blank = "\n".repeat(round);
@@ -217,7 +217,7 @@ async fn recovers_from_broken_modules_and_configurations() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keeps_its_routes_while_an_import_is_missing() {
-    let process = Place::new()
+    let process = TestDir::new()
         .file("lib.ts", "export const text = 'first';\n")
         .file(
             "app.ts",
@@ -225,26 +225,26 @@ async fn keeps_its_routes_while_an_import_is_missing() {
         )
         .dev(&[]);
     serves(process.addr(), "first").await;
-    fs::remove_file(process.place().path().join("lib.ts")).unwrap();
+    fs::remove_file(process.dir().path().join("lib.ts")).unwrap();
     process.wait_for_line("app.ts:1:22: module `lib` not found");
     assert_eq!(get(process.addr(), "/app").await.text(), "first");
     for text in ["created", "edited"] {
         let source = format!("export const text = '{text}';\n");
-        process.place().write("lib.ts", &source);
+        process.dir().write("lib.ts", &source);
         serves(process.addr(), text).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn needs_a_valid_configuration_at_the_start_and_waits_for_valid_resources() {
-    let dir = Place::new().file("dgate.yaml", &config("dist/app.js"));
+    let dir = TestDir::new().file("dgate.yaml", &config("dist/app.js"));
     let args = ["dev", "--listen", "127.0.0.1:0", "--admin", "none"];
     assert_eq!(dir.run(&args).code, Some(78));
     let unknown = "proxy: {plugins: [{name: unknown-plugin}]}\n";
     dir.write("dgate.yaml", &(config("dist/app.js") + unknown));
     dir.write("dist/app.js", "export const = 1;");
     let process = dir.start(&args);
-    let dir = process.place();
+    let dir = process.dir();
     process.wait_for_line("nothing is served yet");
     dir.write("dist/app.js", &says("built"));
     process.wait_for_line("unknown-plugin");

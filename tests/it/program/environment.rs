@@ -2,12 +2,12 @@
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 
 const KEY: &str = "1234567890123456789";
 
-fn with(variables: &[(&str, &str)]) -> Place {
+fn with(variables: &[(&str, &str)]) -> TestDir {
     let usual = [
         ("DGATE_LOG__FORMAT", "json"),
         ("DGATE_PROXY__LISTEN", "127.0.0.1:0"),
@@ -15,12 +15,12 @@ fn with(variables: &[(&str, &str)]) -> Place {
         ("DGATE_ADMIN__LISTEN", "127.0.0.1:0"),
     ];
     let all = usual.iter().chain(variables);
-    all.fold(Place::new(), |place, (name, value)| {
-        place.variable(name, value)
+    all.fold(TestDir::new(), |place, (name, value)| {
+        place.env(name, value)
     })
 }
 
-fn client(process: &Process, dir: Place) -> dgate_tests::process::CommandOutput {
+fn client(process: &Process, dir: TestDir) -> dgate_tests::process::CommandOutput {
     let admin = process.admin_addr().to_string();
     dir.run(&["list", "routes", "--admin", &admin])
 }
@@ -42,7 +42,7 @@ async fn variables_alone_configure_a_gateway_that_writes_nothing() {
         let files = place.path().read_dir().unwrap().count();
         let process = place.serve(&[]);
         assert_eq!(get(process.addr(), "/").await.text(), "hi");
-        assert_eq!(process.place().path().read_dir().unwrap().count(), files);
+        assert_eq!(process.dir().path().read_dir().unwrap().count(), files);
         let log = process.output();
         assert!(!log.contains("is ignored"), "{log}");
     }
@@ -59,8 +59,8 @@ async fn files_give_values_without_their_line_break() {
         ("DGATE_SECRET_KEY_FILE", "sealing"),
     ])
     .file("dgate.yaml", auth)
-    .variable("DGATE_ADMIN__AUTH__KEYS__2__NAME", "c")
-    .variable("DGATE_ADMIN__AUTH__KEYS__2__KEY_FILE", "third")
+    .env("DGATE_ADMIN__AUTH__KEYS__2__NAME", "c")
+    .env("DGATE_ADMIN__AUTH__KEYS__2__KEY_FILE", "third")
     .file("third", "\"the-key-with-quotes\"")
     .file("first", "the-key-of-the-first\r\n")
     .file("second", &format!("{KEY}\n"))
@@ -71,15 +71,15 @@ async fn files_give_values_without_their_line_break() {
         let reply = call(process.admin_addr(), "GET", "/api/v1/route", &headers, None).await;
         assert_eq!(reply.status, 200);
     }
-    assert!(!process.place().path().join("data/secret.key").exists());
+    assert!(!process.dir().path().join("data/secret.key").exists());
     assert!(!process.output().contains("is ignored"));
 
     let of_file = || {
-        let dir = Place::new().file("key", &format!("{KEY}\n"));
-        dir.variable("DGATE_ADMIN_KEY_FILE", "key")
+        let dir = TestDir::new().file("key", &format!("{KEY}\n"));
+        dir.env("DGATE_ADMIN_KEY_FILE", "key")
     };
     assert_eq!(client(&process, of_file()).code, Some(0));
-    let both = client(&process, of_file().variable("DGATE_ADMIN_KEY", KEY));
+    let both = client(&process, of_file().env("DGATE_ADMIN_KEY", KEY));
     assert_eq!(both.code, Some(2));
     assert!(both.stderr.contains("both set") && !both.stderr.contains(KEY));
 }
@@ -87,7 +87,7 @@ async fn files_give_values_without_their_line_break() {
 #[test]
 fn settings_that_end_in_file_stay_paths() {
     let process = with(&[("DGATE_STORAGE__SECRET_KEY_FILE", "my.key")]).serve(&[]);
-    assert!(process.place().path().join("my.key").exists());
+    assert!(process.dir().path().join("my.key").exists());
 }
 
 #[test]
@@ -228,16 +228,16 @@ fn healthcheck_asks_at_the_configured_address() {
     let process = with(&[]).serve(&[]);
     let address = process.admin_addr().to_string();
     let port = process.admin_addr().port();
-    let closed = Reserved::any();
+    let closed = ReservedPort::any();
     let proxy = format!("http://{}", closed.addr());
     let broken = format!("admin: {{listen: ':{port}', auth: '${{UNSET}}'}}\nresources: 7");
     let place = || {
-        let place = Place::new().variable("HTTP_PROXY", &proxy);
-        let place = place.variable("http_proxy", &proxy);
-        let place = place.variable("DGATE_ADMIN_KEY_FILE", "missing");
-        place.variable("DGATE_CLUSTER__SECRET_FILE", "missing")
+        let place = TestDir::new().env("HTTP_PROXY", &proxy);
+        let place = place.env("http_proxy", &proxy);
+        let place = place.env("DGATE_ADMIN_KEY_FILE", "missing");
+        place.env("DGATE_CLUSTER__SECRET_FILE", "missing")
     };
-    let status = place().variable("DGATE_ADMIN__LISTEN", "none");
+    let status = place().env("DGATE_ADMIN__LISTEN", "none");
     // The file of a running gateway has got a syntax error, or a status listener that opens after a restart.
     let unreadable = format!("admin:\n  listen: {address}\nlog: [");
     let unreadable_json = format!(r#"{{"admin":{{"listen":"{address}"}}"#);
@@ -249,15 +249,15 @@ fn healthcheck_asks_at_the_configured_address() {
         (place().file("a.yaml", &unreadable), &["-c", "a.yaml"][..]),
         (place().file("a.json", &unreadable_json), &["-c", "a.json"]),
         (place().file("dgate.yaml", &later), &[]),
-        (place().variable("DGATE_ADMIN__LISTEN", &address), &[][..]),
-        (status.variable("DGATE_ADMIN__STATUS_LISTEN", &address), &[]),
+        (place().env("DGATE_ADMIN__LISTEN", &address), &[][..]),
+        (status.env("DGATE_ADMIN__STATUS_LISTEN", &address), &[]),
         (place().file("dgate.yaml", &broken), &[]),
         (place().file("a.yaml", &broken), &["-c", "a.yaml"]),
     ] {
         let output = place.run(&[&["healthcheck"], args].concat());
         assert_eq!(output.code, Some(0), "{output:?}");
     }
-    let off = place().variable("DGATE_ADMIN__LISTEN", "none");
+    let off = place().env("DGATE_ADMIN__LISTEN", "none");
     let output = off.run(&["healthcheck"]);
     assert!(output.code == Some(1) && output.stderr.contains("admin.status_listen"));
     assert_eq!(off.run(&["healthcheck", "--admin", &address]).code, Some(0));
@@ -274,7 +274,7 @@ fn healthcheck_speaks_https_to_its_own_gateway() {
     let dir = dir.file("key.pem", &made.signing_key.serialize_pem());
     let process = dir.serve(&[]);
     let address = process.admin_addr().to_string();
-    let probe = with(&tls).variable("DGATE_ADMIN__LISTEN", &address);
+    let probe = with(&tls).env("DGATE_ADMIN__LISTEN", &address);
     let output = probe.run(&["healthcheck"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     let url = format!("https://{address}");
@@ -299,7 +299,7 @@ fn errors_of_the_start_are_records_of_the_log() {
             (file("version: 1\nprxy: {}\nnod: {}"), 78, "prxy"),
             (file("proxy: ["), 78, "dgate.yaml"),
         ] {
-            let output = dir.variable("DGATE_LOG_LEVEL", "info").run(&["serve"]);
+            let output = dir.env("DGATE_LOG_LEVEL", "info").run(&["serve"]);
             assert_eq!(output.code, Some(code), "{output:?}");
             let records = output.stderr.lines().map(serde_json::from_str::<Value>);
             let records: Vec<_> = records.collect::<Result<_, _>>().expect(&output.stderr);

@@ -4,7 +4,7 @@ use super::end;
 use axum::extract::Path;
 use axum::routing::get;
 use dgate::{Builder, DGate, RouteMatch};
-use dgate_tests::client::{self, Reply, ask};
+use dgate_tests::client::{self, Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ async fn status(gateway: &TestGateway, path: &str) -> u16 {
 
 async fn with_key(gateway: &TestGateway, path: &str, key: &str) -> Reply {
     let request = format!("GET {path} HTTP/1.1\r\nHost: h\r\napikey: {key}\r\n\r\n");
-    ask(gateway.addr(), &request).await
+    send_raw(gateway.addr(), &request).await
 }
 
 fn warnings(gateway: &TestGateway) -> Vec<String> {
@@ -73,7 +73,7 @@ async fn a_program_that_does_not_say_keeps_its_routes_outside_and_gets_a_warning
     assert_eq!(status(&gateway, "/inside").await, 401);
     let message = warnings(&gateway);
     assert_eq!(message.len(), 1, "{message:?}");
-    assert!(message[0].starts_with("route `/open` of the program skips `key-auth`"));
+    assert!(message[0].starts_with("application route `/open` skips `key-auth`"));
 
     let intended = TestGateway::serving(builder.global_plugins(false));
     assert_eq!(status(&intended, "/open").await, 200);
@@ -95,7 +95,7 @@ async fn a_login_of_the_namespace_and_its_consumers_apply_when_they_are_added() 
     let applied = gateway.apply(login).await;
     let message = applied["warnings"].to_string();
     assert!(
-        message.contains("route `/open` of the program skips"),
+        message.contains("application route `/open` skips"),
         "{message}"
     );
     assert_eq!(status(&gateway, "/inside").await, 401);
@@ -156,7 +156,7 @@ async fn global_plugins_answer_preflights_and_serve_their_own_paths() {
     let gateway = TestGateway::serving(builder.route("/orders", end()));
     let preflight = "OPTIONS /orders HTTP/1.1\r\nHost: h\r\nOrigin: https://shop.test\r\n\
         Access-Control-Request-Method: GET\r\n\r\n";
-    let allowed = ask(gateway.addr(), preflight).await;
+    let allowed = send_raw(gateway.addr(), preflight).await;
     let origin = allowed.header("access-control-allow-origin");
     assert_eq!((allowed.status, origin), (200, Some("https://shop.test")));
     let question = Some(json!({"url": "/oidc/callback"}));
@@ -177,7 +177,7 @@ async fn patterns_of_other_routers_get_a_warning() {
         .route_matching(misspelt, end());
     let message = warnings(&TestGateway::serving(builder));
     assert_eq!(message.len(), 3, "{message:?}");
-    assert!(message[0].starts_with("route `/users/:id` of the program: "));
+    assert!(message[0].starts_with("application route `/users/:id`: "));
     for (warning, meant) in message.iter().zip(["`{id}`?", "`{name}`?", "`POST`?"]) {
         assert!(warning.ends_with(meant), "{warning}");
     }

@@ -2,7 +2,7 @@
 
 use super::dev::replace_file;
 use dgate_tests::client::{get, poll_until};
-use dgate_tests::process::{CommandOutput, PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{CommandOutput, PROCESS_TIMEOUT, Process, TestDir};
 use std::path::Path;
 
 const HELLO: &str = r#"import type { Context } from "dgate";
@@ -36,7 +36,7 @@ fn ended(output: &CommandOutput, code: i32) {
 
 #[test]
 fn prints_types_or_writes_them_beside_the_modules() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let output = dir.run(&["module", "types"]);
     ended(&output, 0);
     assert_eq!(output.stdout, dgate::js::TYPES);
@@ -66,7 +66,7 @@ fn prints_types_or_writes_them_beside_the_modules() {
 
 #[test]
 fn run_sends_one_request_and_prints_the_response() {
-    let dir = Place::new().file("hello.ts", HELLO);
+    let dir = TestDir::new().file("hello.ts", HELLO);
     let run = ["module", "run", "hello.ts", "--path", "/hello/{name}"];
     let with = |more: &[&'static str]| dir.run(&[&run[..], more].concat());
     let output = with(&["--request", "GET /hello/Ann%20B?x=1"]);
@@ -84,7 +84,7 @@ fn run_sends_one_request_and_prints_the_response() {
 
 #[test]
 fn run_shows_positions_of_exceptions() {
-    let dir = Place::new().file("hello.ts", HELLO);
+    let dir = TestDir::new().file("hello.ts", HELLO);
     let output = dir.run(&["module", "run", "hello.ts", "--request", "/?boom"]);
     ended(&output, 1);
     assert!(
@@ -108,7 +108,7 @@ fn run_shows_positions_of_exceptions() {
 
 #[test]
 fn run_shows_positions_of_syntax_errors() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "m.ts",
             "import \"./broken\";\nexport const requestHandler = () => 1;\n",
@@ -125,7 +125,7 @@ fn run_shows_positions_of_syntax_errors() {
 #[test]
 fn suggests_a_name_for_files_with_invalid_names() {
     let source = "export const requestHandler = () => 'x';\n";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("userProfile.ts", source)
         .file("userProfile.test.ts", "import { gateway, test } from 'dgate/test';\ntest('x', async () => { await gateway({ modules: ['./userProfile'] }).fetch('/'); });\n");
     let expected = "userProfile.ts: module names are in lower case: rename the file, for example to `user-profile.ts`";
@@ -144,7 +144,7 @@ fn suggests_a_name_for_files_with_invalid_names() {
 #[test]
 fn run_uses_an_echo_upstream_without_a_request_handler() {
     let module = "export const requestModifier = (ctx) => ctx.request.headers.set('x-m', 'seen');";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("m.js", module)
         .file("body", "from a file");
     let more = [
@@ -173,7 +173,7 @@ fn run_uses_an_echo_upstream_without_a_request_handler() {
 #[test]
 fn test_runs_the_tests_of_the_modules_in_the_repository() {
     let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/js");
-    let output = Place::new().run(&["module", "test", modules.to_str().unwrap()]);
+    let output = TestDir::new().run(&["module", "test", modules.to_str().unwrap()]);
     ended(&output, 0);
     let last = lines(&output.stdout).pop().unwrap();
     let (passed, word) = last.split_once(' ').unwrap();
@@ -183,7 +183,7 @@ fn test_runs_the_tests_of_the_modules_in_the_repository() {
 
 #[test]
 fn test_reports_failures_with_positions() {
-    let dir = Place::new().file("hello.ts", HELLO).file(
+    let dir = TestDir::new().file("hello.ts", HELLO).file(
         "deep/er/hello.test.ts",
         r#"import { describe, expect, gateway, test } from "dgate/test";
 
@@ -242,7 +242,7 @@ test.todo("to be written");
 
 #[test]
 fn test_has_exit_codes_for_missing_and_invalid_tests() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let output = dir.run(&["module", "test"]);
     ended(&output, 1);
     assert!(output.stderr.starts_with("dgate: no tests found\nhint: "));
@@ -296,7 +296,7 @@ fn test_has_exit_codes_for_missing_and_invalid_tests() {
 
 #[test]
 fn tests_can_replace_upstreams_and_fetch() {
-    let dir = Place::new().file(
+    let dir = TestDir::new().file(
         "play.test.ts",
         r#"import { expect, gateway, mockFetch, test, upstream } from "dgate/test";
 await Promise.resolve("top level await");
@@ -398,7 +398,7 @@ async fn answers(process: &Process, path: &str, text: &str) {
 
 #[tokio::test]
 async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("m.ts", "export const requestHandler = () => 'one';\n")
         .file("m.test.ts", "export const = 1;\n")
         .file(
@@ -420,15 +420,15 @@ async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
     process.wait_for_line("dgate: rejected: revision 1 stays active");
     assert_eq!(get(process.addr(), "/m").await.text(), "one");
     process
-        .place()
+        .dir()
         .write("lib.js", "export const text = 'two';\n");
     answers(&process, "/m", "two").await;
     // Editors save by replacing the old file with a new one.
-    process.place().write(
+    process.dir().write(
         "m.ts~",
         "export function requestHandler() {\n  throw new Error('told');\n}\n",
     );
-    let folder = process.place().path();
+    let folder = process.dir().path();
     std::fs::rename(folder.join("m.ts~"), folder.join("m.ts")).unwrap();
     poll_until(
         PROCESS_TIMEOUT,
@@ -465,13 +465,13 @@ resources:
 "
         )
     };
-    let dir = Place::new().file("d/dgate.yaml", &config("/a")).file(
+    let dir = TestDir::new().file("d/dgate.yaml", &config("/a")).file(
         "d/sources/fn.ts",
         "export const requestHandler = () => 'one';\n",
     );
     let process = dir.dev(&["d"]);
     answers(&process, "/a", "one").await;
-    let write = |name: &str, text: &str| process.place().write(name, text);
+    let write = |name: &str, text: &str| process.dir().write(name, text);
     write(
         "d/sources/fn.ts",
         "export const requestHandler = () => 'two';\n",
@@ -503,7 +503,7 @@ resources:
   modules: [{ name: m, source_file: m.ts, permissions: { secrets: [token] } }]
   routes: [{ name: m, paths: [/m], modules: [m] }]
 "#;
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("d/dgate.yaml", config)
         .file("d/m.ts", counter);
     let process = dir.dev(&["d"]);
@@ -511,8 +511,8 @@ resources:
     let document = "/api/v1/document/default/counts/n";
     assert_eq!(get(process.admin_addr(), document).await.json()["data"], 1);
     // The storage of a gateway is not changed.
-    assert!(!process.place().path().join("d/state").exists());
-    assert!(!process.place().path().join("state").exists());
+    assert!(!process.dir().path().join("d/state").exists());
+    assert!(!process.dir().path().join("state").exists());
 }
 
 #[test]
@@ -523,11 +523,11 @@ fn secrets_come_from_files_and_the_environment() {
         const answer = async (options) => (await gateway({ modules: ['./m'], ...options }).fetch('/')).text();\n\
         test('from outside', async () => expect(await answer()).toBe('one two'));\n\
         test('its own win', async () => expect(await answer({ secrets: { file: '1' } })).toBe('1 two'));\n";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("m.ts", source)
         .file("m.test.js", test)
         .file("one.txt", "one")
-        .variable("TWO", "two");
+        .env("TWO", "two");
     let secrets = ["--secret", "file=@one.txt", "--secret", "variable=env:TWO"];
     let output = dir.run(&[&["module", "run", "m.ts"][..], &secrets].concat());
     ended(&output, 0);
@@ -551,7 +551,7 @@ fn secrets_come_from_files_and_the_environment() {
 
 #[test]
 fn a_template_passes_its_tests_under_another_name() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let command = ["module", "new", "geo", "--template", "country-restriction"];
     ended(&dir.run(&command), 0);
     ended(&dir.run(&["module", "test"]), 0);
@@ -561,7 +561,7 @@ fn a_template_passes_its_tests_under_another_name() {
 fn a_template_writes_nothing_if_any_of_its_files_exists() {
     let command = ["module", "new", "docs", "--template", "developer-portal"];
     for existing in ["package.json", "docs-keys.js", "public/docs/style.css"] {
-        let output = Place::new().file(existing, "{}").run(&command);
+        let output = TestDir::new().file(existing, "{}").run(&command);
         ended(&output, 1);
         let message = format!("{existing} exists already");
         assert!(output.stderr.contains(&message), "{output:?}");

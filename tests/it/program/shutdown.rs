@@ -1,8 +1,8 @@
 //! Tests of graceful shutdown behind a load balancer, and of the status listener for probes.
 
-use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process, Reserved};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -24,8 +24,8 @@ fn with_status(mut config: Value) -> Process {
     config["log"] = json!({"format": "json"});
     config["proxy"]["listen"] = "127.0.0.1:0".into();
     config["admin"] = json!({"listen": "none", "status_listen": "127.0.0.1:0"});
-    let dir = Place::new().file("dgate.yaml", &config.to_string());
-    dir.begin(&[])
+    let dir = TestDir::new().file("dgate.yaml", &config.to_string());
+    dir.spawn_serve(&[])
 }
 
 /// Polls for long enough to be recognized as a load balancer.
@@ -145,12 +145,12 @@ async fn a_second_sigint_cuts_off_requests_and_logs_their_number() {
 
 #[tokio::test]
 async fn a_successor_ends_the_delay_and_takes_over_the_status_port() {
-    let storage = Place::new();
-    let port = Reserved::any();
+    let storage = TestDir::new();
+    let port = ReservedPort::any();
     let config = json!({"version": 1, "log": {"format": "json"}, "storage": {"path": storage.path().join("data")},
         "proxy": {"listen": "127.0.0.1:0", "drain_delay": "1h"},
         "admin": {"listen": "127.0.0.1:0", "status_listen": port.addr().to_string()}});
-    let place = || Place::new().file("dgate.yaml", &config.to_string());
+    let place = || TestDir::new().file("dgate.yaml", &config.to_string());
     let mut old = place().serve(&[]);
     old.signal("TERM");
     old.wait_for_line(WAITS);
@@ -162,7 +162,7 @@ async fn a_successor_ends_the_delay_and_takes_over_the_status_port() {
 #[tokio::test]
 async fn is_alive_but_not_ready_while_it_waits_for_the_storage() {
     let holder = Process::start(json!({"storage": {"path": "data"}}));
-    let waiting = with_status(json!({"storage": {"path": holder.place().path().join("data")}}));
+    let waiting = with_status(json!({"storage": {"path": holder.dir().path().join("data")}}));
     let status = status_address(&waiting);
     assert_eq!(get(status, "/healthz").await.status, 200);
     let ready = get(status, "/readyz").await;
@@ -183,8 +183,8 @@ async fn is_alive_but_not_ready_while_it_waits_for_the_storage() {
 
 #[tokio::test]
 async fn a_node_that_waits_for_its_peers_is_alive_but_not_ready() {
-    let own = Reserved::any();
-    let absent = Reserved::any();
+    let own = ReservedPort::any();
+    let absent = ReservedPort::any();
     let node = with_status(
         json!({"node": {"id": 2}, "storage": {"path": "data"}, "cluster": {
         "listen": own.addr().to_string(), "seeds": [absent.addr().to_string()], "secret": "a secret of the test cluster"}}),
@@ -219,7 +219,7 @@ async fn the_status_listener_needs_no_key_and_serves_nothing_else() {
             "{request} HTTP/1.1\r\nHost: dgate-0.example:9090\r\nConnection: close\r\n\r\n"
         );
         assert_eq!(
-            ask(status_address(&process), head).await.status,
+            send_raw(status_address(&process), head).await.status,
             status,
             "{request}"
         );
@@ -248,7 +248,7 @@ async fn the_status_listener_does_not_show_the_errors_of_the_file() {
 async fn does_not_start_without_its_status_port() {
     let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = other.local_addr().unwrap();
-    let free = Reserved::any();
+    let free = ReservedPort::any();
     for (admin, code, text) in [
         (
             json!({"listen": "none", "status_listen": taken}),
@@ -263,7 +263,7 @@ async fn does_not_start_without_its_status_port() {
         (json!({"status_listen": "unix:status"}), 78, "dgate.yaml:1"),
     ] {
         let config = json!({"version": 1, "proxy": {"listen": free.addr()}, "admin": admin});
-        let output = Place::new()
+        let output = TestDir::new()
             .file("dgate.yaml", &config.to_string())
             .run(&["serve"]);
         assert!(

@@ -1,7 +1,7 @@
 //! `reload: watch`: the ways in which editors, Docker and Kubernetes change files.
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ fn config(version: &str) -> Value {
 }
 
 fn start(config: &Value) -> Process {
-    Place::new()
+    TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .serve(&[])
 }
@@ -32,7 +32,7 @@ async fn serves(process: &Process, version: &str) {
 
 #[tokio::test]
 async fn follows_each_swap_of_a_mounted_volume() {
-    let mount = |dir: &Place, version: &str| {
+    let mount = |dir: &TestDir, version: &str| {
         let path = |name: &str| dir.path().join(name);
         dir.write(
             &format!("..{version}/dgate.yaml"),
@@ -45,12 +45,12 @@ async fn follows_each_swap_of_a_mounted_volume() {
             fs::remove_dir_all(dir.path().join(old)).unwrap();
         }
     };
-    let dir = Place::new();
+    let dir = TestDir::new();
     mount(&dir, "1");
     symlink("..data/dgate.yaml", dir.path().join("dgate.yaml")).unwrap();
     let process = dir.serve(&[]);
     for version in ["2", "3"] {
-        mount(process.place(), version);
+        mount(process.dir(), version);
         serves(&process, version).await;
     }
 }
@@ -58,8 +58,8 @@ async fn follows_each_swap_of_a_mounted_volume() {
 #[tokio::test]
 async fn sees_a_rename_and_a_copy_with_the_same_size_and_time() {
     let process = start(&config("1"));
-    let dir = process.place();
-    let file = process.place().path().join("dgate.yaml");
+    let dir = process.dir();
+    let file = process.dir().path().join("dgate.yaml");
     dir.write("dgate.yaml~", &config("2").to_string());
     fs::rename(dir.path().join("dgate.yaml~"), &file).unwrap();
     serves(&process, "2").await;
@@ -77,8 +77,8 @@ async fn an_incomplete_or_missing_file_changes_nothing_and_is_reported_once() {
     let text = config("2").to_string();
     for (count, content) in [(1, Some(&text[..40])), (2, Some("")), (3, None)] {
         match content {
-            Some(content) => process.place().write("dgate.yaml", content),
-            None => fs::remove_file(process.place().path().join("dgate.yaml")).unwrap(),
+            Some(content) => process.dir().write("dgate.yaml", content),
+            None => fs::remove_file(process.dir().path().join("dgate.yaml")).unwrap(),
         }
         poll_until(DEADLINE, "the report", async || reports() >= count).await;
         assert_eq!(
@@ -86,7 +86,7 @@ async fn an_incomplete_or_missing_file_changes_nothing_and_is_reported_once() {
             Some("1")
         );
     }
-    process.place().write("dgate.yaml", &text);
+    process.dir().write("dgate.yaml", &text);
     serves(&process, "2").await;
     assert_eq!(reports(), 3);
 }
@@ -103,13 +103,11 @@ async fn waits_for_a_module_that_arrives_after_the_file() {
     with_module["resources"] = json!({"namespaces": [{"name": "default"}],
         "modules": [{"name": "m", "source_file": "modules/m.js"}],
         "routes": [{"name": "all", "paths": ["/**"], "modules": ["m"]}]});
-    process
-        .place()
-        .write("dgate.yaml", &with_module.to_string());
+    process.dir().write("dgate.yaml", &with_module.to_string());
     assert!(process.wait_for_line(REFUSED).contains("m.js"));
     for text in ["one", "two"] {
         let source = format!("export const requestHandler = () => new Response('{text}');");
-        process.place().write("modules/m.js", &source);
+        process.dir().write("modules/m.js", &source);
         poll_until(DEADLINE, text, async || {
             get(process.addr(), "/").await.text() == text
         })
@@ -140,19 +138,19 @@ async fn renews_certificates_when_both_of_their_files_have_changed() {
     config["proxy"]["tls"] = config["admin"]["tls"].clone();
     config["proxy"]["tls"]["listen"] = "127.0.0.1:0".into();
     config["proxy"]["listen"] = json!([]);
-    let process = Place::new()
+    let process = TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .file("tls.crt", &old.cert.pem())
         .file("tls.key", &old.signing_key.serialize_pem())
         .serve(&[]);
     let listeners = [process.addr(), process.admin_addr()];
-    process.place().write("tls.crt", &new.cert.pem());
+    process.dir().write("tls.crt", &new.cert.pem());
     process.wait_for_line(REFUSED);
     for address in listeners {
         assert!(trusts(address, &old.cert).await);
     }
     process
-        .place()
+        .dir()
         .write("tls.key", &new.signing_key.serialize_pem());
     for address in listeners {
         poll_until(DEADLINE, "the new certificate", async || {
@@ -164,13 +162,13 @@ async fn renews_certificates_when_both_of_their_files_have_changed() {
 
 #[tokio::test]
 async fn reloads_the_value_of_a_variable_from_its_file() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("dgate.yaml", &config("${DGATE_STAMP}").to_string())
         .file("stamp", "1\n")
-        .variable("DGATE_STAMP_FILE", "stamp");
+        .env("DGATE_STAMP_FILE", "stamp");
     let process = dir.serve(&[]);
     serves(&process, "1").await;
-    process.place().write("stamp", "2\n");
+    process.dir().write("stamp", "2\n");
     serves(&process, "2").await;
 }
 
@@ -180,14 +178,14 @@ async fn waits_for_a_missing_file_that_only_a_variable_names() {
         "modules": [{"name": "m", "source_file": "m.js"}],
         "routes": [{"name": "all", "paths": ["/**"], "modules": ["m"]}]});
     let source = |text| format!("export const requestHandler = () => new Response('{text}');");
-    let process = Place::new()
+    let process = TestDir::new()
         .file("dgate.yaml", &config("1").to_string())
         .file("m.js", &source("one"))
-        .variable("DGATE_RESOURCES", &resources.to_string())
+        .env("DGATE_RESOURCES", &resources.to_string())
         .serve(&[]);
-    fs::remove_file(process.place().path().join("m.js")).unwrap();
+    fs::remove_file(process.dir().path().join("m.js")).unwrap();
     process.wait_for_line(REFUSED);
-    process.place().write("m.js", &source("two"));
+    process.dir().write("m.js", &source("two"));
     poll_until(DEADLINE, "the new module", async || {
         get(process.addr(), "/").await.text() == "two"
     })
@@ -201,7 +199,7 @@ async fn reports_an_expired_certificate_of_the_admin_api() {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut config = config("1");
     config["admin"]["tls"] = json!({"cert_file": "tls.crt", "key_file": "tls.key"});
-    let process = Place::new()
+    let process = TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .file("tls.crt", &params.self_signed(&key).unwrap().pem())
         .file("tls.key", &key.serialize_pem())

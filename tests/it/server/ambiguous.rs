@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use dgate_tests::client::{Conn, DEADLINE, ask, exchange, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, exchange, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::json;
@@ -50,7 +50,7 @@ async fn refused(requests: &[(&str, Vec<u8>)]) {
         }
     }
     // An earlier forwarded request would arrive before this one.
-    assert_eq!(ask(gateway.addr(), LAST).await.status, 200);
+    assert_eq!(send_raw(gateway.addr(), LAST).await.status, 200);
     let received = received(&upstream);
     assert!(
         received.starts_with("GET /last ") && received.matches("HTTP/1.1").count() == 1,
@@ -254,7 +254,7 @@ async fn reframed(cases: &[(&str, String, &str)]) {
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     for (name, request, body) in cases {
         let before = upstream.requests().len();
-        let response = ask(gateway.addr(), request).await;
+        let response = send_raw(gateway.addr(), request).await;
         assert_eq!(response.status, 200, "{name}: {}", response.text());
         let requests = upstream.requests();
         let seen = requests.last().unwrap();

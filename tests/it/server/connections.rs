@@ -40,7 +40,7 @@ async fn pipelined_requests_are_answered_in_order() {
 
 #[tokio::test]
 async fn responds_to_http_1_0_clients() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n",
     );
     let gateway = TestGateway::start(proxy_to(upstream.url()));
@@ -69,7 +69,7 @@ async fn incomplete_responses_never_look_complete() {
         ("Transfer-Encoding: chunked", "4\r\nhalf\r\n"),
     ] {
         let upstream =
-            RawUpstream::answering(format!("HTTP/1.1 200 OK\r\n{framing}\r\n\r\n{part}"));
+            RawUpstream::with_response(format!("HTTP/1.1 200 OK\r\n{framing}\r\n\r\n{part}"));
         let gateway = TestGateway::start(proxy_to(upstream.url()));
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send(GET).await;
@@ -96,8 +96,9 @@ async fn incomplete_responses_never_look_complete() {
 /// The body fails before hyper has written the head.
 #[tokio::test]
 async fn responses_that_fail_at_once_have_their_head() {
-    let upstream =
-        RawUpstream::answering("HTTP/1.1 200 OK\r\nX-Is: there\r\nContent-Length: 10\r\n\r\nhalf");
+    let upstream = RawUpstream::with_response(
+        "HTTP/1.1 200 OK\r\nX-Is: there\r\nContent-Length: 10\r\n\r\nhalf",
+    );
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     for _ in 0..20 {
         let mut conn = Conn::open(gateway.addr()).await;
@@ -147,7 +148,7 @@ async fn invalid_http_of_an_upstream_is_a_502() {
         "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n",
         "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
     ] {
-        let upstream = RawUpstream::answering(answer);
+        let upstream = RawUpstream::with_response(answer);
         let gateway = TestGateway::start(proxy_to(upstream.url()));
         let mut conn = Conn::open(gateway.addr()).await;
         for _ in 0..2 {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process, Reserved};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, ReservedPort, TestDir};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -297,8 +297,8 @@ async fn a_new_process_serves_while_the_old_one_finishes_a_stream() {
             }
         }
     });
-    let proxy = Reserved::any();
-    let admin = Reserved::any();
+    let proxy = ReservedPort::any();
+    let admin = ReservedPort::any();
     let mut old = Process::start(json!({
         "storage": {"path": "data"},
         "proxy": {"listen": proxy.addr()},
@@ -317,12 +317,12 @@ async fn a_new_process_serves_while_the_old_one_finishes_a_stream() {
     let config = json!({
         "version": 1,
         "log": {"format": "json"},
-        "storage": {"path": old.place().path().join("data")},
+        "storage": {"path": old.dir().path().join("data")},
         "proxy": {"listen": old.addr().to_string()},
         "admin": {"listen": old.admin_addr().to_string()},
         "resources": proxy_to(upstream.url()),
     });
-    let new = Place::new()
+    let new = TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .serve(&[]);
     assert_eq!(get(new.addr(), "/").await.status, 200);

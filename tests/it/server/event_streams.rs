@@ -117,7 +117,7 @@ async fn a_client_that_leaves_ends_a_silent_stream() {
 
 #[tokio::test]
 async fn an_http_1_0_client_gets_no_chunks() {
-    let upstream = RawUpstream::answering([HEAD, EVENT, END].concat());
+    let upstream = RawUpstream::with_response([HEAD, EVENT, END].concat());
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     let response = exchange(gateway.addr(), "GET / HTTP/1.0\r\nHost: h\r\n\r\n").await;
     assert!(response.ends_with(b"\r\n\r\ndata: 1\n\n"));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dgate_tests::client::{Conn, DEADLINE, Reply, ask, exchange, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, Reply, exchange, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ async fn targets_above_max_uri_are_a_414() {
         (70_000, false),
     ] {
         let request = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "u".repeat(length));
-        let response = ask(gateway.addr(), request).await;
+        let response = send_raw(gateway.addr(), request).await;
         if taken {
             assert_eq!(response.status, 200);
         } else {
@@ -50,7 +50,7 @@ async fn targets_above_max_uri_are_a_414() {
 async fn headers_above_the_limits_are_a_431() {
     let (upstream, gateway) = limited(json!({"max_header_bytes": "8KiB", "max_headers": 30}));
     let ask = async |lines: String| {
-        ask(
+        send_raw(
             gateway.addr(),
             format!("GET / HTTP/1.1\r\nHost: h\r\n{lines}\r\n"),
         )
@@ -77,11 +77,11 @@ async fn headers_above_the_limits_are_a_431() {
 #[tokio::test]
 async fn more_than_a_hundred_headers_can_be_allowed() {
     // hyper, on which `TestUpstream` is based, accepts only a hundred.
-    let upstream = RawUpstream::answering("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
+    let upstream = RawUpstream::with_response("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
     let config = json!({"proxy": {"limits": {"max_headers": 251}}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
     let lines: String = (0..250).map(|n| format!("X-{n}: v\r\n")).collect();
-    let response = ask(
+    let response = send_raw(
         gateway.addr(),
         format!("GET / HTTP/1.1\r\nHost: h\r\n{lines}\r\n"),
     )
@@ -93,11 +93,15 @@ async fn more_than_a_hundred_headers_can_be_allowed() {
 async fn large_declared_bodies_are_a_413_before_the_upstream() {
     let (upstream, gateway) = limited(json!({"max_body": "64KiB"}));
     let declared = "POST /declared HTTP/1.1\r\nHost: h\r\nContent-Length: 65537\r\n\r\n";
-    refused(&ask(gateway.addr(), declared).await, 413, "body_too_large");
+    refused(
+        &send_raw(gateway.addr(), declared).await,
+        413,
+        "body_too_large",
+    );
     assert_eq!(upstream.connections(), 0);
     let body = "b".repeat(65536);
     let at = format!("POST /at HTTP/1.1\r\nHost: h\r\nContent-Length: 65536\r\n\r\n{body}");
-    assert_eq!(ask(gateway.addr(), at).await.status, 200);
+    assert_eq!(send_raw(gateway.addr(), at).await.status, 200);
 }
 
 #[tokio::test]
@@ -107,11 +111,19 @@ async fn clients_can_read_a_413_during_an_upload() {
     for _ in 0..5 {
         let head = "POST /chunked HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n";
         let chunked = format!("{head}{}0\r\n\r\n", piece.repeat(30));
-        refused(&ask(gateway.addr(), chunked).await, 413, "body_too_large");
+        refused(
+            &send_raw(gateway.addr(), chunked).await,
+            413,
+            "body_too_large",
+        );
         let body = "d".repeat(500_000);
         let declared =
             format!("POST /d HTTP/1.1\r\nHost: h\r\nContent-Length: 500000\r\n\r\n{body}");
-        refused(&ask(gateway.addr(), declared).await, 413, "body_too_large");
+        refused(
+            &send_raw(gateway.addr(), declared).await,
+            413,
+            "body_too_large",
+        );
     }
     assert!(upstream.requests().iter().all(|r| !r.complete));
 }
@@ -135,7 +147,7 @@ async fn max_body_of_a_route_may_be_lower_or_higher() {
         let request =
             format!("POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n{body}");
         assert_eq!(
-            ask(gateway.addr(), request).await.status,
+            send_raw(gateway.addr(), request).await.status,
             status,
             "{path} {length}"
         );
@@ -280,7 +292,7 @@ async fn serves_all_clients_after_the_gateway_was_full() {
             .map(|_| {
                 let addr = gateway.addr();
                 let request = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-                tokio::spawn(async move { ask(addr, request).await.status })
+                tokio::spawn(async move { send_raw(addr, request).await.status })
             })
             .collect();
         held.clear();

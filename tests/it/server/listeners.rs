@@ -1,7 +1,7 @@
 //! Tests of the listeners of the proxy and the Admin API.
 
-use dgate_tests::client::{Conn, ask, get};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::client::{Conn, get, send_raw};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::json;
 
 const REQUEST: &str = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -59,7 +59,7 @@ async fn the_admin_api_closes_a_stalled_handshake() {
         "proxy": {"listen": "127.0.0.1:0"},
         "admin": {"listen": "127.0.0.1:0", "tls": {"cert_file": "c.pem", "key_file": "k.pem"}},
     });
-    let process = Place::new()
+    let process = TestDir::new()
         .file("c.pem", &issued.cert)
         .file("k.pem", &issued.key)
         .file("dgate.json", &config.to_string())
@@ -75,7 +75,7 @@ async fn the_admin_api_accepts_large_request_heads() {
     let process = Process::start(json!({}));
     let value = "a".repeat(300 * 1024);
     let request = format!("GET /healthz HTTP/1.1\r\nHost: localhost\r\nX-A: {value}\r\n\r\n");
-    assert_eq!(ask(process.admin_addr(), request).await.status, 200);
+    assert_eq!(send_raw(process.admin_addr(), request).await.status, 200);
 }
 
 #[test]

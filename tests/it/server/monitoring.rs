@@ -8,9 +8,9 @@ use crate::server::tls::client::{Authority, Client};
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
-#[cfg(target_os = "linux")]
-use dgate_tests::process::Place;
 use dgate_tests::process::Process;
+#[cfg(target_os = "linux")]
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
@@ -95,7 +95,7 @@ fn started_after(commands: &str, url: String) -> Process {
         dgate_tests::process::binary().display()
     );
     // The shell gets the argument `serve`, and runs that file.
-    let dir = Place::new().program("/bin/sh").file("serve", &script);
+    let dir = TestDir::new().program("/bin/sh").file("serve", &script);
     dir.file("dgate.yaml", &config.to_string()).serve(&[])
 }
 
@@ -137,14 +137,14 @@ async fn a_lack_of_descriptors_does_not_open_a_circuit_breaker() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn log_lines_that_a_full_disk_refuses_are_counted() {
-    let admin = dgate_tests::process::Reserved::any();
+    let admin = dgate_tests::process::ReservedPort::any();
     let script = format!(
         "exec '{}' serve 2>/dev/full",
         dgate_tests::process::binary().display()
     );
     let config = json!({"version": 1, "admin": {"listen": admin.addr()}, "proxy": {"listen": "127.0.0.1:0"}});
-    let dir = Place::new().program("/bin/sh").file("serve", &script);
-    let _gateway = dir.file("dgate.yaml", &config.to_string()).begin(&[]);
+    let dir = TestDir::new().program("/bin/sh").file("serve", &script);
+    let _gateway = dir.file("dgate.yaml", &config.to_string()).spawn_serve(&[]);
     let counted = async || {
         tokio::net::TcpStream::connect(admin.addr()).await.is_ok()
             && value(admin.addr(), "dgate_log_lines_dropped_total").await > 0.0

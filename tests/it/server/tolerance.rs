@@ -55,7 +55,7 @@ async fn http_1_0_clients_are_told_whether_the_connection_stays_open() {
             false,
         ),
     ] {
-        let upstream = RawUpstream::answering(format!("HTTP/1.1 200 OK\r\n{rest}"));
+        let upstream = RawUpstream::with_response(format!("HTTP/1.1 200 OK\r\n{rest}"));
         let gateway = Process::start(json!({"resources": proxy_to(upstream.url())}));
         let mut conn = Conn::open(gateway.addr()).await;
         let last = if kept { "GET / HTTP/1.0\r\n\r\n" } else { "" };

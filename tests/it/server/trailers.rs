@@ -1,7 +1,7 @@
 //! Tests of trailers that contain hop-by-hop fields. The HTTP/3 case is in `http3/exchanges.rs`.
 
 use dgate::{Body, DGate, Request};
-use dgate_tests::client::{DEADLINE, ask};
+use dgate_tests::client::{DEADLINE, send_raw};
 use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http::{HeaderMap, HeaderName, Response};
@@ -54,7 +54,7 @@ async fn over_http2(gateway: &TestGateway, path: &str) -> Option<HeaderMap> {
 
 #[tokio::test]
 async fn those_of_an_upstream_reach_no_client() {
-    let upstream = RawUpstream::answering(RESPONSE);
+    let upstream = RawUpstream::with_response(RESPONSE);
     let mut bundle = proxy_to(upstream.url());
     let source =
         "export function responseModifier(ctx) { ctx.response.headers.set('x-seen', '1'); }";
@@ -70,7 +70,7 @@ async fn those_of_an_upstream_reach_no_client() {
         );
     }
 
-    let reply = ask(
+    let reply = send_raw(
         gateway.addr(),
         "GET / HTTP/1.1\r\nHost: h\r\nTE: trailers\r\n\r\n",
     )
@@ -107,7 +107,11 @@ async fn those_of_a_client_reach_no_upstream() {
         let mut bundle = proxy_to(upstream.url());
         bundle["services"][0]["protocol"] = protocol.into();
         let gateway = TestGateway::start(bundle);
-        assert_eq!(ask(gateway.addr(), REQUEST).await.status, 200, "{protocol}");
+        assert_eq!(
+            send_raw(gateway.addr(), REQUEST).await.status,
+            200,
+            "{protocol}"
+        );
         assert_eq!(
             upstream.requests()[0].trailers,
             Some(remaining()),

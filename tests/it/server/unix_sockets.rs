@@ -7,7 +7,7 @@ use std::path::Path;
 
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -200,7 +200,7 @@ fn stop(mut process: Process) -> Process {
 #[tokio::test]
 async fn a_listener_replaces_a_stale_socket_and_removes_its_own() {
     let config = listening(Path::new("proxy.sock"), "hello").to_string();
-    let dir = Place::new().file("etc/dgate.yaml", &config);
+    let dir = TestDir::new().file("etc/dgate.yaml", &config);
     let socket = dir.path().join("etc/proxy.sock");
     let serves = async || {
         assert_eq!(through(&socket, "").await, "hello");
@@ -233,7 +233,7 @@ async fn a_socket_survives_a_reload_and_the_end_of_an_old_process() {
 
 #[tokio::test]
 async fn does_not_start_on_a_path_in_use_or_with_an_invalid_mode() {
-    let dir = Place::new().file("plain", "text");
+    let dir = TestDir::new().file("plain", "text");
     let live = dir.path().join("live.sock");
     let _running = Process::start(listening(&live, "first"));
     for (path, mode, says) in [

@@ -1,7 +1,7 @@
 //! Tests of ambiguous paths. An upstream must interpret a path like the protecting route, and unambiguous paths are
 //! forwarded unchanged.
 
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -25,7 +25,7 @@ fn world(base: &str, routes: Value) -> (TestUpstream, TestGateway) {
 /// The path that the upstream got, or the status of the gateway's response.
 async fn taken(gateway: &TestGateway, target: &str) -> Value {
     let head = format!("GET {target} HTTP/1.1\r\nHost: h\r\n\r\n");
-    let response = ask(gateway.addr(), head).await;
+    let response = send_raw(gateway.addr(), head).await;
     match response.status {
         200 => response.json()["path"].clone(),
         status => status.into(),
@@ -96,7 +96,7 @@ async fn logs_the_route_of_the_other_interpretation() {
         "routes": [{"name": "all", "paths": ["/**"], "plugins": [mock]}, admin],
     }}));
     let request = "GET /admin%2Fx HTTP/1.1\r\nHost: h\r\n\r\n";
-    let response = ask(process.addr(), request).await;
+    let response = send_raw(process.addr(), request).await;
     assert_eq!(response.status, 400);
     assert!(!response.text().contains("route"), "{}", response.text());
     let line = process.wait_for_line("the path is ambiguous");

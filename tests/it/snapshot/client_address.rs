@@ -4,7 +4,7 @@ use crate::client::assert_exit_code;
 use axum::extract::ConnectInfo;
 use dgate_tests::client::{DEADLINE, poll_until, send_to_url};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -281,7 +281,7 @@ async fn a_reload_reads_the_database_again_and_keeps_it_if_the_file_is_broken() 
 
 #[test]
 fn check_names_the_place_of_an_invalid_setting() {
-    let dir = Place::new().file("packed.tar.gz", "no database");
+    let dir = TestDir::new().file("packed.tar.gz", "no database");
     write_database(&dir.path().join("good.mmdb"), &json!({}));
     for (setting, column, says) in [
         ("geoip_file: missing.mmdb", 15, "missing.mmdb"),

@@ -16,7 +16,7 @@ mod upstream_path;
 
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
 use dgate_core::Body;
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Map, Value, json};
@@ -62,7 +62,7 @@ impl Table {
 
     async fn send_request(&self, method: &str, target: &str, headers: &str) -> Reply {
         let head = format!("{method} {target} HTTP/1.1\r\nHost: any.test\r\n{headers}\r\n");
-        ask(self.gateway.addr(), head).await
+        send_raw(self.gateway.addr(), head).await
     }
 
     /// The name of the matching route, or the status.
@@ -170,7 +170,7 @@ async fn requests_cannot_leave_the_base_path_of_a_service() {
     ] {
         let head = format!("GET {sent} HTTP/1.1\r\nHost: h\r\n\r\n");
         assert_eq!(
-            ask(gateway.addr(), head).await.json()["path"],
+            send_raw(gateway.addr(), head).await.json()["path"],
             seen,
             "{sent}"
         );
@@ -199,7 +199,7 @@ async fn strip_path_removes_the_literal_prefix() {
     ] {
         let head = format!("GET {sent} HTTP/1.1\r\nHost: h\r\n\r\n");
         assert_eq!(
-            ask(gateway.addr(), head).await.json()["path"],
+            send_raw(gateway.addr(), head).await.json()["path"],
             seen,
             "{sent}"
         );
@@ -327,7 +327,11 @@ async fn plugins_get_decoded_parameters() {
         ("/plain", json!([])),
     ] {
         let head = format!("GET {sent} HTTP/1.1\r\nHost: h\r\n\r\n");
-        assert_eq!(ask(gateway.addr(), head).await.json()[1], params, "{sent}");
+        assert_eq!(
+            send_raw(gateway.addr(), head).await.json()[1],
+            params,
+            "{sent}"
+        );
     }
 }
 
@@ -369,7 +373,7 @@ async fn domains_select_the_namespace() {
             json!({"namespaces": namespaces, "domains": domains, "routes": routes}),
         );
         for (host, expected) in case[1].as_object().unwrap() {
-            let response = ask(
+            let response = send_raw(
                 gateway.addr(),
                 format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n"),
             )
@@ -396,7 +400,7 @@ async fn does_not_fall_back_from_a_selected_namespace() {
         ],
     }));
     let ask_shop = async |path: &str| {
-        ask(
+        send_raw(
             gateway.addr(),
             format!("GET {path} HTTP/1.1\r\nHost: shop.test\r\n\r\n"),
         )

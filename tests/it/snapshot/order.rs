@@ -303,11 +303,11 @@ async fn a_transform_stays_if_the_route_works_that_way() {
         ("plan keep | key?", "needs the consumer"),
         ("no-query-key+plan | key-auth", "needs the consumer"),
         ("no-name+plan | key-auth", "needs the consumer"),
-        ("as-ann | key-auth", "everybody may pass"),
-        ("append-ann | key-auth", "everybody may pass"),
-        ("default-ann | key-auth", "everybody may pass"),
-        ("as-user | basic-auth", "everybody may pass"),
-        ("as-issuer | jwks", "everybody may pass"),
+        ("as-ann | key-auth", "lets every client pass"),
+        ("append-ann | key-auth", "lets every client pass"),
+        ("default-ann | key-auth", "lets every client pass"),
+        ("as-user | basic-auth", "lets every client pass"),
+        ("as-issuer | jwks", "lets every client pass"),
     ] {
         assert_warning(&gateway, layout_bundle(&upstream, layout), warning).await;
         assert!(!real_order(&gateway).await.contains('*'), "{layout}");
@@ -320,7 +320,7 @@ async fn a_constant_is_for_the_login_as_long_as_a_consumer_has_it() {
     let gateway = TestGateway::start(layout_bundle(&upstream, "as-eve | key-auth"));
     let eve = |key: &str| json!({"consumers": [{"name": "eve", "credentials": [{"key": key}]}]});
     assert_responses(&gateway, json!([["GET /", 401]])).await;
-    assert_warning(&gateway, eve("the-key-of-eve"), "everybody may pass").await;
+    assert_warning(&gateway, eve("the-key-of-eve"), "lets every client pass").await;
     assert_responses(&gateway, json!([["GET /", 200]])).await;
     assert_eq!(upstream.requests()[0].header("apikey"), None);
     assert_warning(&gateway, eve("another-key-of-eve"), "").await;

@@ -5,7 +5,7 @@ use super::{Table, echo_route_gateway};
 use crate::client::assert_exit_code;
 use dgate_tests::client::send_to_url;
 use dgate_tests::gateway::TestGateway;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -178,7 +178,7 @@ resources:
         - name: mock
           config: { body: "{client.ip}" }
 "#;
-    let dir = Place::new().file("dgate.yaml", file);
+    let dir = TestDir::new().file("dgate.yaml", file);
     let output = assert_exit_code(dir.run(&["check", "dgate.yaml"]), 0).stderr;
     for (position, says) in [
         ("3:21", "`proxy.placeholders: true`"),

@@ -1,7 +1,7 @@
 //! The fields `ports` and `clients` of a route.
 
 use dgate::{Body, DGate, Exchange, Pipeline, RouteMatch};
-use dgate_tests::client::{Conn, DEADLINE, ask, poll_until, send_to_url};
+use dgate_tests::client::{Conn, DEADLINE, poll_until, send_raw, send_to_url};
 use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ async fn only_the_port_of_the_listener_counts() {
         "GET / HTTP/1.1\r\nHost: a.test\r\nX-Forwarded-Port: 443\r\n\r\n",
         "PROXY TCP4 192.0.2.1 198.51.100.1 4000 443\r\nGET / HTTP/1.1\r\nHost: a.test\r\n\r\n",
     ] {
-        let reply = ask(gateway.addr(), request).await;
+        let reply = send_raw(gateway.addr(), request).await;
         assert_eq!(reply.text(), "own", "{request}");
     }
     for (url, name, explained_port) in [

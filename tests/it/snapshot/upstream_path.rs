@@ -124,7 +124,7 @@ async fn request_transform_moves_parts_of_the_path_into_the_query() {
 #[tokio::test]
 async fn no_prefix_is_sent_and_redirects_keep_their_path() {
     let moved = "HTTP/1.1 302 Found\r\nLocation: /v2/login\r\nContent-Length: 0\r\n\r\n";
-    let upstream = RawUpstream::answering(moved);
+    let upstream = RawUpstream::with_response(moved);
     let route = json!({"paths": ["/app/{*path}"], "upstream_path": "/v2/{*path}"});
     let gateway = TestGateway::start(proxy_with(upstream.url(), json!({}), route));
     let response = send_to_url(gateway.addr(), "/app/a", "").await;

@@ -4,15 +4,15 @@ use super::faults::fill;
 use super::open;
 use dgate::store::{Batch, Store};
 use dgate_tests::disk::Disk;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 
-fn place_for(storage: &Path) -> Place {
+fn place_for(storage: &Path) -> TestDir {
     let config = serde_json::json!({"version": 1, "storage": {"path": storage}});
-    Place::new().file("dgate.yaml", &config.to_string())
+    TestDir::new().file("dgate.yaml", &config.to_string())
 }
 
 fn log_size(storage: &Path) -> u64 {

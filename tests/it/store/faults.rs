@@ -6,7 +6,7 @@
 
 use super::{DIRECTORY, WAIT_LIMIT, number, open, parse_report, report_number};
 use dgate::store::{Batch, MemoryStore, SledStore, Store, StoreError};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -182,8 +182,8 @@ impl Faults {
         self.each(|variables| {
             let test_dir = variables
                 .iter()
-                .fold(Place::new(), |test_dir, (name, value)| {
-                    test_dir.variable(name, value)
+                .fold(TestDir::new(), |test_dir, (name, value)| {
+                    test_dir.env(name, value)
                 });
             let path = test_dir.path().join("storage");
             let config = serde_json::json!({"version": 1, "storage": {"path": path}});

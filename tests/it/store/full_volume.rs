@@ -3,7 +3,7 @@
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::disk::Disk;
 use dgate_tests::fixtures::{mock_route_at, route_bundle};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process, Reserved};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::path::Path;
@@ -12,7 +12,7 @@ const LARGE: usize = 10_000;
 const SMALL: usize = 1000;
 const BATCH_BYTES: usize = 200_000;
 
-fn prepare_dir(storage: Value, cluster: Option<Value>) -> Place {
+fn prepare_dir(storage: Value, cluster: Option<Value>) -> TestDir {
     let mut config = json!({
         "version": 1, "log": {"format": "json"}, "storage": storage,
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
@@ -20,7 +20,7 @@ fn prepare_dir(storage: Value, cluster: Option<Value>) -> Place {
     if let Some(cluster) = cluster {
         config["cluster"] = cluster;
     }
-    Place::new().file("dgate.yaml", &config.to_string())
+    TestDir::new().file("dgate.yaml", &config.to_string())
 }
 
 fn storage_on(disk: &Disk) -> Value {
@@ -150,7 +150,7 @@ async fn metric(process: &Process, name: &str) -> f64 {
     value.unwrap().parse().unwrap()
 }
 
-fn stop(mut process: Process) -> Place {
+fn stop(mut process: Process) -> TestDir {
     process.signal("TERM");
     assert_eq!(process.wait(PROCESS_TIMEOUT), Some(0));
     process.kill()
@@ -343,7 +343,7 @@ async fn the_quota_refuses_only_new_and_growing_documents() {
 
     // A higher quota needs nothing but a restart.
     let process = stop(process)
-        .variable("DGATE_STORAGE__QUOTA", "64MiB")
+        .env("DGATE_STORAGE__QUOTA", "64MiB")
         .serve(&[]);
     // sled can free segments at any time, so the documents alone must be larger than the old quota.
     let batch = BATCH_BYTES / LARGE;
@@ -355,7 +355,7 @@ async fn the_quota_refuses_only_new_and_growing_documents() {
 
     // It starts above its quota.
     let process = stop(process)
-        .variable("DGATE_STORAGE__QUOTA", "16MiB")
+        .env("DGATE_STORAGE__QUOTA", "16MiB")
         .serve(&[]);
     for path in ["kept/new", "kept/counter"] {
         let refused = put(&process, path, json!("x".repeat(LARGE))).await;
@@ -403,8 +403,8 @@ fn rejects_a_quota_that_an_empty_storage_would_reach() {
 }
 
 /// Three nodes, each on its own disk.
-async fn cluster_on(disks: &[Disk; 3], ports: &[Reserved; 3]) -> Vec<Process> {
-    let seeds: Vec<_> = ports.iter().map(Reserved::addr).collect();
+async fn cluster_on(disks: &[Disk; 3], ports: &[ReservedPort; 3]) -> Vec<Process> {
+    let seeds: Vec<_> = ports.iter().map(ReservedPort::addr).collect();
     let mut nodes = Vec::new();
     for (disk, port) in disks.iter().zip(ports) {
         let cluster = json!({
@@ -425,7 +425,7 @@ async fn cluster_on(disks: &[Disk; 3], ports: &[Reserved; 3]) -> Vec<Process> {
 #[ignore = "needs root to mount a volume"]
 async fn a_cluster_that_has_filled_all_its_volumes_is_emptied() {
     let disks = [(); 3].map(|()| Disk::new(48));
-    let ports = [(); 3].map(|()| Reserved::any());
+    let ports = [(); 3].map(|()| ReservedPort::any());
     let nodes = cluster_on(&disks, &ports).await;
     fill_in_step(&nodes[1], &nodes, LARGE).await;
     for node in &nodes {
@@ -445,7 +445,7 @@ async fn a_cluster_that_has_filled_all_its_volumes_is_emptied() {
 #[ignore = "needs root to mount a volume"]
 async fn a_cluster_aborts_after_another_program_has_filled_all_its_disks() {
     let disks = [(); 3].map(|()| Disk::new(48));
-    let ports = [(); 3].map(|()| Reserved::any());
+    let ports = [(); 3].map(|()| ReservedPort::any());
     let nodes = cluster_on(&disks, &ports).await;
     start_rollout(&nodes[0]).await;
     for node in &nodes {

@@ -2,7 +2,7 @@
 
 use super::{WAIT_LIMIT, open};
 use dgate::store::{Batch, SledStore, Store, StoreError};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -146,7 +146,7 @@ fn a_start_needs_no_memory_for_the_data_and_reads_it_only_after_a_crash() {
     const DATA: u64 = (COUNT * VALUE) as u64;
     let config = serde_json::json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
-    let empty = Place::new()
+    let empty = TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .serve(&[]);
     let limit_kib = empty.status_kib("VmHWM") + DATA / 2 / 1024;

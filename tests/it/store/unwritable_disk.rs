@@ -3,12 +3,12 @@
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::disk::Disk;
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use serde_json::{Value, json};
 use std::fs;
 
 /// A gateway on this disk, whose route responds with `body`.
-fn place_on(disk: &Disk, body: &str) -> Place {
+fn place_on(disk: &Disk, body: &str) -> TestDir {
     let mock = json!({"name": "mock", "config": {"body": body}});
     let config = json!({
         "version": 1, "log": {"format": "json"}, "storage": {"path": disk.path().join("data")},
@@ -19,7 +19,7 @@ fn place_on(disk: &Disk, body: &str) -> Place {
             "routes": [{"name": "all", "paths": ["/**"], "plugins": [mock]}],
         },
     });
-    Place::new().file("dgate.yaml", &config.to_string())
+    TestDir::new().file("dgate.yaml", &config.to_string())
 }
 
 async fn document(process: &Process, method: &str, id: usize, data: Option<Value>) -> u16 {
@@ -74,7 +74,7 @@ async fn survives(disk: &Disk, fail: impl Fn(), repair: impl Fn(), status: u16) 
     let summary = get(process.admin_addr(), "/api/v1/status").await.json()["summary"].take();
     assert_eq!(summary, "1 problem: the storage refuses writes");
     let second = place_on(disk, "hi");
-    let second = second.variable("DGATE_STORAGE__LOCK_TIMEOUT", "10ms");
+    let second = second.env("DGATE_STORAGE__LOCK_TIMEOUT", "10ms");
     assert!(second.run(&["serve"]).stderr.contains("is in use"));
 
     repair();
@@ -169,10 +169,10 @@ fn a_first_start_without_room_for_its_resources_fails() {
 #[ignore = "needs root to mount a volume"]
 async fn a_cluster_node_waits_for_a_read_only_disk() {
     let disk = Disk::new(48);
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     let cluster =
         json!({"listen": port.addr(), "secret": "a secret of the test cluster", "bootstrap": true});
-    let dir = place_on(&disk, "hi").variable("DGATE_CLUSTER", &cluster.to_string());
+    let dir = place_on(&disk, "hi").env("DGATE_CLUSTER", &cluster.to_string());
     let writes = async |process: &Process, id| {
         let written = async || document(process, "PUT", id, Some(json!(1))).await < 300;
         poll_until(2 * DEADLINE, "a write", written).await;

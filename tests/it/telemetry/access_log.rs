@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::ConnectInfo;
-use dgate_tests::client::{Conn, DEADLINE, ask};
+use dgate_tests::client::{Conn, DEADLINE, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::ClosedPort;
@@ -34,7 +34,7 @@ async fn the_binary_writes_the_same_line_as_the_subscriber_of_a_program() {
         let request = format!(
             "GET /it's?q HTTP/1.1\r\nHost: h\r\nX-Request-Id: {id}\r\nTraceparent: {trace}\r\nUser-Agent: a b\r\nReferer: /r\r\n\r\n"
         );
-        ask(process.addr(), request).await;
+        send_raw(process.addr(), request).await;
         let direct = process.wait_for_line("dgate::access");
 
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,6 +1,6 @@
 //! Tests of debug tokens: `Server-Timing`, the log, and where a token and its timings must not go.
 
-use dgate_tests::client::{Conn, DEADLINE, Reply, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, Reply, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
@@ -21,7 +21,7 @@ fn request(path: &str, token: &str) -> String {
 
 async fn debugged(gateway: &TestGateway, path: &str) -> Reply {
     let token = token(gateway.admin_addr()).await;
-    ask(gateway.addr(), request(path, &token)).await
+    send_raw(gateway.addr(), request(path, &token)).await
 }
 
 /// The gateway's entries as `name description`. Each must be well-formed, and none longer than the total.
@@ -173,7 +173,10 @@ async fn no_token_reaches_an_upstream_a_module_or_a_mirror() {
     let valid = token(gateway.admin_addr()).await;
     let twice = format!("wrong\r\nX-DGate-Debug: {valid}");
     for token in [&*valid, "wrong", &twice] {
-        assert_eq!(ask(gateway.addr(), request("/", token)).await.status, 200);
+        assert_eq!(
+            send_raw(gateway.addr(), request("/", token)).await.status,
+            200
+        );
     }
     poll_until(DEADLINE, "copies", async || mirror.requests().len() == 3).await;
     for seen in upstream.requests().into_iter().chain(mirror.requests()) {
@@ -188,7 +191,10 @@ async fn neither_the_router_nor_an_explanation_sees_a_token() {
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["headers"] = json!({"x-dgate-debug": "wrong"});
     let gateway = TestGateway::start(bundle);
-    assert_eq!(ask(gateway.addr(), request("/", "wrong")).await.status, 404);
+    assert_eq!(
+        send_raw(gateway.addr(), request("/", "wrong")).await.status,
+        404
+    );
     let asked = json!({"url": "/", "headers": {"x-dgate-debug": "wrong"}});
     let reply = call(
         gateway.admin_addr(),
@@ -253,7 +259,7 @@ async fn a_token_is_a_read_with_a_limited_life() {
     assert!(created["expires"].as_str().unwrap().ends_with('Z'));
     let request = request("/", created["token"].as_str().unwrap());
     poll_until(DEADLINE, "the end of the token", async || {
-        let reply = ask(process.addr(), &request).await;
+        let reply = send_raw(process.addr(), &request).await;
         reply.header("server-timing").is_none()
     })
     .await;
@@ -274,7 +280,7 @@ async fn a_wrong_token_changes_nothing_and_is_logged_at_a_limited_rate() {
     let wrong = [&*foreign, &later, &bare, cut, &long, "", ".", "ü.ü"];
     let started = std::time::Instant::now();
     for token in wrong.repeat(5) {
-        let reply = ask(process.addr(), request("/", token)).await;
+        let reply = send_raw(process.addr(), request("/", token)).await;
         assert_eq!((reply.status, reply.header("server-timing")), (200, None));
         assert_eq!(reply.header("cache-control"), Some("max-age=60"));
     }
@@ -299,7 +305,7 @@ async fn a_request_with_a_token_is_logged_whatever_the_settings() {
             {"name": "silent", "paths": ["/silent"], "service": "silent"},
         ],
     }}));
-    let text = std::fs::read_to_string(process.place().path().join("dgate.yaml")).unwrap();
+    let text = std::fs::read_to_string(process.dir().path().join("dgate.yaml")).unwrap();
     let mut config: Value = serde_json::from_str(&text).unwrap();
     config["log"] = json!({"format": "json", "level": "error", "access": false});
     process.reload(config);
@@ -317,13 +323,13 @@ async fn a_request_with_a_token_is_logged_whatever_the_settings() {
     let record = |text| serde_json::from_str::<Value>(&process.wait_for_line(text)).unwrap();
 
     get(process.addr(), "/ok/plain").await;
-    let reply = ask(process.addr(), request("/ok/debugged", &token)).await;
+    let reply = send_raw(process.addr(), request("/ok/debugged", &token)).await;
     let access = record("/ok/debugged");
     assert_eq!(access["timing"].as_str(), reply.header("server-timing"));
     assert_eq!(access["endpoint"], upstream.url());
 
     // Errors of clients have the level `debug`.
-    let reply = ask(process.addr(), request("/missing", &token)).await;
+    let reply = send_raw(process.addr(), request("/missing", &token)).await;
     assert_eq!(record("request failed")["path"], "/missing");
     assert_eq!(logged(reply.header("x-request-id").unwrap()).await, 2);
 

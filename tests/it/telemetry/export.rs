@@ -1,8 +1,8 @@
 //! The attributes of the exported durations, and what the status says about an export that fails.
 
-use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
 use prost::Message;
 use serde_json::{Value, json};
@@ -108,7 +108,7 @@ impl Measured {
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: {host}\r\nX-Forwarded-Proto: {host}\r\n\r\n"
         );
-        ask(self.process.addr(), request).await;
+        send_raw(self.process.addr(), request).await;
     }
 
     fn latest_durations(&self) -> Vec<Value> {
@@ -269,8 +269,8 @@ async fn the_status_has_a_refusal_without_credentials_until_the_export_works() {
     );
     assert!(!detail.contains("hunter"), "{detail}");
     let admin = format!("http://{}", process.admin_addr());
-    let shown = Place::new()
-        .variable("DGATE_ADMIN_API", &admin)
+    let shown = TestDir::new()
+        .env("DGATE_ADMIN_API", &admin)
         .run(&["status"]);
     assert!(shown.stdout.contains(&detail), "{shown:?}");
     status.store(200, Relaxed);
@@ -315,7 +315,8 @@ async fn a_collector_that_hangs_is_reported_until_a_reload_ends_its_export() {
 
 #[tokio::test]
 async fn the_status_names_the_setting_for_a_wrong_protocol() {
-    let collector = RawUpstream::answering("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
+    let collector =
+        RawUpstream::with_response("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
     let otlp = json!({"endpoint": collector.url(), "protocol": "grpc"});
     let process = Process::start(exporting(otlp));
     let detail = wait_for_failure(&process, "protocol: http/protobuf").await;
@@ -326,10 +327,10 @@ async fn the_status_names_the_setting_for_a_wrong_protocol() {
 async fn an_export_from_variables_is_reported_too() {
     let closed = ClosedPort::new();
     let config = "{version: 1, log: {format: json}, proxy: {listen: '127.0.0.1:0', workers: 1}, admin: {listen: '127.0.0.1:0'}}";
-    let process = Place::new()
+    let process = TestDir::new()
         .file("dgate.yaml", config)
-        .variable("DGATE_TELEMETRY", "{}")
-        .variable(
+        .env("DGATE_TELEMETRY", "{}")
+        .env(
             "OTEL_EXPORTER_OTLP_ENDPOINT",
             &format!("http://{}", closed.addr()),
         )

@@ -1,8 +1,8 @@
 //! Tests of the log of the binary: its fields, formats, limits, settings and filters.
 
-use dgate_tests::client::{Conn, ask, exchange, get};
+use dgate_tests::client::{Conn, exchange, get, send_raw};
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
@@ -30,13 +30,13 @@ fn site() -> Value {
 
 /// Starts a gateway whose log is not JSON with the usual fields.
 fn in_format(format: &str) -> Process {
-    let proxy = Reserved::any();
-    let admin = Reserved::any();
+    let proxy = ReservedPort::any();
+    let admin = ReservedPort::any();
     let config = json!({
         "version": 1, "log": {"format": format}, "resources": site(),
         "proxy": {"listen": proxy.addr()}, "admin": {"listen": admin.addr()},
     });
-    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    let dir = TestDir::new().file("dgate.yaml", &config.to_string());
     dir.serve_on(proxy.addr(), admin.addr())
 }
 
@@ -76,7 +76,7 @@ async fn an_access_record_names_the_upstream_the_client_and_the_trace() {
          Referer: https://ann:secret@a.test/page?token=secret\r\nTraceparent: 00-{TRACE}-b7ad6b7169203331-01\r\n\
          Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"
     );
-    ask(process.addr(), chunked).await;
+    send_raw(process.addr(), chunked).await;
     let one = access(&process, "one");
     let fields = json!({
         "severity": "INFO", "service": "svc", "endpoint": upstream.url(), "request_bytes": 5, "protocol": "HTTP/1.1",
@@ -103,13 +103,13 @@ async fn the_reason_of_a_refusal_is_in_the_access_record() {
     let cors = json!({"name": "cors", "config": {"allow_origins": ["https://good.test"]}});
     site["routes"][1]["plugins"] = json!([cors]);
     let process = Process::start(json!({"resources": site}));
-    let reply = ask(process.addr(), request("/keyed", "X-Request-Id: key\r\n")).await;
+    let reply = send_raw(process.addr(), request("/keyed", "X-Request-Id: key\r\n")).await;
     let detail = &reply.json()["detail"];
     assert_has(&access(&process, "key"), json!({"error.detail": detail}));
     let refused = json!("cors does not allow the origin `https://bad.test`");
     for (host, detail) in [("good.test", Value::Null), ("bad.test", refused)] {
         let headers = format!("X-Request-Id: {host}\r\nOrigin: https://{host}\r\n");
-        ask(process.addr(), request("/", &headers)).await;
+        send_raw(process.addr(), request("/", &headers)).await;
         let fields = json!({"status": 200, "error.detail": detail, "error.kind": null});
         assert_has(&access(&process, host), fields);
     }
@@ -179,13 +179,13 @@ fn failing_site() -> Value {
 
 #[tokio::test]
 async fn a_suppressed_warning_does_not_hide_the_next_error() {
-    let proxy = Reserved::any();
-    let admin = Reserved::any();
+    let proxy = ReservedPort::any();
+    let admin = ReservedPort::any();
     let config = json!({
         "version": 1, "log": {"level": "error"}, "resources": failing_site(),
         "proxy": {"listen": proxy.addr()}, "admin": {"listen": admin.addr()},
     });
-    let dir = Place::new().file("dgate.yaml", &config.to_string());
+    let dir = TestDir::new().file("dgate.yaml", &config.to_string());
     let process = dir.serve_on(proxy.addr(), admin.addr());
     let mut conn = Conn::open(process.addr()).await;
     for path in [["/keyed"; 250].as_slice(), &["/throw"]].concat() {
@@ -251,7 +251,7 @@ async fn foreign_text_stays_within_one_short_line_in_each_format() {
             format!("GET /{path} HTTP/1.1\r\nHost: h\r\nUser-Agent: {agent}x\r\nReferer: ")
                 .into_bytes();
         head.extend(b"\xff\x9b\xc2\x85\r\n\r\n");
-        ask(process.addr(), head).await;
+        send_raw(process.addr(), head).await;
         get(process.addr(), "/last").await;
         process.wait_for_line("/last");
         let output = process.output();
@@ -273,7 +273,7 @@ async fn foreign_text_stays_within_one_short_line_in_each_format() {
 #[tokio::test]
 async fn ecs_has_nested_fields() {
     let process = in_format("ecs");
-    ask(process.addr(), request("/throw", "X-Request-Id: one\r\n")).await;
+    send_raw(process.addr(), request("/throw", "X-Request-Id: one\r\n")).await;
     let access = record(&process, "dgate::access");
     let fields = json!({
         "message": "answered", "log": {"level": "info", "logger": "dgate::access"}, "client": {"ip": "127.0.0.1"},
@@ -295,7 +295,7 @@ async fn ecs_has_nested_fields() {
 async fn combined_escapes_quotes_like_nginx() {
     let process = in_format("combined");
     let headers = "apikey: key-of-alice\r\nUser-Agent: a \"b\"\r\n";
-    ask(process.addr(), request("/keyed?q", headers)).await;
+    send_raw(process.addr(), request("/keyed?q", headers)).await;
     let line = process.wait_for_line("/keyed");
     let (start, end) = line.split_once(" +0000] ").unwrap();
     assert!(start.starts_with("127.0.0.1 - alice ["), "{line}");
@@ -330,7 +330,7 @@ async fn addresses_are_shortened_or_left_out_in_all_records() {
         }));
         for (at, ip) in ["203.0.113.77", "2001:db8:1:2::77"].iter().enumerate() {
             let headers = format!("X-Request-Id: r{at}\r\nX-Forwarded-For: {ip}\r\n");
-            ask(process.addr(), request("/throw", &headers)).await;
+            send_raw(process.addr(), request("/throw", &headers)).await;
             assert_eq!(access(&process, &format!("r{at}"))["client"], shown[at]);
             let all = json!(kept(&process, "").await).to_string() + &process.output();
             assert!(!all.contains(ip), "{all}");
@@ -345,11 +345,11 @@ async fn addresses_are_shortened_or_left_out_in_all_records() {
 async fn a_reload_applies_level_access_and_client() {
     let log = json!({"level": "info", "access": false});
     let process = Process::start(json!({"log": log, "resources": site()}));
-    ask(process.addr(), request("/", "X-Request-Id: before\r\n")).await;
+    send_raw(process.addr(), request("/", "X-Request-Id: before\r\n")).await;
     let log = json!({"level": "debug", "client": "network"});
     process.reload(json!({"log": log, "resources": site()}));
     process.wait_for_line("configuration file reloaded");
-    ask(process.addr(), request("/", "X-Request-Id: after\r\n")).await;
+    send_raw(process.addr(), request("/", "X-Request-Id: after\r\n")).await;
     assert_eq!(access(&process, "after")["client"], "127.0.0.0");
     assert_eq!(record(&process, "details")["exchange.id"], "after");
     let output = process.output();
@@ -362,7 +362,7 @@ async fn recent_lines_are_filtered_by_request_trace_consumer_and_status() {
     let trace = format!("X-Request-Id: a\"b\r\nTraceparent: 00-{TRACE}-b7ad6b7169203331-01\r\n");
     let key = "apikey: key-of-alice\r\n";
     for (path, headers) in [("/", trace.as_str()), ("/keyed", key), ("/throw", "")] {
-        ask(process.addr(), request(path, headers)).await;
+        send_raw(process.addr(), request(path, headers)).await;
     }
     for (query, kinds) in [
         ("exchange_id=a%22b", json!(["access", "module"])),
@@ -381,7 +381,7 @@ async fn recent_lines_are_filtered_by_request_trace_consumer_and_status() {
     assert_eq!(invalid.json()["status"], 400);
     let admin = format!("http://{admin}");
     let logs = |status| {
-        Place::new().run(&[
+        TestDir::new().run(&[
             "logs",
             "--admin",
             &admin,
@@ -403,7 +403,7 @@ fn invalid_settings_are_named() {
         ("{access: {sample: 0.01}}", "percentage"),
         ("{client: masked}", "network"),
     ] {
-        let dir = Place::new().file("dgate.yaml", &format!("version: 1\nlog: {log}\n"));
+        let dir = TestDir::new().file("dgate.yaml", &format!("version: 1\nlog: {log}\n"));
         let output = dir.run(&["check", "dgate.yaml"]);
         assert!(
             output.code != Some(0) && output.stderr.contains(text),

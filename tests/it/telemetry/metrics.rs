@@ -1,9 +1,9 @@
 //! `/metrics` of the binary.
 
 use dgate_core::metrics::RouteMetrics;
-use dgate_tests::client::{DEADLINE, ask, exchange, get, poll_until};
+use dgate_tests::client::{DEADLINE, exchange, get, poll_until, send_raw};
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -168,8 +168,9 @@ async fn broken_responses_skipped_retries_and_other_urls_are_counted() {
             .await?;
         conn.close().await
     });
-    let busy =
-        RawUpstream::answering("HTTP/1.1 503 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    let busy = RawUpstream::with_response(
+        "HTTP/1.1 503 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+    );
     let other = TestUpstream::echo();
     let source = format!("export const fetchUpstream = () => '{}'", other.url());
     let mut config = json!({"resources": {
@@ -258,7 +259,7 @@ async fn both_formats_have_the_same_series_and_one_has_exemplars() {
     let trace = "0af7651916cd43dd8448eb211c80319c";
     let head =
         format!("GET / HTTP/1.1\r\nHost: h\r\ntraceparent: 00-{trace}-b7ad6b7169203331-01\r\n\r\n");
-    ask(process.addr(), head).await;
+    send_raw(process.addr(), head).await;
     reaches(
         &process,
         "dgate_request_duration_seconds_count",
@@ -386,7 +387,7 @@ async fn chains_client_certificates_and_that_of_the_admin_api_report_their_expir
             "services": [{"name": "bank", "urls": ["https://127.0.0.1:1"], "tls": {"client_cert": chain, "client_key": key}}],
         },
     });
-    let dir = Place::new().file("c.pem", &chain).file("k.pem", &key);
+    let dir = TestDir::new().file("c.pem", &chain).file("k.pem", &key);
     let process = dir
         .file("dgate.json", &config.to_string())
         .serve(&["-c", "dgate.json"]);

@@ -1,10 +1,10 @@
 //! Mistakes in the settings of telemetry. `tests/node/telemetry.test.js` tests the export against a collector.
 
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::ClosedPort;
 use serde_json::{Value, json};
 
-fn prepare_dir(otlp: &Value) -> Place {
+fn prepare_dir(otlp: &Value) -> TestDir {
     let config = json!({
         "version": 1,
         "log": {"format": "json"},
@@ -12,7 +12,7 @@ fn prepare_dir(otlp: &Value) -> Place {
         "admin": {"listen": "127.0.0.1:0"},
         "telemetry": {"otlp": otlp},
     });
-    Place::new().file("dgate.yaml", &config.to_string())
+    TestDir::new().file("dgate.yaml", &config.to_string())
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn a_variable_that_would_lose_all_data_stops_the_start() {
         ("OTEL_EXPORTER_OTLP_HEADERS", "key=hunter2%0Ab"),
         ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "hunter2"),
     ] {
-        let place = prepare_dir(&json!({})).variable("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
-        let output = place.variable(name, value).run(&["serve"]);
+        let place = prepare_dir(&json!({})).env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
+        let output = place.env(name, value).run(&["serve"]);
         assert_ne!(output.code, Some(0), "{output:?}");
         assert!(output.stderr.contains(name), "{output:?}");
         assert!(!output.stderr.contains("hunter2"), "{output:?}");
@@ -69,7 +69,7 @@ fn an_absent_collector_is_reported_unless_the_export_is_disabled() {
     assert!(line.contains(&closed.addr().to_string()), "{line}");
     assert!(!process.output().contains("hunter2"));
 
-    let disabled = prepare_dir(&otlp).variable("OTEL_SDK_DISABLED", "TRUE");
+    let disabled = prepare_dir(&otlp).env("OTEL_SDK_DISABLED", "TRUE");
     let output = disabled.serve(&[]).output();
     assert!(!output.contains("telemetry"), "{output}");
 }

@@ -3,7 +3,7 @@
 mod blocks;
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
-use dgate_tests::process::{Place, Reserved};
+use dgate_tests::process::{ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use std::process::{Child, Stdio};
 use tokio::net::TcpStream;
@@ -21,11 +21,11 @@ impl Drop for Running {
 #[tokio::test]
 async fn an_order_passes_the_hook_and_reaches_the_upstream() {
     let upstream = TestUpstream::echo();
-    let port = Reserved::any();
-    let place = Place::new()
+    let port = ReservedPort::any();
+    let place = TestDir::new()
         .program(env!("CARGO_BIN_EXE_dgate-readme"))
-        .variable("LISTEN", &port.addr().to_string())
-        .variable("UPSTREAM", &upstream.url());
+        .env("LISTEN", &port.addr().to_string())
+        .env("UPSTREAM", &upstream.url());
     let _program = Running(place.spawn(&[], Stdio::null()));
     let listens = async || TcpStream::connect(port.addr()).await.is_ok();
     poll_until(DEADLINE, "the program listens", listens).await;

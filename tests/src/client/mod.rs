@@ -64,16 +64,16 @@ pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
 ///
 /// # Panics
 /// If there is no complete and well-formed response within [`DEADLINE`].
-pub async fn ask(addr: SocketAddr, request: impl AsRef<[u8]>) -> Reply {
+pub async fn send_raw(addr: SocketAddr, request: impl AsRef<[u8]>) -> Reply {
     let request = request.as_ref();
     let mut conn = Conn::open(addr).await;
     let _ = conn.try_send(request).await;
     conn.read_response_to(method_of(request)).await
 }
 
-/// Requests `path` with `Host: localhost`, like [`ask`].
+/// Requests `path` with `Host: localhost`, like [`send_raw`].
 pub async fn get(addr: SocketAddr, path: &str) -> Reply {
-    ask(
+    send_raw(
         addr,
         format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"),
     )
@@ -82,7 +82,7 @@ pub async fn get(addr: SocketAddr, path: &str) -> Reply {
 
 /// Sends a request without a body. `headers` must include `Host`, and each line must end with CRLF.
 pub async fn send_head(addr: SocketAddr, method: &str, target: &str, headers: &str) -> Reply {
-    ask(addr, format!("{method} {target} HTTP/1.1\r\n{headers}\r\n")).await
+    send_raw(addr, format!("{method} {target} HTTP/1.1\r\n{headers}\r\n")).await
 }
 
 /// Sends a request such as `POST a.test/x?y`. The default method is GET, and the default host is `any.test`. Each line in `headers` must end with CRLF.
@@ -103,7 +103,7 @@ pub async fn send_lines(addr: SocketAddr, base_headers: &str, request: &str) -> 
         raw += &format!("Content-Length: {}\r\n", body.len());
     }
     raw.extend(lines.flat_map(|line| [line, "\r\n"]));
-    ask(addr, raw + "\r\n" + body).await
+    send_raw(addr, raw + "\r\n" + body).await
 }
 
 /// Sends a GET request and returns its connection without waiting for the response.
@@ -325,7 +325,7 @@ mod tests {
     #[tokio::test]
     async fn exchange_returns_data_before_a_close() {
         let half = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf";
-        let upstream = RawUpstream::answering(half);
+        let upstream = RawUpstream::with_response(half);
         assert_eq!(exchange(upstream.addr(), GET).await, half.as_bytes());
     }
 

@@ -354,7 +354,7 @@ mod tests {
     async fn echoes_and_records_a_request() {
         let upstream = TestUpstream::named("a");
         let request = "POST /p?q=1 HTTP/1.1\r\nHost: h\r\nX-Two: 1\r\nx-two: 2\r\nContent-Length: 4\r\n\r\nbody";
-        let echo = client::ask(upstream.addr(), request).await.json();
+        let echo = client::send_raw(upstream.addr(), request).await.json();
         assert_eq!(echo["server"], "a");
         assert_eq!(echo["version"], "HTTP/1.1");
         assert_eq!(echo["method"], "POST");

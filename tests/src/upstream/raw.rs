@@ -84,7 +84,7 @@ impl RawUpstream {
     }
 
     /// Reads one request head, sends a fixed response, and closes the connection.
-    pub fn answering(response: impl Into<Vec<u8>>) -> Self {
+    pub fn with_response(response: impl Into<Vec<u8>>) -> Self {
         let response: Arc<[u8]> = response.into().into();
         Self::start(move |mut conn| {
             let response = response.clone();
@@ -269,7 +269,7 @@ mod tests {
             "Content-Length: 9\r\n\r\nhalf",
             "Transfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n",
         ] {
-            let upstream = RawUpstream::answering(format!("HTTP/1.1 200 OK\r\n{framing}"));
+            let upstream = RawUpstream::with_response(format!("HTTP/1.1 200 OK\r\n{framing}"));
             assert_eq!(cause_of(&upstream).await, Cause::Closed);
         }
     }
@@ -310,7 +310,7 @@ mod tests {
             .await?;
             conn.trickle(head, 2, Duration::from_millis(1)).await
         });
-        let reply = client::ask(upstream.addr(), "abcdef\r\n\r\n").await;
+        let reply = client::send_raw(upstream.addr(), "abcdef\r\n\r\n").await;
         assert_eq!(reply.text(), "def\r\n\r\n");
         drop(
             tokio::net::TcpStream::connect(upstream.addr())

@@ -37,7 +37,7 @@ impl RangeRequest {
         request
     }
 
-    /// Makes this the request that [`ask_for_whole_response`] applies to.
+    /// Makes this the request that [`request_full_response`] applies to.
     pub(super) fn make_current(self: &Arc<Self>, ctx: &Exchange) {
         ctx.locals().insert(Arc::downgrade(self));
     }
@@ -109,7 +109,7 @@ pub(super) fn is_empty(body: &Body) -> bool {
 
 /// Asks for the request to be repeated without `Range`, replacing the current response. Returns
 /// whether that is possible.
-pub fn ask_for_whole_response(ctx: &Exchange) -> bool {
+pub fn request_full_response(ctx: &Exchange) -> bool {
     let request = ctx
         .locals()
         .get::<Weak<RangeRequest>>()
@@ -172,7 +172,7 @@ pub(super) fn check(
             })
         }));
     };
-    if length == expected || ask_for_whole_response(ctx) {
+    if length == expected || request_full_response(ctx) {
         return Ok(response);
     }
     Err(Error::module(WRONG_LENGTH.into(), name, hook).into())

@@ -47,7 +47,7 @@ impl Answer for RegisterCompletion {
             Arc::as_ptr(&self.hooks).addr(),
             Box::new(move |ctx, end, running| pending.spawn(ctx, end, running)),
         );
-        if ctx.reports_its_end() || !is_first {
+        if ctx.is_tracked() || !is_first {
             return self.inner.answer_in(ctx, req);
         }
         let record = Record::unlogged(ctx.clone(), &req);

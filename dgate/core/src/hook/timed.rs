@@ -6,7 +6,7 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::pipeline::Next;
 use crate::target::Target;
-use crate::timeline::Timing;
+use crate::timeline::SpanGuard;
 use crate::timeline::live::{Phase, Reply, Step};
 use async_trait::async_trait;
 use http::request::Parts;
@@ -45,12 +45,12 @@ impl TracedHooks {
 }
 
 /// The span of one hook invocation, or `None` if the request has reached its span limit.
-struct HookSpan(Option<Timing>);
+struct HookSpan(Option<SpanGuard>);
 
 impl HookSpan {
     /// Calls `record` if a live trace may show the hook.
     fn trace(&self, record: impl FnOnce(&Step)) {
-        if let Some(step) = self.0.as_ref().and_then(Timing::step) {
+        if let Some(step) = self.0.as_ref().and_then(SpanGuard::step) {
             record(step);
         }
     }
@@ -63,7 +63,7 @@ impl HookSpan {
             let kind = ErrorKind::of(&**error).unwrap_or(ErrorKind::Module);
             timing.fail(kind, &**error);
         }
-        self.0.into_iter().for_each(Timing::end);
+        self.0.into_iter().for_each(SpanGuard::end);
         flow
     }
 
@@ -155,7 +155,7 @@ impl Hooks for TracedHooks {
                 Err(error) => Reply::from_error(error.kind(), error),
             })
         });
-        span.0.into_iter().for_each(Timing::end);
+        span.0.into_iter().for_each(SpanGuard::end);
         result
     }
 }

@@ -3,7 +3,7 @@
 //! Always removing `Range` would be simpler, but most modules modify only headers or HTML, and video playback needs ranges. Request modifiers do not run again for the repeated request, because they may count it or consume a single-use token.
 
 use super::module_layer::run_response_hooks;
-use super::partial::{RangeRequest, ask_for_whole_response, drop_body};
+use super::partial::{RangeRequest, drop_body, request_full_response};
 use super::{HookSet, Hooks};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::content::declared_length;
@@ -144,7 +144,7 @@ async fn partial_or_full_response(
     // A range beyond the end of the original may be within the changed body.
     let original_length = part.as_ref().ok().and_then(unsatisfiable_range_length);
     if original_length.is_some() {
-        ask_for_whole_response(&ctx);
+        request_full_response(&ctx);
     }
     // A quota may not have charged a 416.
     let was_served = original_length.is_none();

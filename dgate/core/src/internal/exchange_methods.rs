@@ -35,10 +35,10 @@ define_exchange_internals! {
     // For the gateway.
     fn enable_consumer_metrics(&self);
     fn limit_debug_token(&self, namespace: Arc<str>);
-    fn notice_closed_client(&self);
+    fn detect_client_close(&self);
     fn set_max_body(&self, bytes: u64);
     fn set_searched_namespace(&self, namespace: Arc<str>);
-    fn show_timings(&self, headers: &mut HeaderMap);
+    fn add_server_timing(&self, headers: &mut HeaderMap);
 
     // For the router.
     fn consumers_may_use_route(&self, name: &str) -> bool;
@@ -73,7 +73,7 @@ define_exchange_internals! {
     fn ended(&self) -> impl Future<Output = ()> + Send;
     fn has_completed(&self) -> bool;
     fn has_ended(&self) -> bool;
-    fn reports_its_end(&self) -> bool;
+    fn is_tracked(&self) -> bool;
     fn tunnel_token(&self) -> Option<tokio::sync::watch::Receiver<()>>;
 
     // For modules that handle shadow requests.

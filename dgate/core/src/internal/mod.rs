@@ -27,7 +27,7 @@ pub mod exchange {
     pub use crate::exchange::cache_scope::Miss;
     pub use crate::exchange::interim::EarlyHints;
     pub use crate::exchange::locals::Locals;
-    pub use crate::exchange::origin::{is_misspelt, is_origin_header, is_spelling_of};
+    pub use crate::exchange::origin::{has_nonstandard_separator, is_origin_header, is_variant_of};
     pub use crate::exchange::route_internals::{Extractors, NestPrefix, Recipient};
     pub use crate::exchange::shadow::Background;
 }
@@ -36,7 +36,7 @@ pub mod exchange {
 pub mod hook {
     pub use crate::hook::fetch_upstream::enter_chosen_service;
     pub use crate::hook::in_place::{InPlaceModifiers, Modification};
-    pub use crate::hook::partial::ask_for_whole_response;
+    pub use crate::hook::partial::request_full_response;
     pub use crate::hook::whole_response::{plugin_with_whole_responses, with_whole_responses};
 }
 
@@ -55,7 +55,7 @@ pub mod metrics {
     pub use crate::metrics::recent::{Traffic, TrafficReader};
     pub use crate::metrics::routes::{exemplars, exported_exemplars, token_usage};
     pub use crate::metrics::tokens::ConsumerUsage;
-    pub use crate::metrics::watch::SrvSeen;
+    pub use crate::metrics::watch::SrvStatus;
 }
 
 /// Service selection by modules, stack warnings, and worker timers.
@@ -70,7 +70,8 @@ pub mod pipeline {
 pub mod placeholder {
     pub use crate::placeholder::foreign::foreign_variable;
     pub use crate::placeholder::values::{
-        Locate, Reads, keep_sent_uri, read_sent_head, set_locator, spell_parameter,
+        GeoLocator, RequestParts, read_original_head, record_original_uri, record_raw_parameter,
+        set_locator,
     };
 }
 
@@ -103,9 +104,9 @@ pub mod quota {
 /// An `Upstream`'s low-level connections, used by TCP streams and module sockets.
 pub mod upstream {
     pub use crate::upstream::client::{
-        CertificateFault, DialError, Dialer, Duplex, Secured, SocketTls,
+        CertificateFault, DialError, Dialer, Duplex, SocketTls, TlsConnection,
     };
-    pub use crate::upstream::client::{RelayEnd, Relayed, SwitchedConnection};
+    pub use crate::upstream::client::{RelayEnd, RelaySummary, SwitchedConnection};
     pub use crate::upstream::config::TlsFields;
     pub use crate::upstream::endpoint::Resolvers;
     pub use crate::upstream::forward::{AssignedHeader, ClientHeaders, CookieRules, HeaderAuthor};

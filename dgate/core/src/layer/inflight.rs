@@ -235,7 +235,7 @@ impl<S: Inner> Service<Request> for MaxInflight<S> {
 
     fn call(&mut self, req: Request) -> Self::Future {
         let steps = MaxInflightLayer::shared(self.limit.clone()).layer(TowerStep);
-        step::serve(steps, &mut self.inner, step::call_of(req))
+        step::serve(steps, &mut self.inner, step::call_from_request(req))
     }
 }
 

@@ -165,7 +165,7 @@ impl ErrorKind {
     }
 
     /// Classifies a well-known third-party error. This also covers reqwest, which exposes hyper's client error as its source.
-    pub(crate) fn of_foreign(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+    pub(crate) fn from_foreign(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         if error.is::<http_body_util::LengthLimitError>() {
             Some(Self::BodyTooLarge)
         } else if error.is::<tower::load_shed::error::Overloaded>() {
@@ -407,7 +407,7 @@ impl Error {
                 copy.0.is_detail_private = classified.0.is_detail_private;
                 return copy.with_cause(error);
             }
-            if let Some(kind) = ErrorKind::of_foreign(link) {
+            if let Some(kind) = ErrorKind::from_foreign(link) {
                 return Self::new(kind).with_cause(error);
             }
             next = link.source();

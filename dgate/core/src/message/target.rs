@@ -303,7 +303,7 @@ impl Target {
         (!service.is_empty() && !domain.is_empty()).then_some((service, domain))
     }
     /// Returns the target for an SRV record's port. Its host is the domain part of the SRV name, because many servers reject underscores, and the record's own host must not determine which certificate is valid (RFC 9525 §6.1.1).
-    pub(crate) fn of_srv_record(&self, port: u16) -> Self {
+    pub(crate) fn for_srv_record(&self, port: u16) -> Self {
         let host = match self.srv_parts() {
             // All Consul services share one domain, so use Consul's `SERVICE.DOMAIN` form to distinguish them.
             Some((service, domain))
@@ -337,7 +337,7 @@ impl Target {
         }
     }
     /// Whether this target equals `other`, or is `other` pinned to an IP address.
-    pub(crate) fn is_at(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_or_pinned(&self, other: &Self) -> bool {
         if self == other {
             return true;
         }
@@ -436,7 +436,7 @@ impl Target {
         &self.base_path
     }
     /// Returns the suffix to append to the base path when the request path is empty, which preserves the URL's trailing slash.
-    pub(crate) fn last_slash(&self) -> &'static str {
+    pub(crate) fn trailing_slash(&self) -> &'static str {
         if self.ends_in_slash || self.base_path.is_empty() {
             "/"
         } else {

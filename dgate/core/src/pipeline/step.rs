@@ -151,7 +151,7 @@ pub(crate) fn serve<S: Inner>(
 }
 
 /// Creates a call without attaching an exchange to the request, for layers that do not need one.
-pub(crate) fn call_of(req: Request) -> Call {
+pub(crate) fn call_from_request(req: Request) -> Call {
     let ctx = Exchange::of(&req).cloned();
     Call::new(
         ctx.unwrap_or_else(|| Exchange::new(Default::default())),

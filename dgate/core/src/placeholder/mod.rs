@@ -27,7 +27,7 @@ pub(crate) use foreign::foreign_variable;
 pub(crate) use foreign::{GROUP_HINT, unknown_parameter};
 pub use name::PlaceholderError;
 pub(crate) use url::INVALID_IN_URL;
-pub(crate) use values::Reads;
+pub(crate) use values::RequestParts;
 pub use values::replaced_uri;
 
 use crate::error::Error;
@@ -46,7 +46,7 @@ pub struct Template {
     parts: Vec<Part>,
     escape: Escape,
     form: UrlForm,
-    reads: Reads,
+    reads: RequestParts,
 }
 
 #[derive(Clone, Debug)]
@@ -107,7 +107,10 @@ impl Template {
         let names = parts.iter().filter_map(Part::name);
         Ok(Self {
             form: UrlForm::detect(&texts.collect::<String>()),
-            reads: names.map(Reads::needed_for).max().unwrap_or_default(),
+            reads: names
+                .map(RequestParts::needed_for)
+                .max()
+                .unwrap_or_default(),
             parts,
             escape,
         })
@@ -182,7 +185,7 @@ impl Template {
     /// Returns the parts of a request that the placeholders read.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
-    pub fn needed_request_parts(&self) -> Reads {
+    pub fn needed_request_parts(&self) -> RequestParts {
         self.reads
     }
 

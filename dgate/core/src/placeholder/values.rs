@@ -21,7 +21,7 @@ static HOSTNAME: LazyLock<String> = LazyLock::new(|| {
 
 /// The parts of a request that placeholders need. Each level includes the previous levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reads {
+pub enum RequestParts {
     /// Only values that the exchange already stores.
     #[default]
     Nothing,
@@ -39,7 +39,7 @@ struct OriginalHead {
     headers: Option<HeaderMap>,
 }
 
-impl Reads {
+impl RequestParts {
     pub(super) fn needed_for(name: &Name) -> Self {
         use Name::*;
         match name {
@@ -80,14 +80,17 @@ impl Reads {
     }
 }
 
-/// Calls `read` with the client's original URI and headers. Returns `None` unless they were captured with [`Reads::Headers`].
-pub fn read_sent_head<T>(ctx: &Exchange, read: impl FnOnce(&Uri, &HeaderMap) -> T) -> Option<T> {
+/// Calls `read` with the client's original URI and headers. Returns `None` unless they were captured with [`RequestParts::Headers`].
+pub fn read_original_head<T>(
+    ctx: &Exchange,
+    read: impl FnOnce(&Uri, &HeaderMap) -> T,
+) -> Option<T> {
     let head = ctx.call_var::<OriginalHead>()?;
     Some(read(&head.uri, head.headers.as_ref()?))
 }
 
 struct CaptureHead {
-    reads: Reads,
+    reads: RequestParts,
     inner: Pipeline,
 }
 
@@ -103,7 +106,7 @@ impl Answer for CaptureHead {
 }
 
 /// Looks up geolocation data for an IP address.
-pub trait Locate: Send + Sync {
+pub trait GeoLocator: Send + Sync {
     /// Returns the ISO 3166-1 country code, such as `NL`.
     fn country(&self, ip: IpAddr) -> Option<String>;
     /// Returns the autonomous system number.
@@ -115,7 +118,7 @@ pub trait Locate: Send + Sync {
 }
 
 /// Sets the source of `{client.country}` and `{client.asn}`.
-pub fn set_locator(ctx: &Exchange, locator: Arc<dyn Locate>) {
+pub fn set_locator(ctx: &Exchange, locator: Arc<dyn GeoLocator>) {
     ctx.request_locals().insert(locator);
 }
 
@@ -125,7 +128,7 @@ pub fn set_locator(ctx: &Exchange, locator: Arc<dyn Locate>) {
 struct RawParameters(Vec<(String, String)>);
 
 /// Records a path parameter's original percent-encoded form, because the exchange stores only the decoded value.
-pub fn spell_parameter(ctx: &Exchange, name: &str, sent: &str) {
+pub fn record_raw_parameter(ctx: &Exchange, name: &str, sent: &str) {
     let mut locals = ctx.locals();
     locals
         .get_or_insert_default::<RawParameters>()
@@ -138,7 +141,7 @@ pub fn spell_parameter(ctx: &Exchange, name: &str, sent: &str) {
 struct OriginalUri(Uri);
 
 /// Records the target for `{request.sent_uri}`, before the router changes it.
-pub fn keep_sent_uri(ctx: &Exchange, uri: &Uri) {
+pub fn record_original_uri(ctx: &Exchange, uri: &Uri) {
     ctx.locals().insert(OriginalUri(uri.clone()));
 }
 
@@ -155,8 +158,8 @@ pub(super) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    pub(super) fn new(ctx: &'a Exchange, reads: Reads) -> Self {
-        let head = if reads == Reads::Nothing {
+    pub(super) fn new(ctx: &'a Exchange, reads: RequestParts) -> Self {
+        let head = if reads == RequestParts::Nothing {
             None
         } else {
             ctx.call_var()
@@ -208,7 +211,7 @@ impl<'a> Values<'a> {
         let ctx = self.ctx;
         let head = self.head.as_deref();
         let owned = |text: String| Some(text.into_bytes().into());
-        let locator = || ctx.request_locals().get::<Arc<dyn Locate>>().cloned();
+        let locator = || ctx.request_locals().get::<Arc<dyn GeoLocator>>().cloned();
         let text = match name {
             Name::ClientIp => return owned(ctx.client_ip()?.to_string()),
             Name::ClientNode => match ctx.client_ip()? {

@@ -170,9 +170,9 @@ pub struct Role {
     /// access.
     pub always_refuses: bool,
     /// The layers to place around each authentication plugin that this plugin is moved past.
-    pub login_watch: Option<LoginWatch>,
+    pub auth_observer: Option<LoginWatch>,
     /// A JSON pointer and a warning, reported if all of the plugin's routes require authentication.
-    pub warning_behind_login: Option<(String, String)>,
+    pub warning_if_authenticated: Option<(String, String)>,
 }
 
 /// A function that predicts how an authentication plugin would treat a credential value. It runs
@@ -226,7 +226,7 @@ pub struct AddressRule {
     /// The denied networks.
     pub deny: Vec<String>,
     /// Whether `allow` is an effective allowlist: not empty, and not covering all of IPv4 or IPv6.
-    pub keeps_strangers_out: bool,
+    pub is_effective_allowlist: bool,
 }
 
 impl AddressRule {
@@ -241,7 +241,7 @@ impl AddressRule {
         Self {
             allow: allow.iter().map(text).collect(),
             deny: deny.iter().map(text).collect(),
-            keeps_strangers_out: !allowed.is_empty() && !allowed.covers_a_protocol(),
+            is_effective_allowlist: !allowed.is_empty() && !allowed.covers_a_protocol(),
         }
     }
 }
@@ -272,7 +272,7 @@ pub enum Dependence {
     /// The plugin reads the data at its position in the stack, but also works without it.
     Reads,
     /// Like `Reads`, but the plugin can also read credentials that authentication has removed.
-    ReadsShown,
+    ReadsEvenIfHidden,
     /// The plugin reads the data after all request modifiers, so its position does not matter.
     ReadsLater,
 }

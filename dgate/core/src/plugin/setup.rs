@@ -15,7 +15,7 @@ use crate::condition::{ConditionFlag, ConditionRegistry};
 use crate::handover::Handover;
 use crate::metrics::{Counter, Gauge};
 use crate::pipeline::{Inner, Pipeline, PipelineLayer};
-use crate::placeholder::{Escape, Reads, Template, foreign_variable, unknown_parameter};
+use crate::placeholder::{Escape, RequestParts, Template, foreign_variable, unknown_parameter};
 use crate::quota::Quota;
 use crate::timeline::live::CredentialName;
 use axum_core::response::IntoResponse;
@@ -553,7 +553,7 @@ impl Setup {
     /// Like [`Self::reads`], for a plugin that uses [`shown`](crate::authenticate::shown) to read
     /// credentials even after an authentication plugin has removed them.
     pub fn reads_even_if_hidden(&self, pointer: impl Into<String>, fact: Fact) {
-        self.input(pointer.into(), fact, Dependence::ReadsShown);
+        self.input(pointer.into(), fact, Dependence::ReadsEvenIfHidden);
     }
 
     /// Like [`Self::reads`], for a plugin that reads the fact after all request modifiers, so that its position does not matter.
@@ -605,14 +605,14 @@ impl Setup {
     /// Wraps a pair of layers around each authentication plugin that ends up before this plugin
     /// through reordering, for example to count authentication failures.
     pub fn watch_logins(&self, watch: LoginWatch) {
-        self.link.declared.lock().role.login_watch = Some(watch);
+        self.link.declared.lock().role.auth_observer = Some(watch);
     }
 
     /// Like [`Self::warn`], but warns only if every route that uses the plugin requires
     /// authentication.
     pub fn warn_behind_login(&self, pointer: impl Into<String>, detail: impl Into<String>) {
         let warning = (pointer.into(), detail.into());
-        self.link.declared.lock().role.warning_behind_login = Some(warning);
+        self.link.declared.lock().role.warning_if_authenticated = Some(warning);
     }
 
     fn input(&self, pointer: String, fact: Fact, dependence: Dependence) {
@@ -725,7 +725,7 @@ pub struct Declarations {
     /// The files and directories that the plugin opens, as declared with [`Setup::path`].
     pub local_paths: BTreeSet<PathBuf>,
     /// The parts of the request that the plugin's placeholders read.
-    pub reads: Reads,
+    pub reads: RequestParts,
     /// How the plugin interacts with other plugins.
     pub role: Role,
     /// Keeps the plugin's credentials out of live traces.

@@ -4,7 +4,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::ErrorKind;
 use crate::exchange::Exchange;
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
-use crate::timeline::Timing;
+use crate::timeline::SpanGuard;
 use crate::timeline::live::{Phase, Reply, Step};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -29,7 +29,7 @@ struct LayerTrace {
     plugin: Arc<str>,
     /// The call that entered the layer, which may differ from the call that the layer forwards.
     ctx: Exchange,
-    timing: Option<Timing>,
+    timing: Option<SpanGuard>,
     /// The current live trace step, or `None` while the layer waits for the inner service.
     step: Option<Step>,
 }
@@ -128,7 +128,12 @@ impl AfterLayer {
         let Some(trace) = active.and_then(|active| active.0.upgrade()) else {
             return self.0.answer_in(ctx, req);
         };
-        trace.lock().timing.take().into_iter().for_each(Timing::end);
+        trace
+            .lock()
+            .timing
+            .take()
+            .into_iter()
+            .for_each(SpanGuard::end);
         let Some(step) = trace.lock().step.take() else {
             return self.0.answer_in(ctx, req);
         };

@@ -21,14 +21,14 @@ const FORMATS: [&[u8]; 3] = [b"", b"+proto", b"+json"];
 
 /// The properties of a gRPC client that determine how errors are sent to it.
 #[derive(Clone, Copy)]
-pub(crate) struct Caller {
+pub(crate) struct GrpcClient {
     variant: Variant,
     /// An index into [`FORMATS`], which keeps the per-request state small.
     format: u8,
     reads_trailers: bool,
 }
 
-impl Caller {
+impl GrpcClient {
     /// Returns `None` if the request is not a gRPC call.
     #[inline]
     pub(crate) fn from_request<B>(req: &http::Request<B>) -> Option<Self> {
@@ -49,7 +49,11 @@ impl Caller {
 
     /// Converts an HTTP error's headers into a response that ends the gRPC call. Other headers,
     /// such as CORS headers, are kept.
-    pub(crate) fn refuse<B>(self, response: &mut http::Response<B>, error: Option<ErrorKind>) {
+    pub(crate) fn convert_error<B>(
+        self,
+        response: &mut http::Response<B>,
+        error: Option<ErrorKind>,
+    ) {
         let status = std::mem::replace(response.status_mut(), StatusCode::OK);
         let title = error.map(ErrorKind::title).or(status.canonical_reason());
         let headers = response.headers_mut();
@@ -87,7 +91,7 @@ impl Caller {
 }
 
 /// Whether the gateway, a plugin or a module has responded with an HTTP error.
-pub(crate) fn is_own_error(response: &Response) -> bool {
+pub(crate) fn is_local_error(response: &Response) -> bool {
     response.status().as_u16() >= 400 && response.extensions().get::<grpc::FromService>().is_none()
 }
 

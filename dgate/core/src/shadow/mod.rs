@@ -214,7 +214,7 @@ impl PreparedCopy {
             observer,
         } = self;
         ctx.reset_start_time();
-        ctx.set_begun();
+        ctx.set_tracked();
         ctx.mark_shadow(req.headers_mut());
         let own_observer = ShadowObserver::from_exchange(&ctx);
         let stack = destination.route(&ctx, &mut req);

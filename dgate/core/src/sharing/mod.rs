@@ -2,8 +2,8 @@
 
 pub mod buckets;
 pub mod clock;
+pub mod concurrency_limiter;
 pub mod expiring;
 pub mod handover;
 pub mod log_limit;
-pub mod places;
 pub mod quota;

@@ -14,7 +14,7 @@ use crate::exchange::Exchange;
 use crate::pipeline::step::{Call, Step};
 use crate::pipeline::{Answer, Pipeline, PipelineLayer};
 use crate::reply::take_error;
-use crate::timeline::{Timing, live};
+use crate::timeline::{SpanGuard, live};
 use bytes::Bytes;
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -81,14 +81,14 @@ impl Step<Attempt> for Custom {
             endpoint: attempt.endpoint.clone(),
             has_alternatives: attempt.has_alternatives,
             stage: StageCell::default(),
-            step: attempt.timing.as_ref().and_then(Timing::step).cloned(),
+            step: attempt.timing.as_ref().and_then(SpanGuard::step).cloned(),
             switched: Mutex::new(None),
             was_sent: AtomicBool::new(false),
             connect_error: Mutex::new(None),
         });
         if let Some(retry) = &self.inner.retry {
             // Buffer the body for retries, because a signing layer consumes it even if connecting then fails.
-            call.body.keep_lent(retry.max_body());
+            call.body.buffer_lent_body(retry.max_body());
         }
         let future = {
             let request = prepared_request(&mut attempt.request)?;
@@ -108,7 +108,7 @@ impl Step<Attempt> for Custom {
             && shared.was_sent.load(Relaxed)
         {
             // A later connection error in a layer must not make the request look unsent.
-            call.body = RequestBody::Gone;
+            call.body = RequestBody::Consumed;
         }
         let response = result?;
         drop(guard);

@@ -4,7 +4,7 @@
 use super::endpoint::{EndpointUrl, Endpoints};
 use crate::body::BoxError;
 use crate::error::panic_to_error;
-use crate::metrics::NameMetrics;
+use crate::metrics::DnsMetrics;
 use crate::target::Target;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::collections::HashSet;
@@ -90,14 +90,14 @@ impl DiscoveryRules {
 
 /// Consecutive discovery failures, which appear in the status until this value is dropped.
 struct Outage {
-    status: Arc<NameMetrics>,
+    status: Arc<DnsMetrics>,
     next_warning: Instant,
 }
 
 impl Outage {
     fn new(endpoints: &Endpoints) -> Self {
         Self {
-            status: NameMetrics::new(endpoints.metric_names(STATUS_LABEL)),
+            status: DnsMetrics::new(endpoints.metric_names(STATUS_LABEL)),
             next_warning: Instant::now(),
         }
     }

@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::layer::retry::RetryPolicy;
 use crate::pipeline::step::{Call, Step};
-use crate::timeline::Timing;
+use crate::timeline::SpanGuard;
 use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +88,7 @@ pub(super) fn prepared_request(
 impl Step<Attempt> for Dispatch {
     async fn run(&self, call: &mut Call, attempt: &mut Attempt) -> Result<Response, BoxError> {
         let request = prepared_request(&mut attempt.request)?;
-        if let Some(step) = attempt.timing.as_ref().and_then(Timing::step) {
+        if let Some(step) = attempt.timing.as_ref().and_then(SpanGuard::step) {
             request.record_in_trace(step);
         }
         let sender = self.sender(
@@ -98,7 +98,7 @@ impl Step<Attempt> for Dispatch {
                 upload: &call.upload,
                 endpoint: &attempt.endpoint,
                 has_alternatives: attempt.has_alternatives,
-                begun: attempt.judge.begun(),
+                begun: attempt.classifier.begun(),
                 stage: &attempt.stage,
             },
         );

@@ -3,7 +3,7 @@
 //! Connecting reuses the HTTP load balancing, retry, timeout and circuit breaker layers. They see an empty request, and an empty response once the endpoint accepts the connection.
 
 use super::Upstream;
-use super::client::{self, Relayed};
+use super::client::{self, RelaySummary};
 use super::dispatch::connect_timeout;
 use super::endpoint::{Attempt, BalanceLayer, BalanceState, Endpoint};
 use super::stack::{RunningRequest, UpstreamParts};
@@ -148,7 +148,7 @@ impl TcpUpstream {
         client: &mut C,
         idle_timeout: Option<Duration>,
         abort: impl Future<Output = ()>,
-    ) -> Relayed {
+    ) -> RelaySummary {
         client::relay(client, &mut self.stream, idle_timeout, abort).await
     }
 }

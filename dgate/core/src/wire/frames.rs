@@ -10,9 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 /// How long h2 ignores in-flight frames for a stream that the gateway has reset. Later frames count as connection errors. h2's default of one second is too short for a slow link with full buffers.
-pub const RESET_MEMORY: Duration = Duration::from_secs(10);
+pub const RESET_STREAM_DURATION: Duration = Duration::from_secs(10);
 /// The number of reset streams that h2 remembers, at a few hundred bytes each. One client can cancel more than h2's default of 50 simultaneously.
-pub const RESET_STREAMS: usize = 4096;
+pub const MAX_RESET_STREAMS: usize = 4096;
 
 /// The length of the preface that a client sends before its first frame.
 const PREFACE_LENGTH: usize = 24;

@@ -38,7 +38,8 @@ impl Policy {
             let auth = previous.auth.clone();
             return Ok(Self { config, auth });
         }
-        let auth = Auth::new(&config.auth).map_err(|errors| ConfigError::placed(source, errors))?;
+        let auth = Auth::new(&config.auth)
+            .map_err(|errors| ConfigError::with_positions(source, errors))?;
         let auth = Arc::new(auth);
         Ok(Self { config, auth })
     }

@@ -4,7 +4,7 @@
 
 use crate::bundle_json::document_json;
 use dgate_gateway::Gateway;
-use dgate_ledger::{BackupError, HeldDocument, Ledger, Moment};
+use dgate_ledger::{BackupDocument, BackupError, BackupSnapshot, Ledger};
 use dgate_model::resource::{Identity, Ownership};
 use dgate_store::seal::seal_with_passphrase;
 use dgate_store::seal::stream::{MAX_UNSTREAMED_BYTES, Writer};
@@ -42,7 +42,7 @@ impl Backup {
     ) -> Result<Self, BackupError> {
         let ledger = gateway.control().ledger();
         let warning = catch_up(ledger)?;
-        let mut snapshot = ledger.moment()?;
+        let mut snapshot = ledger.backup_snapshot()?;
         let mut pages = VecDeque::new();
         let mut size = 0;
         // Small backups use the buffered format, which all releases can read.
@@ -82,7 +82,7 @@ fn catch_up(ledger: &Ledger) -> Result<Option<&'static str>, BackupError> {
     let Some(log) = ledger.log() else {
         return Ok(None);
     };
-    let check_membership = || match log.why_excluded() {
+    let check_membership = || match log.exclusion_reason() {
         Some(reason) => Err(BackupError::Excluded(reason)),
         None => Ok(()),
     };
@@ -98,13 +98,13 @@ fn catch_up(ledger: &Ledger) -> Result<Option<&'static str>, BackupError> {
 }
 
 fn encrypt_buffered(
-    snapshot: &Moment,
+    snapshot: &BackupSnapshot,
     mut identity: Identity,
-    pages: VecDeque<Vec<HeldDocument>>,
+    pages: VecDeque<Vec<BackupDocument>>,
     passphrase: &str,
 ) -> Vec<u8> {
     for document in pages.iter().flatten() {
-        identity.set_holder(&document.stored.key, document.holder.clone());
+        identity.set_ownership(&document.stored.key, document.ownership.clone());
         identity.set_authorship(&document.stored.key, document.authorship());
     }
     let mut plain = Zeroizing::new(identity.backup_head(snapshot.state()));
@@ -122,9 +122,9 @@ fn encrypt_buffered(
 
 /// Encrypts the backup one page of documents at a time, starting with the pages in `prefetched`.
 fn encrypt_streamed(
-    snapshot: Moment,
+    snapshot: BackupSnapshot,
     identity: &Identity,
-    mut prefetched: VecDeque<Vec<HeldDocument>>,
+    mut prefetched: VecDeque<Vec<BackupDocument>>,
     passphrase: &str,
     permit: SemaphorePermit<'static>,
 ) -> Chunks {
@@ -152,10 +152,10 @@ fn encrypt_streamed(
 }
 
 /// Serializes a document and its metadata as one line of a streamed backup.
-fn document_line(document: &HeldDocument) -> String {
+fn document_line(document: &BackupDocument) -> String {
     let mut read_only = json!(document.authorship());
-    if document.holder != Ownership::Nobody {
-        read_only["owner"] = json!(document.holder);
+    if document.ownership != Ownership::Nobody {
+        read_only["owner"] = json!(document.ownership);
     }
     // Merge the two JSON objects without parsing the document.
     let mut text = read_only.to_string();

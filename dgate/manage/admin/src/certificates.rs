@@ -4,7 +4,7 @@ use super::status::Status;
 use dgate_api::messages::{CertificateSource, CertificateStatus};
 use dgate_gateway::Gateway;
 use dgate_model::resource::{Kind, Spec, rfc3339};
-use dgate_model::tls::{CertificateFacts, Served};
+use dgate_model::tls::{CertificateInfo, Served};
 use time::OffsetDateTime;
 
 /// How long before its expiry a certificate triggers a warning.
@@ -13,7 +13,7 @@ const EXPIRY_WARNING: time::Duration = time::Duration::days(30);
 fn status(
     name: &str,
     source: CertificateSource,
-    facts: Option<&CertificateFacts>,
+    facts: Option<&CertificateInfo>,
 ) -> CertificateStatus {
     CertificateStatus {
         name: name.to_owned(),
@@ -134,7 +134,7 @@ fn configured(gateway: &Gateway, status: &Status) -> Vec<ConfiguredCertificate> 
             && let Some(pem) = &tls.client_cert
             && let Ok(chain) = dgate_core::pem::certificates(pem.as_bytes())
         {
-            let not_after = CertificateFacts::from_chain(&chain).map(|facts| facts.not_after);
+            let not_after = CertificateInfo::from_chain(&chain).map(|facts| facts.not_after);
             add("service", &service.namespace, &service.name, not_after);
         }
     }

@@ -110,7 +110,7 @@ impl Running {
 
 /// Logs warnings about unsafe settings.
 pub(super) fn warn_of_unsafe_settings(config: &AdminConfig, address: SocketAddr) {
-    for caution in config.cautions(!address.ip().to_canonical().is_loopback()) {
+    for caution in config.warnings(!address.ip().to_canonical().is_loopback()) {
         tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
     }
 }

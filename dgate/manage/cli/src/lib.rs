@@ -25,10 +25,10 @@
 #[cfg(feature = "js")]
 pub mod bundler;
 pub mod commands;
+pub mod free_text;
 pub mod healthcheck;
 pub mod translate;
 pub mod usage_error;
-pub mod words;
 #[cfg(feature = "js")]
 pub mod wrangler;
 

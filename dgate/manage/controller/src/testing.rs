@@ -4,7 +4,7 @@ use crate::apply::Admin;
 use clap::Parser;
 use dgate_cli::commands::Connection;
 use dgate_model::config::{Format, parse};
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::process::Process;
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ impl Gateway {
             "POST /api/v1/apply HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
             body.len()
         );
-        let reply = ask(self.process.admin_addr(), format!("{head}\r\n\r\n{body}")).await;
+        let reply = send_raw(self.process.admin_addr(), format!("{head}\r\n\r\n{body}")).await;
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
 
@@ -53,7 +53,7 @@ impl Gateway {
         let host = if host.is_empty() { "app.test" } else { host };
         let headers: String = pieces.map(|header| format!("{header}\r\n")).collect();
         let head = format!("{method} /{path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
-        ask(self.process.addr(), head).await
+        send_raw(self.process.addr(), head).await
     }
 
     /// Sends a request and summarizes the response as `SERVICE PATH`, `STATUS LOCATION` or `STATUS`.

@@ -18,10 +18,10 @@ mod regex;
 
 use dgate_cli::INVALID;
 use dgate_cli::commands::{Failure, print, sanitize};
+use dgate_cli::free_text::FreeText;
 use dgate_cli::print_error;
 use dgate_cli::translate::Notes;
 use dgate_cli::translate::OldVersion;
-use dgate_cli::words::Words;
 use dgate_model::StartError;
 use dgate_model::config::{self, ConfigError, Node, escape_variables, to_yaml};
 use dgate_model::input::{Diagnostic, DiagnosticKind};
@@ -57,10 +57,10 @@ pub struct Import {
     #[arg(long)]
     validate_bodies: bool,
     /// Username and password for the source Admin API
-    #[arg(long, value_name = "USER:PASSWORD", allow_hyphen_values = true, value_parser = Words)]
+    #[arg(long, value_name = "USER:PASSWORD", allow_hyphen_values = true, value_parser = FreeText)]
     auth: Option<String>,
     /// Key for the source Admin API, sent in X-DGate-Key
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = Words)]
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = FreeText)]
     key: Option<String>,
     /// Trust the certificates in this PEM file instead of the system's
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
@@ -157,8 +157,8 @@ impl Import {
 
     fn file(&self, notes: &mut Notes) -> Result<String, String> {
         let path = &self.source;
-        let bytes = config::bytes_of(path).map_err(|error| error.to_string())?;
-        let tree = config::tree_of(path, &bytes).map_err(|error| error.to_string());
+        let bytes = config::read_file(path).map_err(|error| error.to_string())?;
+        let tree = config::parse_file(path, &bytes).map_err(|error| error.to_string());
         let format = self.from.or_else(|| recognize(&bytes, tree.as_ref().ok()));
         if self.has_options_for_openapi() && !matches!(format, Some(Format::Openapi)) {
             return Err(ONLY_FOR_OPENAPI.into());
@@ -168,7 +168,7 @@ impl Import {
         if has_options_for_a_url && format.is_some_and(|format| !format.is_old()) {
             return Err(ONLY_FOR_A_URL.into());
         }
-        if format.is_none() && !tree.as_ref().is_ok_and(config::is_old) {
+        if format.is_none() && !tree.as_ref().is_ok_and(config::is_legacy_config) {
             let text = config::text::decode(&bytes).unwrap_or_default();
             if let Some(advice) = other_formats::advice(path, &text, tree.as_ref().ok()) {
                 return Err(format!("{}: {advice}", path.display()));
@@ -205,7 +205,7 @@ impl Import {
         let translated = match self.from {
             Some(Format::Dgate1) => old::file(&json, Some(OldVersion::One), notes),
             Some(Format::Dgate2) => old::file(&json, Some(OldVersion::Two), notes),
-            _ if config::is_old(tree) => old::file(&json, None, notes),
+            _ if config::is_legacy_config(tree) => old::file(&json, None, notes),
             _ => Err(UNKNOWN_FORMAT.into()),
         };
         match translated {
@@ -252,7 +252,7 @@ fn recognize(bytes: &[u8], tree: Option<&Node>) -> Option<Format> {
     match tree {
         Some(tree) if kong::recognizes(tree) => Some(Format::Kong),
         Some(tree) if openapi::recognizes(tree) => Some(Format::Openapi),
-        Some(tree) if config::is_old(tree) => None,
+        Some(tree) if config::is_legacy_config(tree) => None,
         // A Compose file or Kubernetes manifest may embed an nginx configuration.
         Some(tree) if tree.get("services").or(tree.get("apiVersion")).is_some() => None,
         None if has_top_field(bytes, "_format_version") => Some(Format::Kong),

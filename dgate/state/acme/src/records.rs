@@ -4,7 +4,7 @@ use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
 use dgate_core::internal::plugin::{RecordStore, RecordWatcher};
 use dgate_core::plugin::{Record, RecordEvent};
-use dgate_model::tls::{CertificateFacts, Served};
+use dgate_model::tls::{CertificateInfo, Served};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,7 @@ pub(super) struct Certificate {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_suggested: bool,
     #[serde(skip)]
-    facts: OnceLock<Option<CertificateFacts>>,
+    facts: OnceLock<Option<CertificateInfo>>,
     /// Initialized on the first handshake, so that thousands of certificates do not delay startup.
     #[serde(skip)]
     served: OnceLock<Option<Served>>,
@@ -177,14 +177,14 @@ impl Certificate {
 
     /// Returns whether the certificate is within its validity period.
     pub(super) fn is_current(&self) -> bool {
-        self.facts().is_some_and(CertificateFacts::is_current)
+        self.facts().is_some_and(CertificateInfo::is_current)
     }
 
     /// Returns the leaf certificate's metadata, or `None` if the chain is invalid.
-    pub(super) fn facts(&self) -> Option<&CertificateFacts> {
+    pub(super) fn facts(&self) -> Option<&CertificateInfo> {
         let read = || {
             let chain = dgate_core::pem::certificates(self.chain.as_bytes()).ok()?;
-            CertificateFacts::from_der(chain.first()?)
+            CertificateInfo::from_der(chain.first()?)
         };
         self.facts.get_or_init(read).as_ref()
     }

@@ -23,7 +23,7 @@ impl RestoreTarget {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn without_kept_records(
+    pub fn remove_protected_records(
         self,
         ledger: &Ledger,
         bundle: Bundle,
@@ -90,7 +90,8 @@ impl RestoreTarget {
             return Ok(false);
         }
         // A staging certificate never takes precedence over a production one.
-        if AcmeConfig::is_trial(&stored.directory) && !AcmeConfig::is_trial(&restored.directory) {
+        if AcmeConfig::is_staging(&stored.directory) && !AcmeConfig::is_staging(&restored.directory)
+        {
             return Ok(false);
         }
         Ok(stored.obtained > restored.obtained)

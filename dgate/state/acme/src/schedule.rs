@@ -5,7 +5,7 @@ use super::names::WantedName;
 use super::records::{Certificate, FailedOrder, Renewal};
 use super::{Acme, hook};
 use dgate_core::internal::backoff::ExponentialBackoff;
-use dgate_model::tls::CertificateFacts;
+use dgate_model::tls::CertificateInfo;
 use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
@@ -126,7 +126,7 @@ fn next_try(failed: &FailedOrder, wanted: &WantedName, directory: &str) -> Offse
 }
 
 impl RenewalPlan {
-    pub(super) fn facts(&self) -> Option<&CertificateFacts> {
+    pub(super) fn facts(&self) -> Option<&CertificateInfo> {
         self.certificate.as_ref()?.facts()
     }
 
@@ -227,7 +227,7 @@ fn retry_delay(backoff: ExponentialBackoff, retries: u32) -> Duration {
 
 /// Returns the time at two thirds of the certificate's lifetime. A certificate obtained after that point is kept for up to an hour, to prevent a tight renewal loop.
 pub(super) fn default_renewal_time(
-    facts: &CertificateFacts,
+    facts: &CertificateInfo,
     obtained: OffsetDateTime,
 ) -> OffsetDateTime {
     let third = (facts.not_after - facts.not_before) / 3_i32;
@@ -387,7 +387,7 @@ mod tests {
     #[test]
     fn a_backdated_certificate_is_not_renewed_immediately() {
         let day = |n| START + Duration::days(n);
-        let facts = CertificateFacts {
+        let facts = CertificateInfo {
             issuer: String::new(),
             serial: String::new(),
             not_before: START,

@@ -97,7 +97,7 @@ impl Settings {
     }
 
     /// Returns whether a running instance already uses these settings.
-    pub fn are_those_of(&self, acme: &super::Acme) -> bool {
+    pub fn matches_running(&self, acme: &super::Acme) -> bool {
         self.config == acme.settings.config
             && self.ca_certificates == acme.settings.ca_certificates
             && self.dns_credentials() == acme.settings.dns_credentials()

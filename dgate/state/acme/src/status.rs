@@ -5,7 +5,7 @@ use super::records::Renewal;
 use super::{Acme, hook};
 use dgate_core::BoxError;
 use dgate_model::resource::Key;
-use dgate_model::tls::CertificateFacts;
+use dgate_model::tls::CertificateInfo;
 use time::{Duration, OffsetDateTime};
 
 /// The status of one name's certificate.
@@ -15,7 +15,7 @@ pub struct Status {
     pub owner: Key,
     pub local: bool,
     pub on_demand: bool,
-    pub facts: Option<CertificateFacts>,
+    pub facts: Option<CertificateInfo>,
     pub renew_at: Option<OffsetDateTime>,
     pub error: Option<String>,
     pub next_try: Option<OffsetDateTime>,

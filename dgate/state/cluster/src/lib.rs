@@ -91,7 +91,7 @@ mod vocabulary;
 mod wire;
 mod write;
 
-pub use membership::changes::MembersError;
+pub use membership::changes::MembershipError;
 pub use node::Node;
 pub use recovery::{MemberCondition, Recovery};
 pub use running::Running;

@@ -5,7 +5,7 @@ use super::machine::StateMachine;
 use super::records::{self, CommandLoading, entry_key};
 use super::tasks;
 use super::types::{Ballot, EntryHead, LogEntry, LogPosition, StorageError, Types};
-use dgate_ledger::{Ledger, cluster_log_place as encryption_context};
+use dgate_ledger::{Ledger, cluster_log_context as encryption_context};
 use dgate_store::{Batch, Priority, Store, StoreError};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, LogId, OptionalSend, RaftLogReader, StorageIOError, Vote};

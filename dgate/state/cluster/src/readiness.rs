@@ -16,14 +16,14 @@ use std::time::Duration;
 pub(super) struct StartupProgress {
     /// Whether the last discovery found a leader, or `None` before the first discovery.
     found_leader: Mutex<Option<bool>>,
-    file_is_done: AtomicBool,
+    is_file_processed: AtomicBool,
     is_current: AtomicBool,
 }
 
 impl Cluster {
     /// Records that the configuration file's resources have been applied or rejected.
-    pub fn file_is_done(&self) {
-        self.progress.file_is_done.store(true, Relaxed);
+    pub fn mark_file_processed(&self) {
+        self.progress.is_file_processed.store(true, Relaxed);
     }
 
     /// Records the result of peer discovery.
@@ -109,7 +109,7 @@ impl Cluster {
             return false;
         }
         if self.membership.is_new() {
-            return self.progress.file_is_done.load(Relaxed)
+            return self.progress.is_file_processed.load(Relaxed)
                 && self.catch_up().await.is_ok()
                 && self.machine.read_applied_state(|applied_state| {
                     applied_state.roster.contains(self.id, &self.me.storage_id)

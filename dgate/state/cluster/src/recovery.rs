@@ -49,9 +49,9 @@ pub struct FormerMember {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MemberCondition {
     /// The member did not respond.
-    Silent,
+    Unreachable,
     /// The member is running and is not ahead of this node.
-    Runs,
+    Running,
     /// The member is running and has applied changes that this node is missing.
     Ahead,
     /// The member has already been recovered.
@@ -109,7 +109,7 @@ impl Recovery {
             .collect();
         let mut others: BTreeMap<_, _> = others
             .into_iter()
-            .map(|(id, node)| (*id, (node.address.clone(), MemberCondition::Silent)))
+            .map(|(id, node)| (*id, (node.address.clone(), MemberCondition::Unreachable)))
             .collect();
         let contacts = probe_nodes(config, &peers, addresses).await;
         let running = contacts.iter().filter_map(Contact::status_if_in_cluster);
@@ -133,7 +133,7 @@ impl Recovery {
             let (status, condition) = match &contact.response {
                 ProbeResult::Node(status) if !status.has_state() => continue,
                 ProbeResult::Node(status) if is_ahead(status) => (status, MemberCondition::Ahead),
-                ProbeResult::Node(status) => (status, MemberCondition::Runs),
+                ProbeResult::Node(status) => (status, MemberCondition::Running),
                 ProbeResult::Foreign(status)
                     if status.origin.replaces.contains(&applied_state.cluster) =>
                 {

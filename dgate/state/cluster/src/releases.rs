@@ -6,7 +6,7 @@ use super::types::{Command, CommandAction, Member, Members};
 use super::vocabulary::{RESPONSE_TIMEOUT, Vocabularies};
 use super::{tasks, wire};
 use dgate_control::newest_value_in_code;
-use dgate_ledger::{Entry, NewValue, Op, Rejection, newest_value};
+use dgate_ledger::{Entry, Op, Rejection, ReleaseRequirement, newest_value};
 use dgate_model::input::DiagnosticKind::OlderNode;
 use dgate_model::resource::{Spec, State};
 use std::collections::BTreeMap;
@@ -47,7 +47,10 @@ fn resources(state: &State) -> impl Iterator<Item = &Spec> {
 }
 
 /// Finds a feature that module code uses but `member` does not support. Modules are parsed only if the member runs an older release.
-fn unknown_code<'a>(member: &Member, specs: impl Iterator<Item = &'a Spec>) -> Option<NewValue> {
+fn unknown_code<'a>(
+    member: &Member,
+    specs: impl Iterator<Item = &'a Spec>,
+) -> Option<ReleaseRequirement> {
     if Entry::KINDS
         .chars()
         .all(|kind| member.commands.contains(kind))

@@ -160,7 +160,7 @@ impl Incoming {
     pub(super) fn new(machine: &StateMachine) -> io::Result<Self> {
         Ok(Self {
             lines: machine.new_file()?.durable(),
-            check: Box::new(Ledger::check_copy()),
+            check: Box::new(Ledger::snapshot_validator()),
             rest: BytesMut::new(),
             vote: None,
             applied_state: None,

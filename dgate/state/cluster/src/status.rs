@@ -328,7 +328,7 @@ impl Cluster {
         let (working, all) = self.voter_counts();
         metrics::gauge!("dgate_cluster_voters").set(all as f64);
         metrics::gauge!("dgate_cluster_reachable_voters").set(working as f64);
-        metrics::gauge!("dgate_cluster_has_leader").set(u8::from(self.why_no_changes().is_none()));
+        metrics::gauge!("dgate_cluster_has_leader").set(u8::from(self.why_read_only().is_none()));
         if let Some(expect) = self.config.expect {
             metrics::gauge!("dgate_cluster_expected_voters").set(expect as f64);
         }
@@ -387,13 +387,13 @@ impl Cluster {
             "nodes": nodes.collect::<Vec<_>>(),
             "stopped": stopped,
             "leader": self.working_leader(),
-            "problem": self.why_no_changes(),
+            "problem": self.why_read_only(),
             "warning": self.admin_warning(),
         })
     }
 
     /// Returns the reason if the cluster cannot accept changes, from this node's point of view.
-    pub fn why_no_changes(&self) -> Option<String> {
+    pub fn why_read_only(&self) -> Option<String> {
         if !self.machine.has_state() || !self.membership.is_valid() {
             return self.why_not_ready();
         }

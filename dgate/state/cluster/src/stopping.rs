@@ -1,7 +1,7 @@
 //! Graceful shutdown of a node. The node transfers its vote and leadership, but stops waiting once the quorum is lost, so the last nodes of a cluster stop as quickly as the first.
 
 use super::wire::MembershipChange;
-use super::{Cluster, MembersError};
+use super::{Cluster, MembershipError};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -33,7 +33,7 @@ impl Cluster {
             return;
         }
         // The leader may be stopping too.
-        while let Err(MembersError::NoQuorum | MembersError::Unconfirmed) = self
+        while let Err(MembershipError::NoQuorum | MembershipError::Unconfirmed) = self
             .change_members(MembershipChange::Stop { id: self.id })
             .await
         {

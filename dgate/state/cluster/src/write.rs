@@ -9,8 +9,8 @@ use super::{Cluster, Node, random_id, releases, tasks};
 use dgate_control::{Applied, Rejection};
 use dgate_core::BoxFuture;
 use dgate_ledger::{Entry, Log};
-use dgate_model::figures::Figures;
 use dgate_model::input::DiagnosticKind::ChangeTooLarge;
+use dgate_model::rollout_stats::RolloutStats;
 use openraft::ServerState;
 use openraft::error::{CheckIsLeaderError, RaftError};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl Log for ClusterLog {
         self.0.cluster().has_state()
     }
 
-    fn why_excluded(&self) -> Option<String> {
+    fn exclusion_reason(&self) -> Option<String> {
         let cluster = self.0.cluster();
         if cluster.has_lost_entries() {
             return cluster.defect_problem();
@@ -138,7 +138,7 @@ impl Log for ClusterLog {
         Some(leader == cluster.id)
     }
 
-    fn all_know(&self, kind: char) -> bool {
+    fn all_members_support(&self, kind: char) -> bool {
         let members = self.0.cluster().members();
         members
             .nodes()
@@ -161,7 +161,7 @@ impl Log for ClusterLog {
         releases::check_members_support_kind(&self.0.cluster().members(), &command).map_err(invalid)
     }
 
-    fn figures(&self) -> Vec<((u64, u64), Figures)> {
+    fn rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)> {
         let cluster = self.0.cluster();
         self.wait(async move { Ok(cluster.peer_rollout_stats().await) })
             .unwrap_or_default()

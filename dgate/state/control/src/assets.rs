@@ -23,7 +23,7 @@ fn without_stored_contents(mut entry: Entry, state: &State) -> Entry {
             && let Some(stored) = stored.spec.assets()
             && let Some(assets) = spec.assets_mut()
         {
-            assets.leave_out_contents(stored);
+            assets.omit_stored_contents(stored);
         }
     }
     entry

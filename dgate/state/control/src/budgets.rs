@@ -13,7 +13,7 @@ pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutc
         return;
     }
     for warning in snapshot.budget_warnings_since(&writer.compiled) {
-        if planned.may_name(&warning.key.namespace) && !planned.warnings.contains(&warning) {
+        if planned.may_access(&warning.key.namespace) && !planned.warnings.contains(&warning) {
             planned.warnings.push(warning);
         }
     }

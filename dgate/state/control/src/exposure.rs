@@ -5,7 +5,7 @@ use super::log;
 use super::writer::{CompileOutcome, Writer};
 use dgate_ledger::Planned;
 use dgate_model::problem::Warning;
-use dgate_snapshot::{Openings, Snapshot};
+use dgate_snapshot::{ExposureFindings, Snapshot};
 
 /// The maximum number of exposure warnings in a change's result or in the startup log.
 const MAX_EXPOSURE_WARNINGS: usize = 100;
@@ -23,11 +23,11 @@ pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutc
                 .other_namespace()
                 .into_iter()
                 .chain([&*opening.warning.key.namespace]);
-            namespaces.all(|namespace| planned.may_name(namespace))
+            namespaces.all(|namespace| planned.may_access(namespace))
         });
         openings
             .notes
-            .retain(|note| planned.may_name(&note.key.namespace));
+            .retain(|note| planned.may_access(&note.key.namespace));
         planned.warnings.extend(first_warnings(&openings));
         openings.all.truncate(MAX_EXPOSURE_WARNINGS);
         planned.openings = openings.all;
@@ -39,7 +39,7 @@ pub(super) fn log_auth_bypasses(snapshot: &Snapshot) {
 }
 
 /// Returns warnings for the first findings, a summary of the remaining findings, and the analysis notes.
-fn first_warnings(openings: &Openings) -> Vec<Warning> {
+fn first_warnings(openings: &ExposureFindings) -> Vec<Warning> {
     let first = openings.all.iter().take(MAX_EXPOSURE_WARNINGS);
     let mut warnings: Vec<_> = first.map(|opening| opening.warning.clone()).collect();
     if let Some(next) = openings.all.get(MAX_EXPOSURE_WARNINGS) {

@@ -339,7 +339,7 @@ impl Control {
             }
             let mut spec = item.spec.clone();
             if exists {
-                spec.leave_out_credentials();
+                spec.omit_credentials();
             }
             ops.push(item.put_operation(spec));
         }
@@ -401,11 +401,11 @@ impl FileResource {
         match (fields, sensitive) {
             (false, false) => return None,
             (true, true) => {}
-            (true, false) => spec.leave_out_credentials(),
+            (true, false) => spec.omit_credentials(),
             (false, true) => {
                 if let Some(stored) = stored {
                     spec = stored.clone();
-                    spec.take_credentials(&self.spec);
+                    spec.copy_credentials(&self.spec);
                 }
             }
         }

@@ -4,7 +4,7 @@
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
-use dgate_ledger::{BackupError, Entry, HeldDocument, Ledger, Ownership, Part};
+use dgate_ledger::{BackupDocument, BackupError, Entry, Ledger, Ownership, Part};
 use dgate_model::config::{Node, PluginUse};
 use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
 
@@ -36,7 +36,11 @@ impl Control {
     /// Records whether a plugin's configuration contains a `null` that an earlier release would
     /// reject. This requires the plugin's schema.
     pub(super) fn find_nulls(&self, entry: &mut Entry) {
-        if self.ledger.log().is_some_and(|log| !log.all_know('w')) {
+        if self
+            .ledger
+            .log()
+            .is_some_and(|log| !log.all_members_support('w'))
+        {
             let mut plugins = entry.change.ops.iter().flat_map(plugins_of);
             entry.options.findings.has_nulls =
                 plugins.any(|usage| has_nulls(usage, &self.registry));
@@ -75,7 +79,7 @@ impl Control {
         let missing: Vec<Key> = written
             .map(Op::key)
             .filter(|key| key.kind != Kind::Document && state.get(key).is_none())
-            .filter(|key| scope.is_none_or(|scope| scope.may_name(key).is_ok()))
+            .filter(|key| scope.is_none_or(|scope| scope.may_access(key).is_ok()))
             .collect();
         if since < current
             && let Some(first) = missing.first()
@@ -110,7 +114,7 @@ impl Control {
         earlier_holder: Ownership,
     ) -> bool {
         let stored = current.get(key);
-        let current_holder = stored.map(|stored| stored.holder()).unwrap_or_default();
+        let current_holder = stored.map(|stored| stored.ownership()).unwrap_or_default();
         let mut earlier_holder = match earlier_holder {
             // The file no longer declares the resource, so it would never prune it.
             Ownership::File(_) if !self.ledger.file().contains_key(key) => Ownership::Nobody,
@@ -127,9 +131,10 @@ impl Control {
                 earlier_holder != current_holder
             }
             // A rollback must work while a cluster is upgraded.
-            (Ownership::File(_), _) if stored.is_none() => {
-                self.ledger.log().is_none_or(|log| log.all_know('w'))
-            }
+            (Ownership::File(_), _) if stored.is_none() => self
+                .ledger
+                .log()
+                .is_none_or(|log| log.all_members_support('w')),
             // The file can gain or lose resources without a revision, so the history is
             // inconclusive.
             _ => false,
@@ -161,13 +166,14 @@ pub fn has_own_writes(ledger: &Ledger) -> bool {
 }
 
 fn has_own_documents(ledger: &Ledger) -> Result<bool, BackupError> {
-    let is_own = |held: &HeldDocument| {
-        let is_as_declared = matches!(held.holder, Ownership::File(_)) && held.stored.version == 1;
+    let is_own = |held: &BackupDocument| {
+        let is_as_declared =
+            matches!(held.ownership, Ownership::File(_)) && held.stored.version == 1;
         !is_as_declared && !is_plugin_record(&held.stored.key)
     };
-    let mut moment = ledger.moment()?;
+    let mut backup_snapshot = ledger.backup_snapshot()?;
     loop {
-        let page = moment.next_documents()?;
+        let page = backup_snapshot.next_documents()?;
         if page.is_empty() {
             return Ok(false);
         }
@@ -186,7 +192,7 @@ fn undoes_rotation(state: &State, spec: &Spec, digest: &str) -> bool {
     let Some(stored) = state.get(&spec.key()) else {
         return false;
     };
-    stored.holder().declared(Kind::Secret) == Some(digest)
+    stored.ownership().declared(Kind::Secret) == Some(digest)
         && stored.spec.sensitive() != spec.sensitive()
 }
 

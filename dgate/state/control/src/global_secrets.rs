@@ -19,7 +19,7 @@ impl Control {
             return Ok(());
         };
         // The planner rejects other teams without revealing what the secret is used for.
-        let is_other_team = scope.may_name(&Key::namespace(NAMESPACE)).is_err();
+        let is_other_team = scope.may_access(&Key::namespace(NAMESPACE)).is_err();
         let has_admin_rights = scope.writes_namespace(NAMESPACE);
         if is_other_team || has_admin_rights {
             return Ok(());
@@ -34,7 +34,7 @@ impl Control {
             match op {
                 // Omit the data, so that the operation cannot overwrite an admin's concurrent update.
                 Op::Put(spec, _) if changes_nothing(spec, &state, options) => {
-                    spec.leave_out_credentials()
+                    spec.omit_credentials()
                 }
                 _ => return Err(admin_only_error(&key)),
             }
@@ -67,8 +67,8 @@ fn changes_nothing(spec: &Spec, state: &State, options: &Options) -> bool {
     }
     let mut spec = spec.clone();
     let declared = options.findings.declared.get(&key.to_string());
-    if declared.is_some_and(|digest| stored.holder().declared(key.kind) == Some(&**digest)) {
-        spec.leave_out_credentials();
+    if declared.is_some_and(|digest| stored.ownership().declared(key.kind) == Some(&**digest)) {
+        spec.omit_credentials();
     }
     spec.keep_sensitive(&stored.spec);
     spec == stored.spec

@@ -2,7 +2,7 @@
 
 use super::Control;
 use super::file_resource::put_spec;
-use dgate_ledger::{Entry, NewValue, references, references_with};
+use dgate_ledger::{Entry, ReleaseRequirement, references, references_with};
 use dgate_model::resource::{Key, Kind, Spec};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +37,7 @@ fn imported_names(_: &Spec) -> Vec<String> {
 
 /// Returns the feature in a module's code that requires the newest release. Blocks the thread.
 #[cfg(feature = "js")]
-pub fn newest_value_in_code(spec: &Spec) -> Option<NewValue> {
+pub fn newest_value_in_code(spec: &Spec) -> Option<ReleaseRequirement> {
     let Spec::Module(module) = spec else {
         return None;
     };
@@ -49,24 +49,24 @@ pub fn newest_value_in_code(spec: &Spec) -> Option<NewValue> {
         dgate_js::Release::V3_4 => Entry::RELEASE_3_4,
     };
     let description = format!("{} in {}", feature.description, spec.key());
-    Some(NewValue { kind, description })
+    Some(ReleaseRequirement { kind, description })
 }
 
 /// A build without the module runtime rejects all modules.
 #[cfg(not(feature = "js"))]
-pub fn newest_value_in_code(_: &Spec) -> Option<NewValue> {
+pub fn newest_value_in_code(_: &Spec) -> Option<ReleaseRequirement> {
     None
 }
 
 impl Control {
     /// Records the prunable modules that other modules mention but do not import, so that they can be deleted.
     pub(super) fn find_unimported(&self, entry: &mut Entry) {
-        let Some(owner) = entry.running_owner() else {
+        let Some(owner) = entry.applying_owner() else {
             return;
         };
         // An older release would keep such a module, and all nodes must reach the same result.
         let log = self.ledger.log();
-        if log.is_some_and(|log| !log.all_know(Entry::RELEASE_3_3)) {
+        if log.is_some_and(|log| !log.all_members_support(Entry::RELEASE_3_3)) {
             return;
         }
         let state = self.committed();
@@ -81,7 +81,7 @@ impl Control {
             modules.insert(key.clone(), &stored.spec);
             let is_prunable = match entry.command.file() {
                 Some(file) => file.dropped.contains(key),
-                None => stored.holder().name() == Some(owner),
+                None => stored.ownership().name() == Some(owner),
             };
             if is_prunable {
                 prunable.insert(key.clone());

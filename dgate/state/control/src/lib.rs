@@ -89,7 +89,7 @@ pub use imports::{newest_value_in_code, references_among};
 #[cfg(feature = "js")]
 pub use modules::ModuleStores;
 pub use plugins::PluginRecords;
-pub use rollout::AllFigures;
+pub use rollout::RolloutStatsMap;
 pub use service_load::ServiceLoad;
 pub use stale::Stale;
 pub use stream_ports::StreamPorts;
@@ -164,7 +164,7 @@ impl Control {
         globals: Option<Globals>,
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
-        let is_run = entry.running_owner().is_some();
+        let is_run = entry.applying_owner().is_some();
         let dry_run = entry.options.dry_run;
         let missing = self.fill_masks(&mut entry)?;
         let credential_check = CredentialCheck::begin(&self.ledger, &mut entry)?;

@@ -79,7 +79,7 @@ impl Control {
         outcome: &CompileOutcome,
     ) -> Result<(), Rejection> {
         let mut opened = self.warn_of_admin_routes(writer, planned, outcome);
-        opened.retain(|route| !route.may_have_login);
+        opened.retain(|route| !route.may_authenticate);
         if opened.is_empty() || !planned.is_new_write() {
             return Ok(());
         }

@@ -114,7 +114,7 @@ impl Control {
     ) -> Result<Outdated, LedgerError> {
         let previous = PreviousFile {
             listed: self.ledger.file(),
-            mark: self.ledger.file_mark()?,
+            mark: self.ledger.last_file_change()?,
             last_revision: if is_start {
                 self.ledger.revision_at_start()
             } else {

@@ -31,8 +31,11 @@ impl Control {
             completes_rollouts, ..
         } = &mut entry.command
         {
-            *completes_rollouts = rollouts.any(|r| r.first_among(&named, prune).is_some())
-                && self.ledger.log().is_none_or(|log| log.all_know('o'));
+            *completes_rollouts = rollouts.any(|r| r.first_affected_key(&named, prune).is_some())
+                && self
+                    .ledger
+                    .log()
+                    .is_none_or(|log| log.all_members_support('o'));
         }
     }
 }
@@ -42,7 +45,7 @@ pub(super) fn warn_of_rollouts(applied: &mut Applied, named: &BTreeSet<Key>, pru
     let changed = |key: Key| applied.changes.iter().any(|change| change.key == key);
     for rollout in applied.state.active_rollouts() {
         // After a dry run, the state still contains the rollouts that the change would end.
-        if let Some(key) = rollout.first_among(named, prune)
+        if let Some(key) = rollout.first_affected_key(named, prune)
             && !rollout.keys().any(changed)
         {
             let id = rollout.id;

@@ -7,7 +7,7 @@ use dgate_core::plugin::Record;
 use dgate_ledger::Entry;
 use dgate_model::config::Node;
 use dgate_model::resource::PLUGIN_RECORDS;
-use dgate_model::resource::{Document, Key, Kind, Spec, id_problem};
+use dgate_model::resource::{Document, Key, Kind, Spec, document_id_error};
 use serde_json::json;
 use std::sync::{Arc, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -68,7 +68,7 @@ impl RecordStore for PluginRecords {
 
 /// Validates a record, and returns the changeset that writes it.
 fn put_record(plugin: &str, record: Record) -> Result<ChangeSet, BoxError> {
-    if let Some(problem) = id_problem(&record.id) {
+    if let Some(problem) = document_id_error(&record.id) {
         let detail = format!("the id of a record {problem}");
         return Err(dgate_core::FieldError::new("", detail).into());
     }

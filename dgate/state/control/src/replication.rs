@@ -183,6 +183,6 @@ impl Control {
 fn may_split_entry(log: &dyn Log, entry: &Entry) -> bool {
     entry.options.bypass_document_validation
         && entry.options.scope.is_none()
-        && log.all_know(Entry::FULL_RESTORE)
-        && log.all_know(entry.kind())
+        && log.all_members_support(Entry::FULL_RESTORE)
+        && log.all_members_support(entry.kind())
 }

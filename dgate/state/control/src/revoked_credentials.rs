@@ -72,7 +72,7 @@ impl<'a> CredentialCheck<'a> {
         if self
             .ledger
             .log()
-            .is_none_or(|log| log.all_know(Entry::RELEASE_3_3))
+            .is_none_or(|log| log.all_members_support(Entry::RELEASE_3_3))
         {
             entry.options.findings.checked_consumers = revisions;
         } else if !revisions.is_empty() {

@@ -210,7 +210,7 @@ fn remove_sensitive(
         };
         if let Some((Spec::Consumer(consumer), _)) = earlier {
             let original = consumer.clone();
-            consumer.without_revoked(revoked, &|text| current.digest(text));
+            consumer.remove_revoked(revoked, &|text| current.digest(text));
             if *consumer != original {
                 warn("removed credentials are not restored, because they may have leaked: add new ones");
             }

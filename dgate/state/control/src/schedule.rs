@@ -213,7 +213,7 @@ fn skip(key: &Key, reason: &str) {
     let Key {
         namespace, name, ..
     } = key;
-    ModuleMetrics::for_module(namespace, name).skipped_a_run();
+    ModuleMetrics::for_module(namespace, name).record_skipped_run();
     tracing::warn!(target: LOG_TARGET, namespace, module = name, reason, "skipped a scheduled run");
 }
 

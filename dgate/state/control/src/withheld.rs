@@ -6,7 +6,7 @@ use super::file_resource::{AUTHOR, FileResource};
 use super::{Control, LedgerError};
 use crate::imports::references_among;
 use dgate_model::problem::Warning;
-use dgate_model::resource::rollout::{Rollout, Status, has_versions};
+use dgate_model::resource::rollout::{Rollout, Status, supports_rollout};
 use dgate_model::resource::{Key, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Control {
                 edits.insert(&item.key, Some(item));
             };
         }
-        edits.retain(|key, _| has_versions(key.kind) && !current.has_named_owner(key));
+        edits.retain(|key, _| supports_rollout(key.kind) && !current.has_named_owner(key));
 
         let mut withheld = WithheldEdits::default();
         for rollout in self.rollouts_with_edits(current, &edits)? {

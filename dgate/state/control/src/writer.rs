@@ -179,7 +179,7 @@ impl Writer {
             return Ok(());
         }
         for (key, plugin) in snapshot.plugins_with_new_paths(&self.compiled) {
-            if planned.is_by_team_in(&key.namespace) {
+            if planned.is_author_restricted_to(&key.namespace) {
                 return Err(Rejection::Forbidden(format!(
                     "plugin `{plugin}` of {key} would open a new path on the gateway's machine: only a user without \
                      `namespaces` can set that"

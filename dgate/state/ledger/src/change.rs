@@ -5,7 +5,7 @@
 use super::Scope;
 use super::documents::StoredDocument;
 use super::dry_run::DryRun;
-use dgate_model::problem::{Opening, Warning};
+use dgate_model::problem::{AccessFinding, Warning};
 use dgate_model::resource::{
     Bundle, Document, Identity, Key, Kind, ManualChange, Ownership, Spec, State,
 };
@@ -258,7 +258,7 @@ pub struct Applied {
     pub warnings: Vec<Warning>,
     /// Details of the access audit warnings.
     #[doc(hidden)]
-    pub openings: Vec<Opening>,
+    pub openings: Vec<AccessFinding>,
     /// How many of the warnings are about resources that were not deleted.
     #[doc(hidden)]
     pub undeleted_count: usize,
@@ -332,11 +332,11 @@ impl Applied {
     fn warning_to_json(&self, warning: &Warning) -> Json {
         let Warning { key, detail } = warning;
         let mut json = json!({"kind": key.kind.singular(), "key": key.path(), "detail": detail});
-        if let Some(opening) = self.opening_of(warning) {
-            json["code"] = json!(opening.code);
-            json["around"] = json!(opening.around);
-            json["url"] = json!(opening.url);
-            if let Some(method) = &opening.method {
+        if let Some(finding) = self.access_finding_for(warning) {
+            json["code"] = json!(finding.code);
+            json["around"] = json!(finding.around);
+            json["url"] = json!(finding.url);
+            if let Some(method) = &finding.method {
                 json["method"] = json!(method);
             }
         }
@@ -428,8 +428,8 @@ impl Applied {
     }
 
     /// Returns the details of a warning if it comes from the access audit.
-    pub fn opening_of(&self, warning: &Warning) -> Option<&Opening> {
+    pub fn access_finding_for(&self, warning: &Warning) -> Option<&AccessFinding> {
         let mut openings = self.openings.iter();
-        openings.find(|opening| opening.warning == *warning)
+        openings.find(|finding| finding.warning == *warning)
     }
 }

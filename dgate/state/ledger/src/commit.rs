@@ -43,7 +43,7 @@ impl Ledger {
         let entry = planned.entry;
         let mut warnings = planned.still_needed;
         let options = &entry.options;
-        let is_manual = entry.running_owner().is_none();
+        let is_manual = entry.applying_owner().is_none();
         let before = self.committed();
         let index = entry.index.unwrap_or(inner.meta.applied + 1);
         let after = planned.next_state.map_or_else(|| before.clone(), Arc::new);

@@ -71,7 +71,7 @@ impl StoredDocument {
             created_at: head.created_at,
             updated_at: head.updated_at,
             expires_at: head.expires_at,
-            owner: head.holder().name().map(str::to_owned),
+            owner: head.ownership().name().map(str::to_owned),
             updated_by: head.updated_by,
         }
     }
@@ -222,7 +222,7 @@ impl Ledger {
         let mut page = DocumentPage::default();
         let mut page_bytes = 0;
         self.scan_documents(&from, &end, &mut |key, record, bytes| {
-            let is_foreign = |owner| record.head.holder().name() != owner;
+            let is_foreign = |owner| record.head.ownership().name() != owner;
             if !record.is_live(now)
                 || query.except == Some(&*key.namespace)
                 || query.owner.is_some_and(is_foreign)

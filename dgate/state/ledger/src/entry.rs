@@ -7,7 +7,7 @@ use super::change::{ChangeSet, Op, Options, Part};
 use super::clock::now;
 use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
-use super::releases::{FORMAT_4, NewValue, new_kind, newest_value};
+use super::releases::{FORMAT_4, ReleaseRequirement, new_kind, newest_value};
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};
@@ -122,7 +122,7 @@ impl Entry {
     }
 
     /// Returns the owner that is applying this change, or `None` for a manual change.
-    pub fn running_owner(&self) -> Option<&str> {
+    pub fn applying_owner(&self) -> Option<&str> {
         let file = self.command.file().map(|_| Ownership::FILE);
         self.options.owner.as_deref().or(file)
     }
@@ -187,7 +187,7 @@ impl Entry {
     }
 
     /// Returns the value in the entry that requires the most recent release.
-    pub fn newest_value(&self) -> Option<NewValue> {
+    pub fn newest_value(&self) -> Option<ReleaseRequirement> {
         let values = self.change.ops.iter().filter_map(|op| match op {
             Op::Put(spec, _) | Op::Restore(spec) => newest_value(spec),
             Op::Delete(key) => new_kind(key),
@@ -201,7 +201,7 @@ impl Entry {
             .into_iter()
             .flat_map(|file| file.declares.keys().chain(&file.dropped));
         let values = values.chain(file_keys.filter_map(new_kind));
-        let deletions = self.deletes_for_owner().then(|| NewValue {
+        let deletions = self.deletes_for_owner().then(|| ReleaseRequirement {
             kind: FORMAT_4,
             description: "`x-delete`".to_owned(),
         });

@@ -58,7 +58,7 @@ impl Ledger {
     }
 
     /// When the configuration file of this cluster node last changed.
-    pub fn file_mark(&self) -> Result<LastFileChange, LedgerError> {
+    pub fn last_file_change(&self) -> Result<LastFileChange, LedgerError> {
         if let Some(bytes) = self.store.get(LAST_CHANGE_KEY)? {
             return Ok(serde_json::from_slice(&bytes)
                 .map_err(|error| Unreadable::new("mark of the configuration file", error))?);
@@ -77,7 +77,7 @@ impl Ledger {
         declares: Arc<BTreeMap<Key, FileDigest>>,
         mark: LastFileChange,
     ) -> Result<(), LedgerError> {
-        let is_unmarked = self.file_mark()?.revision == u64::MAX;
+        let is_unmarked = self.last_file_change()?.revision == u64::MAX;
         let mut inner = self.inner.lock();
         let mut batch = Batch::new();
         write(&mut batch, &inner.file, &declares);

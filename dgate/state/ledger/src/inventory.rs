@@ -25,23 +25,23 @@ pub enum Item {
 
 /// Whether backups include an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum BackupPolicy {
     BackedUp,
     /// A restore recomputes the item from other data.
     Rebuilt,
     /// The item is excluded for the given reason.
-    Throwaway(&'static str),
+    Excluded(&'static str),
 }
 
-use Fate::{BackedUp, Rebuilt, Throwaway};
+use BackupPolicy::{BackedUp, Excluded, Rebuilt};
 use Item::{Field, Keys, MetaField, Records};
 
-const HISTORY: Fate = Throwaway("a restore is a new change in the target gateway's history");
-const NODE: Fate = Throwaway("it describes a single node's storage");
-const OWN_FILE: Fate = Throwaway("each node records its own configuration file at startup");
+const HISTORY: BackupPolicy = Excluded("a restore is a new change in the target gateway's history");
+const NODE: BackupPolicy = Excluded("it describes a single node's storage");
+const OWN_FILE: BackupPolicy = Excluded("each node records its own configuration file at startup");
 
 /// Every stored item with its backup policy.
-pub const INVENTORY: &[(Item, Fate)] = &[
+pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Keys("meta"), BackedUp),
     (Keys("resource/"), BackedUp),
     (Keys("document/"), BackedUp),
@@ -86,44 +86,44 @@ pub const INVENTORY: &[(Item, Fate)] = &[
     (Records("acme.failures"), BackedUp),
     (
         Records("acme.challenges"),
-        Throwaway("challenges are only valid for their order"),
+        Excluded("challenges are only valid for their order"),
     ),
     (
         Records("acme.renewals"),
-        Throwaway("a stale request would cause another order, and the CA resends renewal hints"),
+        Excluded("a stale request would cause another order, and the CA resends renewal hints"),
     ),
     (
         Records("dgate.runs"),
-        Throwaway("locks on scheduled runs only apply within one cluster"),
+        Excluded("locks on scheduled runs only apply within one cluster"),
     ),
     (
         Records("dgate.pieces.sealed"),
-        Throwaway("pieces are only needed during their restore"),
+        Excluded("pieces are only needed during their restore"),
     ),
     (Records("rate-limit"), BackedUp),
     (Records(USAGE_RECORDS), BackedUp),
     (
         Records(USAGE_WRITERS),
-        Throwaway("a restored gateway must count under its own ID"),
+        Excluded("a restored gateway must count under its own ID"),
     ),
     // A restored gateway still accepts the session cookies, so it must remember logouts.
     (Records("oidc"), BackedUp),
     (
         Records("oidc.refreshes"),
-        Throwaway("locks on token refreshes only apply within one cluster"),
+        Excluded("locks on token refreshes only apply within one cluster"),
     ),
     (
         Records("cache"),
-        Throwaway("purges only apply to responses cached by running nodes"),
+        Excluded("purges only apply to responses cached by running nodes"),
     ),
 ];
 
 /// Returns whether a document is a plugin record that backups exclude.
-pub fn is_throwaway(key: &Key) -> bool {
+pub fn is_excluded_from_backups(key: &Key) -> bool {
     is_plugin_record(key)
-        && INVENTORY.iter().any(|row| {
-            matches!(row, (Records(collection), Throwaway(_)) if *collection == key.place().0)
-        })
+        && INVENTORY.iter().any(
+            |row| matches!(row, (Records(collection), Excluded(_)) if *collection == key.place().0),
+        )
 }
 
 /// Returns the names of the plugin record collections in the inventory.

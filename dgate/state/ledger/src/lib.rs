@@ -19,7 +19,7 @@
 //! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). A state
 //!   transition adds an event to an outbox in the rollout's record (`notifications.rs`). A thread
 //!   on the leader posts the event and removes it with another entry.
-//! - **A backup** reads a [`Moment`] and contains everything in the [`inventory`]. A restore is a
+//! - **A backup** reads a [`BackupSnapshot`] and contains everything in the [`inventory`]. A restore is a
 //!   change that carries the backup's identity (`plan/restore.rs`).
 //! - **A change carries its author's `Scope`** (`scope.rs`). The planner checks every planned
 //!   change against it, including deletions by an owner.
@@ -32,6 +32,7 @@
 mod admission;
 mod authors;
 mod backup_readers;
+mod backup_snapshot;
 mod change;
 pub mod clock;
 mod collection_schema;
@@ -45,7 +46,6 @@ mod file;
 pub mod inventory;
 mod layout;
 mod migrate;
-mod moment;
 mod notifications;
 mod pages;
 pub mod pieces;
@@ -67,6 +67,7 @@ mod transfer;
 mod view;
 mod writes;
 
+pub use backup_snapshot::{BackupDocument, BackupSnapshot};
 pub use change::Part;
 pub use change::{Applied, Change, ChangeSet, Op, Options};
 pub use command::{Command, DeliveryReceipt, RolloutCommand};
@@ -74,12 +75,11 @@ pub use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
 pub use entry::Entry;
 pub use error::{BackupError, LedgerError, Unreadable};
 pub use file::{DeclarationHistory, FileDeclarations, FormerFile, LastFileChange};
-pub use moment::{HeldDocument, Moment};
 pub use plan::{Planned, is_in_use, is_reference};
 pub use record::Codec;
 pub use referrers::{references, references_with, secrets};
 pub use rejection::Rejection;
-pub use releases::{NewValue, newest_value, plugins_of};
+pub use releases::{ReleaseRequirement, newest_value, plugins_of};
 pub use revisions::{AddedCredential, AddedCredentials, CredentialRemoval};
 pub use revisions::{Changed, Revision, RevisionPage};
 
@@ -90,8 +90,8 @@ pub use scope::Scope;
 use arc_swap::ArcSwap;
 use collection_schema::SchemaCache;
 use dgate_core::BoxFuture;
-use dgate_model::figures::Figures;
 use dgate_model::resource::{FileDigest, Key, KeyRing, Kind, State};
+use dgate_model::rollout_stats::RolloutStats;
 use dgate_store::{Batch, MemoryStore, Store, StoreError};
 use layout::{FORMAT, META, RESOURCES};
 use parking_lot::Mutex;
@@ -155,7 +155,7 @@ pub const CLUSTER_LOG: &[u8] = b"raft/log/";
 pub const CLUSTER_INSTALLING: &[u8] = b"raft/installing";
 
 /// Returns the encryption context for the command at `index` in the cluster log.
-pub fn cluster_log_place(index: u64) -> String {
+pub fn cluster_log_context(index: u64) -> String {
     format!("raft/log/{index}")
 }
 
@@ -185,13 +185,13 @@ pub trait Log: Send + Sync {
     fn has_state(&self) -> bool;
 
     /// Returns why this node no longer receives changes, if it is not a member of the active cluster.
-    fn why_excluded(&self) -> Option<String>;
+    fn exclusion_reason(&self) -> Option<String>;
 
     /// Returns whether this node is the leader, or `None` if it knows of no leader with a quorum.
     fn leadership(&self) -> Option<bool>;
 
     /// Whether all members can apply entries of this kind.
-    fn all_know(&self, kind: char) -> bool;
+    fn all_members_support(&self, kind: char) -> bool;
 
     /// Checks that all members support the plugins and fields that an entry uses. This call blocks.
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection>;
@@ -200,7 +200,7 @@ pub trait Log: Send + Sync {
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection>;
 
     /// Fetches the other nodes' rollout statistics, keyed by rollout ID and round. This call blocks.
-    fn figures(&self) -> Vec<((u64, u64), Figures)>;
+    fn rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)>;
 }
 
 impl Ledger {
@@ -409,7 +409,7 @@ impl Ledger {
             let (head, sealed) = bytes.split_at(newline + 1);
             let sealed = String::from_utf8_lossy(sealed);
             if self.codec.is_old(&sealed) {
-                let context = cluster_log_place(u64::from_be_bytes(*index));
+                let context = cluster_log_context(u64::from_be_bytes(*index));
                 let text = self.codec.open(&context, &sealed)?;
                 let resealed = self.codec.seal(&context, &text);
                 batch.put(store_key, [head, resealed.as_bytes()].concat());

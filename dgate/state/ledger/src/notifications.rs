@@ -16,7 +16,7 @@ pub(super) fn queue_events(current: &State, mut planned: Planned) -> Result<Plan
         .rollouts()
         .values()
         .filter(|rollout| rollout.outbox.is_some() || rollout.settings.notify.is_some())
-        .filter(|rollout| before(rollout).is_none_or(|old| !old.has_state_of(rollout)))
+        .filter(|rollout| before(rollout).is_none_or(|old| !old.has_same_state(rollout)))
         .map(|rollout| Rollout::clone(rollout))
         .collect();
     for mut rollout in changed {

@@ -71,7 +71,7 @@ pub(super) struct Record {
 
 impl Record {
     /// Returns the resource's ownership.
-    pub(super) fn holder(&self) -> Ownership {
+    pub(super) fn ownership(&self) -> Ownership {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
 }
@@ -233,7 +233,7 @@ pub(super) struct DocumentHead {
 
 impl DocumentHead {
     /// Returns the document's ownership.
-    pub(super) fn holder(&self) -> Ownership {
+    pub(super) fn ownership(&self) -> Ownership {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
 

@@ -47,7 +47,7 @@ const NEW_PLACEHOLDERS: [&str; 22] = [
 ];
 
 /// A value that older releases do not support.
-pub struct NewValue {
+pub struct ReleaseRequirement {
     /// The tag that a node must support to read the value.
     pub kind: char,
     /// A description of the value and its resource, for error messages.
@@ -55,15 +55,15 @@ pub struct NewValue {
 }
 
 /// Checks for a resource kind that older releases lack. A release without streams cannot even parse the deletion of one.
-pub(super) fn new_kind(key: &Key) -> Option<NewValue> {
-    (key.kind == Kind::Stream).then(|| NewValue {
+pub(super) fn new_kind(key: &Key) -> Option<ReleaseRequirement> {
+    (key.kind == Kind::Stream).then(|| ReleaseRequirement {
         kind: FORMAT_4,
         description: format!("streams, such as `{}`", key.path()),
     })
 }
 
 /// Returns the value in a resource that requires the most recent release.
-pub fn newest_value(spec: &Spec) -> Option<NewValue> {
+pub fn newest_value(spec: &Spec) -> Option<ReleaseRequirement> {
     let (kind, value) = if let Some(value) = new_in_3_2(spec) {
         (RELEASE_3_2, value)
     } else if let Some(value) = new_in_format_4(spec) {
@@ -74,7 +74,7 @@ pub fn newest_value(spec: &Spec) -> Option<NewValue> {
         return new_kind(&spec.key());
     };
     let description = format!("{value} in {}", spec.key());
-    Some(NewValue { kind, description })
+    Some(ReleaseRequirement { kind, description })
 }
 
 fn new_in_3_2(spec: &Spec) -> Option<String> {

@@ -32,7 +32,7 @@ pub struct Scope(pub Vec<Grant>);
 
 impl Scope {
     /// Checks that the author may access a key, even if the resource is missing or unchanged. Errors are complete messages.
-    pub fn may_name(&self, key: &Key) -> Result<(), String> {
+    pub fn may_access(&self, key: &Key) -> Result<(), String> {
         if self.0.iter().any(|grant| grant.covers(&key.namespace)) {
             Ok(())
         } else {
@@ -44,7 +44,7 @@ impl Scope {
 
     /// Checks that the author may access a resource of `owner`. The error omits the key, which the author may not know.
     pub(crate) fn check_owner_access(&self, owner: &str, key: &Key) -> Result<(), String> {
-        self.may_name(key).map_err(|_| {
+        self.may_access(key).map_err(|_| {
             format!(
                 "the owner `{owner}` has resources outside the namespaces that you may change (admin.auth): all teams \
                  share the names of owners, so choose another one"
@@ -77,7 +77,7 @@ impl Scope {
         before: Option<&Spec>,
         after: Option<&Spec>,
     ) -> Result<(), String> {
-        self.may_name(key)?;
+        self.may_access(key)?;
         let grants = self.strongest_grants(&key.namespace);
         let role = grants.first().map(|grant| grant.role);
         let is_unlimited = grants.iter().any(|grant| grant.namespaces.is_none());
@@ -179,7 +179,7 @@ fn local_paths(spec: &Spec) -> BTreeSet<(&'static str, String)> {
     };
     let mut paths = BTreeSet::new();
     for usage in plugins {
-        let files = plugin_files::named_by(&usage.name, &usage.config);
+        let files = plugin_files::referenced_by(&usage.name, &usage.config);
         paths.extend(files.iter().map(|file| (file.field, file.path.to_owned())));
         if usage.name == "files"
             && usage.config["listing"] == true

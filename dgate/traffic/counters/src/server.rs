@@ -190,7 +190,7 @@ impl Server {
         };
         // The server's message may quote the command, including the password.
         if error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH") {
-            return "the server refuses the login: check the user and the password in `counters.redis`".to_owned();
+            return "the server rejected the credentials: check the user and the password in `counters.redis`".to_owned();
         }
         let remedy = match error.code() {
             Some("READONLY") => "use the address of the primary",

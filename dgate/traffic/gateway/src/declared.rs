@@ -2,7 +2,7 @@
 
 use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_model::StartError;
-use dgate_model::config::{ConfigError, Diagnostic, Files, Node, Problem, place_in};
+use dgate_model::config::{ConfigError, Diagnostic, Files, Node, Problem, position_in_file};
 use dgate_model::resource::read_bundle;
 use dgate_snapshot::Globals;
 use std::path::Path;
@@ -48,7 +48,7 @@ impl DeclaredBundle<'_> {
                 found.detail.clone_from(&within.detail);
             } else if let Some(node) = node
                 && let Some(value) = node.as_str()
-                && let Some(span) = place_in(text, node.span, value, within.span)
+                && let Some(span) = position_in_file(text, node.span, value, within.span)
             {
                 found.span = Some(span);
                 found.detail.clone_from(&within.detail);

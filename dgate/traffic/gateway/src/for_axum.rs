@@ -5,7 +5,7 @@ use super::settings::Settings;
 use super::{ResponseFuture, begin_access_record, ingress, trailers};
 use dgate_core::error::catch_panic;
 use dgate_core::internal::exchange::NestPrefix;
-use dgate_core::internal::placeholder::keep_sent_uri;
+use dgate_core::internal::placeholder::record_original_uri;
 use dgate_core::layer::rewrite::StripPrefixLayer;
 use dgate_core::layer::trace;
 use dgate_core::pipeline::Inner;
@@ -105,7 +105,7 @@ impl Adapter {
             return stack;
         }
         // A cache in the stack uses the original URI to distinguish prefixes.
-        keep_sent_uri(ctx, req.uri());
+        record_original_uri(ctx, req.uri());
         mark_reported(req, &prefix.0);
         Pipeline::new(StripPrefixLayer::new(&prefix.0).layer(stack))
     }

@@ -1,6 +1,6 @@
 //! Looks up the location and autonomous system of client IP addresses in the MaxMind databases listed in `proxy.geoip_file`.
 
-use dgate_core::internal::placeholder::Locate;
+use dgate_core::internal::placeholder::GeoLocator;
 use dgate_model::config::{Config, ConfigError};
 use maxminddb::{PathElement, Reader};
 use serde::de::DeserializeOwned;
@@ -51,7 +51,7 @@ impl Geoip {
 }
 
 // MaxMind and DB-IP nest their fields. IPinfo and ip-location-db have flat records.
-impl Locate for Geoip {
+impl GeoLocator for Geoip {
     fn country(&self, ip: IpAddr) -> Option<String> {
         use PathElement::Key;
         self.field(

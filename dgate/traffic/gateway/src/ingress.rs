@@ -4,8 +4,8 @@
 
 use super::Settings;
 use super::origin::{
-    FOR, HOST, PORT, PROTO, REAL_IP, is_misspelt, is_origin_header, is_same_origin,
-    is_shadow_header, is_spelling_of, normalize_scheme, port_of, reported_address,
+    FOR, HOST, PORT, PROTO, REAL_IP, has_nonstandard_separator, is_origin_header, is_same_origin,
+    is_shadow_header, is_variant_of, normalize_scheme, port_of, reported_address,
 };
 use super::{client_ip, debug_token, trailers};
 use bytes::Bytes;
@@ -63,7 +63,7 @@ pub(super) fn identify_client(
             client.ip_headers = Some(names.clone());
         } else {
             drop_all(headers, |name| {
-                names.iter().any(|known| is_spelling_of(name, known))
+                names.iter().any(|known| is_variant_of(name, known))
             });
         }
         if let Some(name) = client_ip::first_present(headers, names) {
@@ -127,7 +127,7 @@ impl PresentHeaders {
             present.origin_header |= *name == header::ORIGIN;
             if is_origin_header(name) {
                 present.origin = true;
-                present.forged_origin |= !is_trusted || is_misspelt(name);
+                present.forged_origin |= !is_trusted || has_nonstandard_separator(name);
             }
             present.reserved |= claims_identity(name) || is_for_gateway(name);
         }
@@ -145,7 +145,7 @@ fn remove_disallowed(headers: &mut HeaderMap, present: &PresentHeaders, is_trust
     }
     if present.forged_origin {
         drop_all(headers, |name| {
-            is_origin_header(name) && (!is_trusted || is_misspelt(name))
+            is_origin_header(name) && (!is_trusted || has_nonstandard_separator(name))
         });
     }
     // Even trusted proxies may not set these headers, so upstreams can rely on them coming from the

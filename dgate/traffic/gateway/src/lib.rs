@@ -310,7 +310,7 @@ impl Future for ResponseFuture {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         if let Some(record) = &this.record {
-            record.exchange().notice_closed_client();
+            record.exchange().detect_client_close();
         }
         let result = match &mut this.work {
             Ok(work) => match catch_panic(|| work.as_mut().poll(cx)) {
@@ -346,7 +346,7 @@ impl DataPlane {
         alt_svc::set(ctx, response.headers_mut());
         self.settings.load().set_response_headers(ctx, response);
         // Added last, so that timings are never cached and no setting can make them cacheable.
-        ctx.show_timings(response.headers_mut());
+        ctx.add_server_timing(response.headers_mut());
     }
 
     /// Rejects an invalid request. `has_connection` is false for requests created by the

@@ -1,7 +1,9 @@
 //! Parses the `X-Forwarded-*` and `Forwarded` headers, which describe the scheme, host and port that the client originally requested.
 
 use dgate_core::exchange::PublicAddress;
-pub(super) use dgate_core::internal::exchange::{is_misspelt, is_origin_header, is_spelling_of};
+pub(super) use dgate_core::internal::exchange::{
+    has_nonstandard_separator, is_origin_header, is_variant_of,
+};
 use http::header::{FORWARDED, ORIGIN};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -14,7 +16,7 @@ pub(super) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Returns whether a header is `X-DGate-Shadow` in any spelling. Upstreams may skip side effects when it is present.
 pub(super) fn is_shadow_header(name: &HeaderName) -> bool {
-    is_spelling_of(name, "x-dgate-shadow")
+    is_variant_of(name, "x-dgate-shadow")
 }
 
 /// Normalises the scheme from a trusted proxy to `http` or `https` in [`PROTO`], as applications expect it. Returns
@@ -146,8 +148,10 @@ mod tests {
             let header = HeaderName::from_static(name);
             assert_eq!(is_origin_header(&header), expected, "{name}");
         }
-        assert!(is_misspelt(&HeaderName::from_static("x-real_ip")));
-        assert!(!is_misspelt(&REAL_IP));
+        assert!(has_nonstandard_separator(&HeaderName::from_static(
+            "x-real_ip"
+        )));
+        assert!(!has_nonstandard_separator(&REAL_IP));
     }
 
     #[test]

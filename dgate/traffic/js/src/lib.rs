@@ -42,7 +42,7 @@
 //! request runs in a call owned by the engine.
 //!
 //! In a module with sockets, that call also owns the sockets and timers (`engine/vm/long_lived.rs`), and a task polls them
-//! until the engine closes (`invocation/io_task.rs`, `engine/lasting.rs`).
+//! until the engine closes (`invocation/io_task.rs`, `engine/resources.rs`).
 //!
 //! # Threads and limits
 //!
@@ -78,7 +78,7 @@ mod tests;
 
 // Needed by `dgate-snapshot`.
 #[doc(hidden)]
-pub use assets::Detour;
+pub use assets::AssetAlias;
 pub use bridge::coding::decoded;
 #[cfg(dgate_fuzz)]
 pub use builtins::fuzz;

@@ -69,7 +69,7 @@ pub mod streams;
 mod table;
 pub mod upstream;
 
-pub use access::Openings;
+pub use access::ExposureFindings;
 #[cfg(feature = "tls")]
 pub use certificates::Session;
 pub use compile::{AdminRoute, CandidateError, Matching, PluginSchemas, Preloaded};
@@ -87,7 +87,7 @@ use consumers::LatestInfo;
 use dgate_core::consumer::Consumers;
 use dgate_core::exchange::{Params, RouteInfo};
 use dgate_core::hook::Handlers;
-use dgate_core::internal::placeholder::{keep_sent_uri, spell_parameter};
+use dgate_core::internal::placeholder::{record_original_uri, record_raw_parameter};
 use dgate_core::log_limit::NamespaceRateLimit;
 use dgate_core::plugin::Plugged;
 use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
@@ -135,7 +135,7 @@ pub struct Snapshot {
     /// Whether the application has layers around the router, which may set the consumer.
     has_app_layers: bool,
     /// The authentication bypasses, computed on first use.
-    bypasses: OnceLock<Openings>,
+    bypasses: OnceLock<ExposureFindings>,
 }
 
 /// The namespace that serves a host, together with the matching domain's access rules.
@@ -521,7 +521,7 @@ impl Site {
                     None => path::as_sent(sent, &normal, text),
                     Some(_) => None,
                 };
-                spell_parameter(ctx, name, written.unwrap_or(text));
+                record_raw_parameter(ctx, name, written.unwrap_or(text));
             }
         }
         ctx.note_pattern(&route.info, found.pattern());
@@ -593,7 +593,7 @@ impl Site {
 impl CompiledRoute {
     /// Replaces the request's path with the path that hooks see, and saves the original URI.
     fn replace_path(&self, ctx: &Exchange, req: &mut Request, path: &str) {
-        keep_sent_uri(ctx, req.uri());
+        record_original_uri(ctx, req.uri());
         let text = match req.uri().query() {
             None => path.to_owned(),
             Some("") if self.info.internals.normalizes_path => path.to_owned(),

@@ -4,7 +4,7 @@
 use super::order::PluginLayer;
 use dgate_core::hook::Handlers;
 use dgate_core::internal::hook::with_whole_responses;
-use dgate_core::internal::placeholder::Reads;
+use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::internal::plugin::Declarations;
 use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::trailing_slash_redirect;
@@ -25,7 +25,7 @@ pub(super) struct OuterLayers {
     /// The plugins that serve paths of their own.
     serving: Vec<Arc<Declarations>>,
     /// The parts of the original request that placeholders read.
-    pub(super) reads: Reads,
+    pub(super) reads: RequestParts,
     pub(super) ping: Option<PingLayer>,
 }
 

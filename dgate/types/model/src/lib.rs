@@ -14,7 +14,7 @@
 //! - `config/joined` merges the files and overlays given on the command line, and then substitutes
 //!   variables. Lines are numbered across all files, so a position also identifies the file.
 //!   Documents remain JSON strings to save memory.
-//! - `problem`, `figures` and `tls` are types that crates exchange without depending on each other.
+//! - `problem`, `rollout_stats` and `tls` are types that crates exchange without depending on each other.
 
 #![allow(
     missing_docs,
@@ -23,10 +23,10 @@
 
 pub mod blocking;
 pub mod config;
-pub mod figures;
 pub mod input;
 pub mod problem;
 pub mod resource;
+pub mod rollout_stats;
 pub mod site;
 mod start_error;
 pub mod tls;

@@ -58,10 +58,10 @@ pub struct Warning {
 
 /// An access audit finding: a way for unauthenticated clients to bypass access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Opening {
+pub struct AccessFinding {
     /// The public route or stream, and the warning message.
     pub warning: Warning,
-    /// [`Self::SIDE_DOOR`] or [`Self::OPENED`].
+    /// [`Self::AUTH_BYPASS`] or [`Self::OPENED`].
     pub code: &'static str,
     /// The protected route, plugin or module that is bypassed. A route in another namespace is written as `NAMESPACE/NAME`.
     pub around: String,
@@ -71,9 +71,9 @@ pub struct Opening {
     pub url: Option<String>,
 }
 
-impl Opening {
+impl AccessFinding {
     /// An authentication bypass: a public route reaches the same destination as a protected one. Reported for as long as it exists.
-    pub const SIDE_DOOR: &'static str = "side_door";
+    pub const AUTH_BYPASS: &'static str = "side_door";
     /// A change made a protected route public. Reported only for that change.
     pub const OPENED: &'static str = "opened";
 

@@ -2,7 +2,7 @@
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use serde_json::json;
 use std::cell::Cell;
@@ -13,11 +13,11 @@ async fn no_request_is_lost_while_the_backends_change() {
     let [a, b, c] = backends.each_ref().map(TestUpstream::url);
     let closed = ClosedPort::new();
     let dead = format!("http://{}", closed.addr());
-    let mut process = Place::new()
+    let mut process = TestDir::new()
         .program(env!("CARGO_BIN_EXE_discovery"))
-        .variable("LISTEN", "127.0.0.1:0")
+        .env("LISTEN", "127.0.0.1:0")
         .file("backends.json", &json!({&a: 1}).to_string())
-        .begin(&[]);
+        .spawn_serve(&[]);
     let line = process.wait_for_line("listening on");
     let addr = line.rsplit(' ').next().unwrap().parse().unwrap();
 
@@ -36,11 +36,11 @@ async fn no_request_is_lost_while_the_backends_change() {
             (json!({&a: 1, &b: 100}), "b"),
             (json!({&dead: 100, &c: 1}), "c"),
         ] {
-            process.place().write("backends.json", &list.to_string());
+            process.dir().write("backends.json", &list.to_string());
             let is_serving = async || get(addr, "/").await.json()["server"] == expected;
             poll_until(DEADLINE, expected, is_serving).await;
         }
-        process.place().write("backends.json", "{");
+        process.dir().write("backends.json", "{");
         for line in [
             "service discovery failed",
             &format!("{dead}: does not accept"),

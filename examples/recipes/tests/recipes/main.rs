@@ -7,7 +7,7 @@ mod without_sockets;
 
 use dgate_tests::client::{DEADLINE, get};
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
@@ -18,8 +18,8 @@ fn config(resources: Value) -> String {
     json!({"version": 1, "log": {"format": "json"}, "proxy": any_port, "admin": any_port, "resources": resources}).to_string()
 }
 
-fn example_dir(program: &str, resources: Value) -> Place {
-    Place::new()
+fn example_dir(program: &str, resources: Value) -> TestDir {
+    TestDir::new()
         .program(program)
         .file("dgate.yaml", &config(resources))
 }
@@ -37,7 +37,7 @@ async fn layers_apply_to_errors_and_signals_are_handled() {
 
     let upstream = TestUpstream::echo();
     process
-        .place()
+        .dir()
         .write("dgate.yaml", &config(proxy_to(upstream.url())));
     process.signal("HUP");
     process.wait_for_line("configuration file reloaded");
@@ -51,7 +51,7 @@ async fn layers_apply_to_errors_and_signals_are_handled() {
 async fn only_users_with_a_session_reach_the_upstream() {
     let upstream = TestUpstream::echo();
     let dir = example_dir(env!("CARGO_BIN_EXE_login"), proxy_to(upstream.url()));
-    let process = dir.variable("PASSWORD", "secret").serve(&[]);
+    let process = dir.env("PASSWORD", "secret").serve(&[]);
     let addr = process.addr();
     let log_in = async |password: &str| {
         let body = json!({"user": "ann", "password": password});
@@ -79,8 +79,8 @@ async fn only_users_with_a_session_reach_the_upstream() {
 async fn tenant_upstream_receives_a_valid_signature() {
     let upstream = TestUpstream::echo();
     let process = example_dir(env!("CARGO_BIN_EXE_signing"), json!({}))
-        .variable("SIGNING_KEY", "secret")
-        .variable("ACME_URL", &upstream.url())
+        .env("SIGNING_KEY", "secret")
+        .env("ACME_URL", &upstream.url())
         .serve(&[]);
     assert_eq!(get(process.addr(), "/tenants/other/x").await.status, 404);
     assert_eq!(get(process.addr(), "/tenants/acme/x?y").await.status, 200);
@@ -100,7 +100,7 @@ async fn tenant_upstream_receives_a_valid_signature() {
 async fn application_handlers_and_upstreams_share_a_listener() {
     let upstream = TestUpstream::echo();
     let dir = example_dir(env!("CARGO_BIN_EXE_handlers"), proxy_to(upstream.url()));
-    let process = dir.variable("LISTEN", "127.0.0.1:0").begin(&[]);
+    let process = dir.env("LISTEN", "127.0.0.1:0").spawn_serve(&[]);
     let line = process.wait_for_line("listening on");
     let addr = line.rsplit(' ').next().unwrap().parse().unwrap();
     assert_eq!(get(addr, "/healthz").await.text(), "ok\n");
@@ -116,7 +116,7 @@ async fn application_handlers_and_upstreams_share_a_listener() {
 }
 
 /// Prepares the `pool` example with a mock Redis server that counts commands and accepts only one connection.
-fn with_quota(requests: Value) -> Place {
+fn with_quota(requests: Value) -> TestDir {
     let redis = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = redis.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
@@ -128,12 +128,12 @@ fn with_quota(requests: Value) -> Place {
     let plugins = json!([{"name": "quota", "config": {"requests": requests}}, {"name": "mock"}]);
     let route = json!({"name": "all", "paths": ["/**"], "plugins": plugins});
     let resources = json!({"namespaces": [{"name": "default"}], "routes": [route]});
-    example_dir(env!("CARGO_BIN_EXE_pool"), resources).variable("REDIS", &address)
+    example_dir(env!("CARGO_BIN_EXE_pool"), resources).env("REDIS", &address)
 }
 
 #[tokio::test]
 async fn serve_and_dev_use_the_plugin_with_its_pool() {
-    for start in [Place::serve, Place::dev] {
+    for start in [TestDir::serve, TestDir::dev] {
         let process = start(with_quota(json!(2)), &[]);
         for status in [200, 200, 429] {
             assert_eq!(get(process.addr(), "/").await.status, status);

@@ -4,13 +4,13 @@ use super::apis::{SESSION, TOKEN};
 use super::{DnsFixture, PROVIDERS, variables};
 use crate::acme::dgate;
 use dgate_tests::client::get;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 const WRONG: &str = "a-token-that-was-revoked";
 
-fn check(dir: Place, hook: Value) -> (Option<i32>, String) {
+fn check(dir: TestDir, hook: Value) -> (Option<i32>, String) {
     let tls = json!({"listen": "127.0.0.1:0", "acme": {"dns_hook": hook}});
     let config = json!({"version": 1, "storage": {}, "proxy": {"tls": tls}});
     let output = dir
@@ -21,11 +21,11 @@ fn check(dir: Place, hook: Value) -> (Option<i32>, String) {
 
 #[test]
 fn a_name_is_a_provider_unless_it_is_a_program() {
-    let with_token = Place::new().variable("CLOUDFLARE_DNS_API_TOKEN", TOKEN);
+    let with_token = TestDir::new().env("CLOUDFLARE_DNS_API_TOKEN", TOKEN);
     assert_eq!(check(with_token, json!("cloudflare")).0, Some(0));
-    let with_program = Place::new().file("cloudflare", "#!/bin/sh\n");
+    let with_program = TestDir::new().file("cloudflare", "#!/bin/sh\n");
     assert_eq!(check(with_program, json!("cloudflare")).0, Some(0));
-    assert_eq!(check(Place::new(), json!("./cloudflare")).0, Some(0));
+    assert_eq!(check(TestDir::new(), json!("./cloudflare")).0, Some(0));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn unusable_settings_say_what_to_do() {
             "the maximum is `30m`",
         ),
     ] {
-        let (code, said) = check(Place::new(), hook);
+        let (code, said) = check(TestDir::new(), hook);
         assert_eq!(code, Some(78), "{said}");
         assert!(said.contains(expected) && !said.contains(WRONG), "{said}");
     }
@@ -82,18 +82,18 @@ fn unusable_settings_say_what_to_do() {
 async fn the_environment_gives_the_credentials_and_a_reload_reads_their_file() {
     let mut hosted = DnsFixture::at("cloudflare").await;
     hosted.hook().as_object_mut().unwrap().remove("env");
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("dgate.yaml", &hosted.world.config.to_string())
         .file("key", WRONG)
-        .variable("CLOUDFLARE_BASE_URL", &format!("{}/", hosted.api.url()))
-        .variable("CLOUDFLARE_EMAIL", "ops@shop.test\n")
-        .variable("CF_API_KEY_FILE", "key");
+        .env("CLOUDFLARE_BASE_URL", &format!("{}/", hosted.api.url()))
+        .env("CLOUDFLARE_EMAIL", "ops@shop.test\n")
+        .env("CF_API_KEY_FILE", "key");
     hosted.world.process = Some(dir.serve(&[]));
     assert!(hosted.error().await.contains("403"));
     hosted
         .world
         .process()
-        .place()
+        .dir()
         .write("key", &format!("{TOKEN}\r\n"));
     hosted.world.process().signal("HUP");
     hosted.world.wait_for_certificate("a.shop.test").await;

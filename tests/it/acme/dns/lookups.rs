@@ -3,7 +3,7 @@
 use super::name_server::NameServer;
 use super::{CHALLENGE, DnsFixture, PROVIDERS};
 use crate::acme::pebble::problem;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use futures_util::future::join_all;
 use serde_json::json;
 use std::net::Ipv4Addr;
@@ -114,7 +114,7 @@ async fn waits_for_the_resolver_if_no_name_server_is_reachable() {
 #[tokio::test]
 async fn a_dead_resolver_is_skipped() {
     let mut hosted = DnsFixture::at("cloudflare").await;
-    let dead = Reserved::any();
+    let dead = ReservedPort::any();
     hosted.hook()["resolvers"] = json!([dead.addr(), hosted.resolver.addr]);
     hosted.alias(CHALLENGE, "shop.other.test").await;
     hosted.obtain().await;
@@ -122,7 +122,7 @@ async fn a_dead_resolver_is_skipped() {
 
 #[tokio::test]
 async fn a_network_that_hides_the_record_only_delays_the_order() {
-    let dead = Reserved::any();
+    let dead = ReservedPort::any();
     for has_resolver in [true, false] {
         let mut hosted = DnsFixture::at("cloudflare").await;
         hosted.resolver.zone().lag = usize::MAX;

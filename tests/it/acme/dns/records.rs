@@ -4,7 +4,7 @@ use super::apis::aws_error;
 use super::{CHALLENGE, DnsFixture, PROVIDERS};
 use crate::acme::wait_for_certificate;
 use dgate_tests::client::{DEADLINE, poll_until};
-use dgate_tests::process::{Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort};
 use futures_util::future::join_all;
 use serde_json::json;
 
@@ -155,8 +155,8 @@ async fn a_reload_during_the_wait_removes_the_record() {
 #[tokio::test]
 async fn one_node_of_a_cluster_sets_the_record() {
     let mut hosted = DnsFixture::at("digitalocean").await;
-    let ports = [(); 3].map(|()| Reserved::any());
-    let [leader_port, follower_port, follower_tls] = ports.each_ref().map(Reserved::addr);
+    let ports = [(); 3].map(|()| ReservedPort::any());
+    let [leader_port, follower_port, follower_tls] = ports.each_ref().map(ReservedPort::addr);
     let secret = "a secret of the test cluster";
     let mut follower = hosted.world.config.clone();
     follower["node"] = json!({"id": 2});

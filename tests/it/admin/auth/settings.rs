@@ -5,7 +5,7 @@ use std::path::Path;
 
 use dgate::config::{ConfigError, Environment, Node, check};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
 use super::{KEY, SECRET};
@@ -103,7 +103,7 @@ fn check_and_serve_reject_invalid_public_keys() {
         "version": 1,
         "admin": {"auth": {"type": "jwt", "algorithm": "RS256", "public_key": pem}},
     });
-    let dir = Place::new().file("dgate.json", &config.to_string());
+    let dir = TestDir::new().file("dgate.json", &config.to_string());
     for command in [&["serve"][..], &["check", "dgate.json"]] {
         let output = dir.run(command);
         assert_eq!(output.code, Some(78), "{output:?}");
@@ -162,7 +162,7 @@ async fn reload_keeps_authentication_on_public_addresses() {
         .to_string()
     };
     let key = json!({"type": "key", "keys": [{"name": "ci", "key": KEY}]});
-    let dir = Place::new().file("dgate.json", &config("0.0.0.0:0", key));
+    let dir = TestDir::new().file("dgate.json", &config("0.0.0.0:0", key));
     let process = dir.serve(&[]);
     let admin = SocketAddr::from(([127, 0, 0, 1], process.admin_addr().port()));
     let ask = async || {
@@ -173,7 +173,7 @@ async fn reload_keeps_authentication_on_public_addresses() {
     assert_eq!(ask().await, 401);
     // The file is valid, but the listener does not change until a restart.
     let open = config("127.0.0.1:0", json!({"type": "none"}));
-    process.place().write("dgate.json", &open);
+    process.dir().write("dgate.json", &open);
     process.signal("HUP");
     process.wait_for_line("need authentication");
     assert_eq!(ask().await, 401);

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use rcgen::KeyPair;
 use serde_json::json;
 
@@ -17,7 +17,7 @@ fn accepts_only_https_with_tls() {
         "proxy": {"listen": "127.0.0.1:0"},
         "admin": {"listen": "127.0.0.1:0", "tls": {"cert_file": "c.pem", "key_file": "k.pem"}},
     });
-    let process = Place::new()
+    let process = TestDir::new()
         .file("c.pem", &cert)
         .file("k.pem", &key.serialize_pem())
         .file("dgate.json", &config.to_string())

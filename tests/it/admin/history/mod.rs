@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use dgate_tests::client::{DEADLINE, Reply};
 use dgate_tests::fixtures::route;
 use dgate_tests::gateway::call;
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use serde_json::{Value, json};
 
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
@@ -88,8 +88,8 @@ impl Site {
         self.read(OPS, &format!("service/{namespace}/api")).await["tags"].take()
     }
 
-    fn commands(&self, key: &str) -> Place {
-        client(&self.0).variable("DGATE_ADMIN_KEY", key)
+    fn commands(&self, key: &str) -> TestDir {
+        client(&self.0).env("DGATE_ADMIN_KEY", key)
     }
 
     /// Opens a stream, and returns the status too. With HTTP/1.0, the body has no chunks.

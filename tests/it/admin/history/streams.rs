@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use jsonwebtoken::{EncodingKey, Header, encode};
 
 use super::*;
@@ -139,12 +139,12 @@ impl Drop for Following {
 async fn the_command_follows_across_restarts_and_ends_when_its_key_is_removed() {
     let mut config = config();
     config["storage"] = json!({"path": "data"});
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     config["admin"]["listen"] = json!(port.addr());
     let site = Site(Process::start(config.clone()));
     let address = site.0.admin_addr().to_string();
     let commands = site.commands(GUEST);
-    let restart = |dir: Place| Site(dir.variable("DGATE_ADMIN__LISTEN", &address).serve(&[]));
+    let restart = |dir: TestDir| Site(dir.env("DGATE_ADMIN__LISTEN", &address).serve(&[]));
     let args = ["revisions", "--follow", "-n", "1", "-o", "json"];
     let mut child = commands.spawn(&args, Stdio::piped());
     let stdout = BufReader::new(child.stdout.take().unwrap());
@@ -159,10 +159,7 @@ async fn the_command_follows_across_restarts_and_ends_when_its_key_is_removed() 
     // A new history reaches the same number before the command connects again.
     let dir = site.0.kill();
     std::fs::remove_dir_all(dir.path().join("data")).unwrap();
-    let elsewhere = Site(
-        dir.variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-            .serve(&[]),
-    );
+    let elsewhere = Site(dir.env("DGATE_ADMIN__LISTEN", "127.0.0.1:0").serve(&[]));
     elsewhere.tag("shop", "anew").await;
     let site = restart(elsewhere.0.kill());
     assert_eq!(following.next()["id"], 1);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::client::{assert_exit_code, assert_succeeds, client, json_output};
 use dgate_tests::fixtures::{route, with_fields};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 const RUN: [&str; 4] = ["-f", "web.json", "--owner", "web"];
 const FIX: [&str; 5] = ["plugin", "add", "route", "shop/export", "key-auth"];
@@ -32,8 +32,8 @@ impl Teams {
         teams
     }
 
-    fn terminal(&self, who: &str) -> Place {
-        client(&self.0).variable("DGATE_ADMIN_KEY", &key(who))
+    fn terminal(&self, who: &str) -> TestDir {
+        client(&self.0).env("DGATE_ADMIN_KEY", &key(who))
     }
 
     /// Returns the warnings of a command of `ops`.
@@ -52,7 +52,7 @@ fn the_author_of_a_fix_is_warned_and_the_run_names_the_fix() {
     let teams = Teams::after_a_run(json!({}));
     let message = teams.by_hand(&FIX);
     assert!(
-        message.contains("belongs to `web`, whose next run reverts"),
+        message.contains("belongs to `web`, so the next apply will revert"),
         "{message}"
     );
     let line =

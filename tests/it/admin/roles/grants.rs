@@ -2,7 +2,7 @@
 
 use super::{Teams, config, key, keys};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::{Value, json};
 
@@ -129,7 +129,7 @@ fn check_refuses_entries_that_would_allow_more_than_they_say() {
         ),
     ] {
         let text = format!("version: 1\nadmin:\n  auth: {auth}\n");
-        let output = Place::new()
+        let output = TestDir::new()
             .file("dgate.yaml", &text)
             .run(&["check", "dgate.yaml"]);
         assert_eq!(output.code, Some(78), "{auth}: {output:?}");

@@ -2,8 +2,8 @@
 
 use super::{Teams, config, key, keys};
 use data_encoding::BASE64URL_NOPAD;
-use dgate_tests::client::{Conn, DEADLINE, Reply, ask, poll_until};
-use dgate_tests::process::{CommandOutput, Place, Process};
+use dgate_tests::client::{Conn, DEADLINE, Reply, poll_until, send_raw};
+use dgate_tests::process::{CommandOutput, Process, TestDir};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -34,9 +34,9 @@ fn jwt(url: &str) -> Value {
 }
 
 async fn logs_at(admin: SocketAddr, args: &[&str]) -> CommandOutput {
-    let dir = Place::new()
-        .variable("DGATE_ADMIN_API", &format!("http://{admin}"))
-        .variable("DGATE_ADMIN_KEY", &key("ops"));
+    let dir = TestDir::new()
+        .env("DGATE_ADMIN_API", &format!("http://{admin}"))
+        .env("DGATE_ADMIN_KEY", &key("ops"));
     let args: Vec<String> = ["logs"]
         .iter()
         .chain(args)
@@ -61,7 +61,7 @@ impl Teams {
 
     async fn visit_with(&self, team: &str, headers: &str) -> Reply {
         let request = format!("GET /{team} HTTP/1.1\r\nHost: {team}.test\r\n{headers}\r\n");
-        ask(self.0.addr(), request).await
+        send_raw(self.0.addr(), request).await
     }
 
     /// Waits until the log of `who` has a text, and returns the log.
@@ -132,7 +132,7 @@ async fn a_team_reads_the_requests_that_end_before_the_router() {
         "GET /?{} HTTP/1.1\r\nHost: shop.test\r\n\r\n",
         "a".repeat(20_000)
     );
-    assert_eq!(ask(teams.0.addr(), long).await.status, 414);
+    assert_eq!(send_raw(teams.0.addr(), long).await.status, 414);
     let redirect = json!({"redirect_https": true});
     teams
         .assert_allowed("ops", "PATCH domain/shop/app", redirect)

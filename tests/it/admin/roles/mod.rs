@@ -13,7 +13,7 @@ mod table;
 mod trace;
 mod writes;
 
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -114,7 +114,7 @@ impl Teams {
 
     async fn visit(&self, team: &str) -> String {
         let request = format!("GET /{team} HTTP/1.1\r\nHost: {team}.test\r\n\r\n");
-        ask(self.0.addr(), request).await.text()
+        send_raw(self.0.addr(), request).await.text()
     }
 
     /// Starts a rollout of a team's module.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::telemetry::live::Tracing;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
 #[tokio::test]
@@ -14,7 +14,7 @@ async fn a_team_traces_only_its_own_requests_and_is_audited() {
     let teams = Teams(Process::start(config));
     let [mut shop, mut ops] = ["shop", "ops"].map(|who| {
         Tracing::start_in(
-            Place::new().variable("DGATE_ADMIN_KEY", &key(who)),
+            TestDir::new().env("DGATE_ADMIN_KEY", &key(who)),
             &teams.0,
             &[],
         )

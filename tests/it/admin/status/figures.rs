@@ -79,7 +79,7 @@ async fn they_agree_with_the_figures_of_a_rollout() {
 
 #[tokio::test]
 async fn a_response_that_breaks_off_is_an_error_and_a_client_that_leaves_is_none() {
-    let broken = RawUpstream::answering("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npart");
+    let broken = RawUpstream::with_response("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npart");
     let silent = RawUpstream::silent();
     let process = Process::start(json!({"resources": proxy_to(silent.url())}));
     let mut conn = Conn::open(process.addr()).await;

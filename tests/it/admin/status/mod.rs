@@ -8,7 +8,7 @@ mod progress;
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use http::Response;
 use serde_json::{Value, json};
@@ -279,7 +279,7 @@ async fn rollouts_are_listed_until_they_end_and_a_pause_on_request_is_no_problem
 #[test]
 fn another_server_is_not_healthy() {
     let server = TestUpstream::echo();
-    let dir = Place::new().variable("DGATE_ADMIN_API", &server.url());
+    let dir = TestDir::new().env("DGATE_ADMIN_API", &server.url());
     assert_fails(&dir, &["status", "--exit-code"], 1, &[]);
 }
 

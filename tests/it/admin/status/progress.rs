@@ -5,7 +5,7 @@ use super::{admin, status_by_path_upstream};
 use crate::client::client;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{Place, Process, binary};
+use dgate_tests::process::{Process, TestDir, binary};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http::Response;
 use serde_json::json;
@@ -25,7 +25,7 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn run(dir: &Place, admin: &str, line: &str) -> Self {
+    fn run(dir: &TestDir, admin: &str, line: &str) -> Self {
         let mut child = Command::new("script")
             .args([
                 "-qec",
@@ -112,7 +112,7 @@ fn screen(written: &str) -> Vec<String> {
         .collect()
 }
 
-fn file(dir: &Place, name: &str) -> String {
+fn file(dir: &TestDir, name: &str) -> String {
     std::fs::read_to_string(dir.path().join(name)).unwrap()
 }
 
@@ -162,7 +162,7 @@ async fn an_export_shows_what_has_arrived_and_its_failure_gets_a_clean_line() {
             conn.close().await
         }
     });
-    let dir = Place::new();
+    let dir = TestDir::new();
     let export = Terminal::run(&dir, &server.url(), "$D export");
     export.shows(" s: 3 KiB received").await;
     go.notify_one();
@@ -198,7 +198,7 @@ async fn a_large_apply_counts_its_documents() {
     });
     let document = |id: u32| json!({"collection": "c", "id": id.to_string(), "data": id});
     let bundle = json!({"collections": [{"name": "c"}], "documents": (0..1500).map(document).collect::<Vec<_>>()});
-    let dir = Place::new().file("a.json", &bundle.to_string());
+    let dir = TestDir::new().file("a.json", &bundle.to_string());
     let apply = Terminal::run(&dir, &server.url(), "$D apply -f a.json");
     apply
         .shows("[##############......] 1000 of 1500 documents applied")
@@ -226,7 +226,7 @@ async fn adding_a_node_shows_how_far_it_has_caught_up() {
             response.body(body.to_string()).unwrap()
         }
     });
-    let dir = Place::new();
+    let dir = TestDir::new();
     let line = format!("$D cluster add 2 {} -q", server.addr());
     let add = Terminal::run(&dir, &server.url(), &line);
     add.shows("node 2 is catching up, with a lag of 250").await;
@@ -242,7 +242,7 @@ async fn a_watch_shows_its_progress_beside_records_and_not_beside_its_panel() {
     let changes = json!({"services": [{"name": "svc", "urls": [next.url()]}]});
     let rollout = json!({"changes": changes, "steps": ["50%"], "interval": "1h"});
     admin(&process, "POST", "rollout", Some(rollout)).await;
-    let dir = Place::new();
+    let dir = TestDir::new();
     let address = process.admin_addr().to_string();
     let panel = Terminal::run(&dir, &address, "$D rollout watch 1");
     let records = Terminal::run(&dir, &address, "$D rollout watch 1 -o json");

@@ -171,9 +171,9 @@ async fn a_gateway_with_documents_is_in_use_although_only_its_file_has_changed_i
 async fn an_empty_file_is_not_restored_in_silence() {
     let gateway = Process::start(json!({}));
     let admin = format!("http://{}", gateway.admin_addr());
-    let client = dgate_tests::process::Place::new()
+    let client = dgate_tests::process::TestDir::new()
         .file("gate.backup", "")
-        .variable("DGATE_ADMIN_API", &admin);
+        .env("DGATE_ADMIN_API", &admin);
     let applied = client.run(&["apply", "-f", "gate.backup"]);
     assert!(
         applied.stderr.contains("gate.backup is empty"),
@@ -234,7 +234,7 @@ async fn only_an_admin_reads_or_sets_the_key_and_the_owners() {
     let new = Process::start(json!({"admin": {"auth": {"type": "key", "keys": keys}}}));
     let user = |key| {
         operator(&new)
-            .variable("DGATE_ADMIN_KEY", key)
+            .env("DGATE_ADMIN_KEY", key)
             .file("backup", &backup)
     };
     let editor = user("the-key-of-the-editor");

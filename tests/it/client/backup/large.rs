@@ -23,7 +23,7 @@ async fn has(gateway: &Process, path: &str) -> bool {
 }
 
 /// A server that sends these responses in turn, as if it were a gateway.
-fn scripted(answers: Vec<(u16, Vec<u8>)>) -> (RawUpstream, Place) {
+fn scripted(answers: Vec<(u16, Vec<u8>)>) -> (RawUpstream, TestDir) {
     let answers = Arc::new(answers);
     let next = Arc::new(AtomicUsize::new(0));
     let server = RawUpstream::start(move |mut conn| {
@@ -42,8 +42,8 @@ fn scripted(answers: Vec<(u16, Vec<u8>)>) -> (RawUpstream, Place) {
             conn.close().await
         }
     });
-    let dir = Place::new().variable("DGATE_ADMIN_API", &server.url());
-    (server, dir.variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE))
+    let dir = TestDir::new().env("DGATE_ADMIN_API", &server.url());
+    (server, dir.env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE))
 }
 
 #[tokio::test]
@@ -57,14 +57,14 @@ async fn large_backups_are_streamed_verified_and_restored_in_parts() {
     .await;
     let owned = json!({"documents": [{"collection": "links", "id": "owned", "data": 0}]});
     admin_ok(&from, "POST", "apply?owner=shop", owned).await;
-    let dir = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let dir = client(&from).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
     let sealed = fs::read(dir.path().join("b.dgate")).unwrap();
     assert!(sealed.starts_with(b"dgate-backup.v2."));
 
     // Damage near the end is found before anything is written.
     let to = limited("2MiB");
-    let other = client(&to).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let other = client(&to).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     let file = other.path().join("b.dgate");
     let restore = ["apply", "-f", "b.dgate"];
     let cut = &sealed[..sealed.len() - 32];
@@ -115,7 +115,7 @@ async fn backups_in_one_piece_are_restored_in_parts_above_max_body() {
     let body = Some(json!({"passphrase": PASSPHRASE}));
     let sealed = call(from.admin_addr(), "POST", "/api/v1/backup", &[], body).await;
     let to = limited("32KiB");
-    let dir = client(&to).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let dir = client(&to).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     dir.write("b", &sealed.text());
     let diff = assert_succeeds(&dir, &["diff", "-f", "b"]);
     assert!(diff.contains("+ data: xxx") && diff.ends_with("… and 50 more documents\n"));

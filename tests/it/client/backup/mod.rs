@@ -65,8 +65,8 @@ async fn apply(gateway: &Process, bundle: Value) {
     assert_eq!(response.status, 200, "{}", response.text());
 }
 
-fn operator(gateway: &Process) -> Place {
-    client(gateway).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
+fn operator(gateway: &Process) -> TestDir {
+    client(gateway).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
 }
 
 fn back_up(gateway: &Process) -> String {
@@ -91,7 +91,7 @@ async fn admin_ok(gateway: &Process, method: &str, path: &str, body: Value) -> V
 async fn backup_restores_everything_into_an_empty_gateway() {
     let from = Process::start(json!({}));
     apply(&from, full_bundle()).await;
-    let dir = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let dir = client(&from).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     let done = assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
     assert!(done.starts_with("encrypted backup in b.dgate, "), "{done}");
     let path = dir.path().join("b.dgate");
@@ -255,12 +255,12 @@ async fn documents_above_max_body_come_only_from_a_backup() {
             .collect::<Vec<_>>()}),
     )
     .await;
-    let dir = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let dir = client(&from).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);
     let sealed = fs::read_to_string(dir.path().join("b.dgate")).unwrap();
     let to = Process::start(json!({"admin": {"max_body": "512KiB"}}));
     let other = client(&to)
-        .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
+        .env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
         .file("b.dgate", &sealed);
     let expected = ["more than admin.max_body: 524288", "DGATE_ADMIN__MAX_BODY"];
     let export = assert_succeeds(&dir, &["export", "-o", "json"]);
@@ -317,7 +317,7 @@ fn database_contains(dir: &Path, what: &str) -> bool {
 async fn rotates_a_key_with_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let config = persistent_config(dir.path());
-    let test_dir = Place::new().file("dgate.yaml", &config.to_string());
+    let test_dir = TestDir::new().file("dgate.yaml", &config.to_string());
     let rotate = ["storage", "rotate-key"];
     let finish = ["storage", "rotate-key", "--finish"];
     assert_fails(&test_dir, &rotate, 1, &["secret.key", "first start"]);
@@ -359,14 +359,14 @@ async fn rotates_a_key_with_a_restart() {
 
 #[test]
 fn does_not_rotate_keys_outside_the_key_file() {
-    let memory = Place::new().file("dgate.yaml", "version: 1\n");
+    let memory = TestDir::new().file("dgate.yaml", "version: 1\n");
     assert_fails(
         &memory,
         &["storage", "rotate-key"],
         1,
         &["has no `storage`"],
     );
-    let variable = Place::new().variable("DGATE_SECRET_KEY", "x");
+    let variable = TestDir::new().env("DGATE_SECRET_KEY", "x");
     assert_fails(
         &variable,
         &["storage", "rotate-key"],

@@ -46,7 +46,7 @@ fn a_mounted_config_map_is_read_once() {
 
 #[test]
 fn links_bring_each_file_once_and_a_broken_one_is_an_error() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "repo/z/shop.yaml",
             &format!("{SHOP}modules: [{{namespace: shop, name: m, source_file: m.js}}]"),
@@ -183,7 +183,7 @@ fn check_finds_errors_in_any_batch_of_documents() {
     let document = |id: usize| format!("  - {{collection: c, id: d{id}, data: {id}}}\n");
     let head = "namespaces: [{name: default}]\ncollections: [{name: c, schema: {type: integer}}]\ndocuments:\n";
     let text = head.to_owned() + &(0..1500).map(document).collect::<String>();
-    let dir = Place::new().file("a.yaml", &text);
+    let dir = TestDir::new().file("a.yaml", &text);
     assert_succeeds(&dir, &["check", "a.yaml"]);
     for (last, says) in [
         (
@@ -203,7 +203,7 @@ fn check_finds_errors_in_any_batch_of_documents() {
 
 #[test]
 fn a_configuration_file_beside_a_folder_gets_its_own_check() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("r/a.yaml", SHOP)
         .file("dgate.yaml", "version: 1");
     assert_succeeds(&dir, &["check", "dgate.yaml", "r"]);
@@ -285,7 +285,9 @@ fn check_finds_the_errors_of_a_later_yaml_document() {
         ),
     ] {
         let message = assert_exit_code(
-            Place::new().file("a.yaml", text).run(&["check", "a.yaml"]),
+            TestDir::new()
+                .file("a.yaml", text)
+                .run(&["check", "a.yaml"]),
             78,
         )
         .stderr;
@@ -296,5 +298,5 @@ fn check_finds_the_errors_of_a_later_yaml_document() {
 #[test]
 fn a_merge_key_can_have_the_tag_that_yq_writes() {
     let text = "x-a: &a {name: n}\nnamespaces:\n- !!merge <<: *a\n";
-    assert_succeeds(&Place::new().file("a.yaml", text), &["check", "a.yaml"]);
+    assert_succeeds(&TestDir::new().file("a.yaml", text), &["check", "a.yaml"]);
 }

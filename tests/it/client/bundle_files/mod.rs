@@ -6,7 +6,7 @@ mod secrets;
 mod variables;
 
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
 /// A namespace with a service.
@@ -30,7 +30,7 @@ fn cart_route_yaml(name: &str) -> String {
 }
 
 /// The keys that a command changes.
-fn changed_keys(dir: &Place, args: &[&str]) -> Vec<String> {
+fn changed_keys(dir: &TestDir, args: &[&str]) -> Vec<String> {
     let response = json_output(dir, args);
     let keys = response["changes"].as_array().unwrap().iter();
     let mut keys: Vec<_> = keys
@@ -40,13 +40,13 @@ fn changed_keys(dir: &Place, args: &[&str]) -> Vec<String> {
     keys
 }
 
-fn stored(dir: &Place, kind: &str, key: &str) -> Value {
+fn stored(dir: &TestDir, kind: &str, key: &str) -> Value {
     json_output(dir, &["get", kind, key])
 }
 
 /// Asserts that `check`, `diff` and `apply` reject the files with errors that contain every given fragment.
 #[track_caller]
-fn assert_all_reject(dir: &Place, args: &[&str], expected: &[&str]) {
+fn assert_all_reject(dir: &TestDir, args: &[&str], expected: &[&str]) {
     for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {
         let message = assert_exit_code(dir.run(&[command, args].concat()), 78).stderr;
         assert!(

@@ -7,7 +7,7 @@ fn overlays_merge_maps_replace_lists_and_remove_with_null() {
     let gateway = gateway();
     let base = SHOP.replace("http://127.0.0.1:9", "${ONLY_IN_STAGING}");
     let dir = client(&gateway)
-        .variable("TEAM", "shop")
+        .env("TEAM", "shop")
         .file("r/shop.yaml", &base)
         .file("r/one.yaml", "services: [{namespace: '${TEAM}', name: cart, urls: ['http://127.0.0.1:10'], timeouts: {request: 8s}}]")
         .file("two.json", r#"{"services": [{"namespace": "shop", "name": "cart", "tags": null, "timeouts": {"request": "9s"}}]}"#);

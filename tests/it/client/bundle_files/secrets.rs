@@ -3,7 +3,7 @@
 use super::*;
 
 /// All output of a diff that hides variables, as a table and as JSON.
-fn hidden(dir: &Place, code: i32) -> [String; 2] {
+fn hidden(dir: &TestDir, code: i32) -> [String; 2] {
     ["table", "json"].map(|form| {
         let args = [
             "diff",
@@ -25,10 +25,10 @@ fn a_diff_hides_the_new_and_the_old_value() {
     let file = |urls: &str| format!("services: [{{name: s, urls: {urls}}}]\n");
     let gone = "routes: [{name: gone, paths: ['/${TOKEN}'], service: s}]";
     let old = client(&gateway)
-        .variable("TOKEN", "old-token")
+        .env("TOKEN", "old-token")
         .file("a.yaml", &(file("['http://127.0.0.1:9/${TOKEN}']") + gone));
     assert_succeeds(&old, &["apply", "-f", "a.yaml"]);
-    let dir = client(&gateway).variable("TOKEN", "new-token");
+    let dir = client(&gateway).env("TOKEN", "new-token");
     // The value stays in its place, moves in its list, and gets the long form.
     for urls in [
         "['http://127.0.0.1:9/${TOKEN}']",
@@ -56,8 +56,8 @@ fn a_diff_hides_only_the_fields_with_variables() {
         )
     };
     let dir = client(&gateway)
-        .variable("X", "a")
-        .variable("ONE", "1")
+        .env("X", "a")
+        .env("ONE", "1")
         .file("a.yaml", &file("a1"));
     assert_succeeds(&dir, &["apply", "-f", "a.yaml"]);
     dir.write("a.yaml", &file("banana1"));
@@ -78,9 +78,7 @@ fn a_diff_hides_values_in_documents_and_errors() {
     let token = "s3cr3t\n".repeat(40);
     let documents =
         "collections: [{name: c}]\ndocuments: [{collection: c, id: a, data: {key: '${TOKEN}'}}]";
-    let dir = client(&gateway)
-        .variable("TOKEN", &token)
-        .variable("PIN", "k9z");
+    let dir = client(&gateway).env("TOKEN", &token).env("PIN", "k9z");
     for (text, code, name) in [
         (documents, 0, "${TOKEN}"),
         (
@@ -118,7 +116,7 @@ fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
             .file("cert.pem", &made.cert.pem())
     };
     // GitHub passes an empty text for a secret that it withholds.
-    let fork = files().variable("ANN", "");
+    let fork = files().env("ANN", "");
     for args in [&["check", "a.yaml"][..], &["diff", "-f", "a.yaml"]] {
         let message = assert_exit_code(fork.run(args), 0).stderr;
         let warnings = ["a.yaml:2:27: warning: `data`", "`DATA`", "`ANN`", "`TLS`"];
@@ -138,9 +136,9 @@ fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
         &["`DATA` is not set: ask ops", "`TLS`"],
     );
     let main = files()
-        .variable("DATA", "data")
-        .variable("ANN", "0123456789abcdef")
-        .variable("TLS", &made.signing_key.serialize_pem());
+        .env("DATA", "data")
+        .env("ANN", "0123456789abcdef")
+        .env("TLS", &made.signing_key.serialize_pem());
     assert_succeeds(&main, &["apply", "-f", "a.yaml"]);
     assert!(changed_keys(&fork, &["diff", "-f", "a.yaml"]).is_empty());
     fork.write(
@@ -154,8 +152,8 @@ fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
 fn a_diff_hides_values_in_errors_that_it_finds_itself() {
     let gateway = gateway();
     let dir = client(&gateway)
-        .variable("TOKEN", "s3cr3t-token")
-        .variable("PIN", "k9z")
+        .env("TOKEN", "s3cr3t-token")
+        .env("PIN", "k9z")
         .file("empty.yaml", "{}");
     let file = &["-f", "a.yaml"][..];
     for (text, args) in [
@@ -192,8 +190,8 @@ fn a_diff_hides_values_in_errors_that_it_finds_itself() {
 
 #[test]
 fn a_private_key_in_the_place_of_its_path_is_not_printed() {
-    let dir = Place::new()
-        .variable(
+    let dir = TestDir::new()
+        .env(
             "KEY",
             "-----BEGIN PRIVATE KEY-----\ns3cr3t\n-----END PRIVATE KEY-----",
         )
@@ -212,7 +210,7 @@ fn a_private_key_in_the_place_of_its_path_is_not_printed() {
 fn an_empty_field_does_not_open_the_admin_api() {
     for field in ["allow", "auth"] {
         let text = format!("version: 1\nadmin:\n  {field}:\n    # commented out\n");
-        let dir = Place::new().file("a.yaml", &text);
+        let dir = TestDir::new().file("a.yaml", &text);
         let message = assert_exit_code(dir.run(&["check", "a.yaml"]), 78).stderr;
         assert!(message.contains("this field is empty"), "{message}");
     }

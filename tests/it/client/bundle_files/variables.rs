@@ -102,8 +102,8 @@ fn a_text_that_probably_is_no_variable_gets_a_warning() {
     ];
     let tags = [&doubtful[..], &clear].concat();
     let bundle = json!({"namespaces": [{"name": "default", "tags": tags}]});
-    let dir = Place::new()
-        .variable("SET", "1")
+    let dir = TestDir::new()
+        .env("SET", "1")
         .file("a.json", &bundle.to_string());
     let message = assert_exit_code(dir.run(&["check", "a.json"]), 0).stderr;
     assert_eq!(
@@ -128,12 +128,12 @@ fn typed_resources() -> Value {
     })
 }
 
-fn with_values(dir: Place) -> Place {
-    dir.variable("AGENT", "007").variable("ON", "true")
+fn with_values(dir: TestDir) -> TestDir {
+    dir.env("AGENT", "007").env("ON", "true")
 }
 
 #[track_caller]
-fn assert_typed(dir: &Place) {
+fn assert_typed(dir: &TestDir) {
     let service = stored(dir, "service", "s");
     let route = stored(dir, "route", "r");
     assert_eq!(
@@ -186,7 +186,7 @@ fn the_configuration_file_has_numbers_at_the_start_and_after_a_reload() {
             "plugins": [{"name": "rate-limit", "config": {"limit": "${AGENT}"}}]},
         "resources": typed_resources(),
     });
-    let dir = with_values(Place::new()).file("dgate.yaml", &config.to_string());
+    let dir = with_values(TestDir::new()).file("dgate.yaml", &config.to_string());
     assert_succeeds(&dir, &["check", "dgate.yaml"]);
     let gateway = dir.serve(&[]);
     config["resources"]["routes"][0]["tags"] = json!(["new"]);
@@ -196,7 +196,7 @@ fn the_configuration_file_has_numbers_at_the_start_and_after_a_reload() {
         changed_keys(&dir, &["diff", "-c", "next.yaml"]),
         ["default/r"]
     );
-    gateway.place().write("dgate.yaml", &config.to_string());
+    gateway.dir().write("dgate.yaml", &config.to_string());
     assert_succeeds(&dir, &["reload", &gateway.id().to_string()]);
     assert_eq!(stored(&dir, "route", "r")["tags"], json!(["new"]));
     assert_typed(&dir);
@@ -229,12 +229,12 @@ fn plugins_of_a_program_get_numbers_too() {
     let file = Node::from_json(&json!({"version": 1, "resources": bundle}));
     let loaded = check("test".as_ref(), file, &Environment::default()).unwrap();
     let gateway = TestGateway::serving(DGate::builder().loaded(loaded).plugin::<Own>());
-    let dir = Place::new()
-        .variable(
+    let dir = TestDir::new()
+        .env(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
         )
-        .variable("SHARE", "0.25")
+        .env("SHARE", "0.25")
         .file("a.json", &bundle.to_string());
     let share = || stored(&dir, "namespace", "default")["plugins"][0]["config"]["share"].clone();
     assert_eq!(share(), 0.5);
@@ -249,7 +249,9 @@ fn braces_in_a_default_get_a_warning() {
     for (tag, count) in [("${A:-{x}}", 1), ("{${A:-${B:-x}}}", 0)] {
         let text = format!("namespaces: [{{name: n, tags: ['{tag}']}}]");
         let message = assert_exit_code(
-            Place::new().file("a.yaml", &text).run(&["check", "a.yaml"]),
+            TestDir::new()
+                .file("a.yaml", &text)
+                .run(&["check", "a.yaml"]),
             0,
         )
         .stderr;

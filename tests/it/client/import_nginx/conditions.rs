@@ -1,7 +1,7 @@
 //! `if` and `map` on cookies, the query, the referer and the client address.
 
 use super::serving::assert_outcomes;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 #[tokio::test]
 async fn the_first_cookie_with_the_name_decides() {
@@ -22,7 +22,7 @@ async fn the_first_cookie_with_the_name_decides() {
         ("GET a.test/version Cookie: beta=yes", "200 new"),
         ("GET a.test/version Cookie: beta=no; a=y", "200 old"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn the_query_is_tested_as_it_was_sent() {
         ("POST a.test/flags?a=1", "403"),
         ("GET a.test/flags?a=1", "200 in"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn request_uri_has_the_path_and_the_query() {
         ("GET a.test/a/WP-admin", "403"),
         ("GET a.test/a?file=.env", "403"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn only_valid_referers_pass() {
         ("GET a.test/strict", "403"),
         ("GET a.test/strict Referer: hidden", "403"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn a_variable_that_only_another_server_sets_is_empty() {
     let site = "server { server_name b.test; set $domain a.test; if ($domain = $host) { return 403; } return 200 b; }
         server { server_name a.test; if ($host = $domain) { return 301 https://a.test/; } return 404; }";
     let cases = [("GET a.test/", "404"), ("GET b.test/", "200 b")];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn addresses_match_expressions_and_are_exempt_from_limits() {
         ("GET a.test/limited", "/limited"),
         ("GET a.test/limited", "/limited"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn the_value_of_a_map_can_come_from_another_map() {
         ("GET a.test/?a=b", "301 /f/new?a=b&single=true"),
         ("GET a.test/?st=1", "301 /f?st=1"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -151,6 +151,6 @@ async fn a_table_above_the_limit_blocks_its_site_only_if_it_restricts_access() {
             server {{ if ($moved) {{ return {action}; }} location / {{ proxy_pass http://UPSTREAM; }} }}"
         );
         let cases = [("GET a.test/old/2", moved), ("GET a.test/other", other)];
-        assert_outcomes(Place::new(), &site, &cases).await;
+        assert_outcomes(TestDir::new(), &site, &cases).await;
     }
 }

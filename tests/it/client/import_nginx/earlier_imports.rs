@@ -2,8 +2,8 @@
 
 use super::Imported;
 use crate::tables::assert_diagnostics;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 const EARLIER_IMPORT: &str = r#"
@@ -39,7 +39,7 @@ async fn the_settings_of_an_earlier_import_keep_working() {
         config: json!({}),
         notes: String::new(),
     };
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("www/a/index.html", &"a".repeat(200))
         .file("www/a/index.html.gz", "packed");
     let gateway = earlier.serve(dir);
@@ -55,7 +55,7 @@ async fn the_settings_of_an_earlier_import_keep_working() {
         let head = format!(
             "{request} HTTP/1.1\r\nHost: a.test:1\r\nVia: 1.1 cdn\r\nAccept-Encoding: gzip\r\n\r\n"
         );
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         assert_eq!(reply.header(name), expected, "{request}");
         assert!(reply.status != 200 || reply.header("expires").is_some());
     }

@@ -2,8 +2,8 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 
 /// A case has `METHOD target`, and the status followed by the body. The upstream responds with the target that it gets,
@@ -20,14 +20,14 @@ async fn assert_bodies(site: &str, cases: &[(&str, &str)]) {
     let site = site
         .replace("UPSTREAM", &upstream.addr().to_string())
         .replace("CLOSED", &closed.addr().to_string());
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("site.conf", &format!("server {{ root www; {site} }}"))
         .file("www/index.html", "page");
     let imported = Imported::from_file(&dir, "site.conf");
     let gateway = imported.serve(dir);
     for (request, expected) in cases {
         let text = format!("{request} HTTP/1.1\r\nHost: a.test\r\nContent-Length: 1\r\n\r\nx");
-        let reply = ask(gateway.addr(), text).await;
+        let reply = send_raw(gateway.addr(), text).await;
         let outcome = match reply.header("content-type") {
             Some("application/problem+json") => reply.status.to_string(),
             _ => format!("{} {}", reply.status, reply.text()),
@@ -81,7 +81,7 @@ async fn an_error_can_become_a_redirect_and_a_post_can_read_a_file() {
         ("POST a.test/d/a.txt", "200 a"),
         ("HEAD a.test/d/none", "404"),
     ];
-    assert_outcomes(Place::new().file("www/d/a.txt", "a"), site, &cases).await;
+    assert_outcomes(TestDir::new().file("www/d/a.txt", "a"), site, &cases).await;
 }
 
 #[test]

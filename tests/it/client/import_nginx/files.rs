@@ -2,7 +2,7 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 #[tokio::test]
@@ -18,7 +18,7 @@ async fn files_in_the_folder_of_a_host_or_a_constant_come_before_the_upstream() 
         location /blog/ { try_files /closed.html @app; }
         location @app { proxy_pass http://UPSTREAM; }
     }";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("www/a.test/a.txt", "a")
         .file("www/b.test/a.txt", "b")
         .file("www/d.test/a.txt", "d")
@@ -67,8 +67,8 @@ fn internal_locations_become_downloads_or_get_a_note() {
     assert_eq!(configs, expected);
 }
 
-fn folders() -> Place {
-    let mut dir = Place::new();
+fn folders() -> TestDir {
+    let mut dir = TestDir::new();
     for name in [
         "index.html",
         "page.html",

@@ -1,8 +1,8 @@
 //! What the upstream learns about the client and its URL.
 
 use super::Imported;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
 const MAP: &str =
@@ -12,8 +12,8 @@ const MAP: &str =
 async fn assert_forwarded(site: &str, headers: &str, expected: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     let imported = Imported::from_text(&site.replace("UPSTREAM", &upstream.addr().to_string()));
-    let gateway = imported.serve(Place::new());
-    let reply = ask(
+    let gateway = imported.serve(TestDir::new());
+    let reply = send_raw(
         gateway.addr(),
         format!("GET / HTTP/1.1\r\n{headers}\r\n\r\n"),
     )

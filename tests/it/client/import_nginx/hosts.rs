@@ -1,7 +1,7 @@
 //! Tests of imported host regular expressions and their capture groups.
 
 use super::serving::assert_outcomes;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 #[tokio::test]
 async fn a_redirect_can_use_a_group_of_the_host() {
@@ -20,7 +20,7 @@ async fn a_redirect_can_use_a_group_of_the_host() {
         ("GET a.test/", "200 bare"),
     ];
     for site in sites {
-        assert_outcomes(Place::new(), site, &cases).await;
+        assert_outcomes(TestDir::new(), site, &cases).await;
     }
 }
 
@@ -36,7 +36,7 @@ async fn a_group_of_the_host_can_be_part_of_the_path_but_not_of_the_address() {
         ("GET red.test/a?b=1", "/teams/red/a?b=1"),
         ("GET red.test/own/a", "500"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn a_map_of_hosts_chooses_the_upstream() {
         upstream pro { server UPSTREAM; }
         server { server_name .a.test; location / { proxy_pass http://$pool/$pool; } }";
     let cases = [("GET a.test/", "/main"), ("GET red.a.test/", "/pro")];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_trusted_proxy_does_not_choose_the_host_of_an_answer() {
             "301 https://a.test:8443/new",
         ),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn the_name_of_the_machine_does_not_close_other_names() {
     let notes = super::Imported::from_text(site).notes;
     assert!(notes.contains("`$hostname` in `server_name`"), "{notes}");
     let cases = [("GET a.test/", "200 first"), ("GET b.test/", "200 second")];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[test]
@@ -91,5 +91,5 @@ async fn a_variable_in_a_name_matches_no_host() {
     let site = "server { set $domain a.test; server_name $domain; return 200 first; }
         server { server_name $domain b.test; return 200 second; }";
     let cases = [("GET a.test/", "200 first"), ("GET b.test/", "200 second")];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }

@@ -2,7 +2,7 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 #[test]
@@ -23,7 +23,7 @@ async fn a_login_stays_on_its_routes_while_shared_headers_move() {
         location /a/ { proxy_pass http://UPSTREAM; }
         location /b/ { proxy_set_header Authorization 'Basic YW5uOnRlc3Q='; proxy_pass http://UPSTREAM; }
     }";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=\n")
         .file("site.conf", site);
     let imported = Imported::from_file(&dir, "site.conf");
@@ -64,13 +64,13 @@ async fn texts_of_the_source_stay_text() {
             "/%7Bclient.ip%7D?%7Bclient.ip%7D=a.test",
         ),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 
     let kong = r#"{"_format_version": "3.0", "routes": [{"paths": ["/"], "plugins": [
         {"name": "request-termination", "config": {"status_code": 200, "body": "${id} ${secret:x}"}}]}]}"#;
-    let dir = Place::new().file("kong.json", kong);
+    let dir = TestDir::new().file("kong.json", kong);
     let gateway = Imported::from_file(&dir, "kong.json").serve(dir);
-    let reply = dgate_tests::client::ask(
+    let reply = dgate_tests::client::send_raw(
         gateway.addr(),
         "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n".to_owned(),
     )
@@ -84,7 +84,7 @@ fn each_note_is_said_once() {
         location /a { ssi on; }
         location /b { ssi on; }
     }";
-    let output = Place::new()
+    let output = TestDir::new()
         .file("site.conf", site)
         .run(&["import", "site.conf"]);
     for text in [&output.stdout, &output.stderr] {
@@ -104,7 +104,7 @@ fn files_without_an_import_are_led_to_the_manual() {
         ),
         ("http:\n  routers: {}\n", "Traefik"),
     ] {
-        let output = Place::new().file("a.yml", text).run(&["import", "a.yml"]);
+        let output = TestDir::new().file("a.yml", text).run(&["import", "a.yml"]);
         assert_eq!(output.code, Some(78), "{output:?}");
         assert!(output.stderr.contains(advice), "{output:?}");
     }
@@ -148,6 +148,6 @@ fn notes_name_the_replacements_for_request_buffering_and_jwt_claims() {
     }
     let kong = r#"{"_format_version": "3.0", "services": [{"url": "http://app", "routes": [{"paths": ["/"]}]}],
         "plugins": [{"name": "jwt"}, {"name": "claims-to-headers"}]}"#;
-    let notes = Imported::from_file(&Place::new().file("kong.json", kong), "kong.json").notes;
+    let notes = Imported::from_file(&TestDir::new().file("kong.json", kong), "kong.json").notes;
     assert!(notes.contains("{consumer.metadata.CLAIM}"), "{notes}");
 }

@@ -2,8 +2,8 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use http::Response;
 
@@ -58,7 +58,7 @@ async fn the_service_gets_the_headers_of_its_location_and_can_name_the_login() {
         ),
     ];
     assert_outcomes(
-        Place::new(),
+        TestDir::new(),
         &site.replace("SERVICE", &service.url()),
         &cases,
     )
@@ -92,7 +92,7 @@ async fn the_status_page_keeps_its_rules_for_addresses() {
     }";
     assert!(Imported::from_text(site).notes.contains("/metrics"));
     let cases = [("GET a.test/near", "501"), ("GET a.test/far", "403")];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -110,10 +110,10 @@ async fn the_login_gets_the_url_as_it_was_sent_and_cookies_only_by_a_directive()
         location @bare { return 302 /in?rd=$request_uri; }
     }";
     let imported = Imported::from_text(&site.replace("SERVICE", &service.url()));
-    let gateway = imported.serve(Place::new());
+    let gateway = imported.serve(TestDir::new());
     for (target, cookie) in [("/with?a=1&b=2", Some("a=1")), ("/bare", None)] {
         let request = format!("GET {target} HTTP/1.1\r\nHost: a.test\r\n\r\n");
-        let reply = ask(gateway.addr(), request).await;
+        let reply = send_raw(gateway.addr(), request).await;
         let location = format!("/in?rd={target}");
         assert_eq!(reply.header("location"), Some(location.as_str()));
         assert_eq!(reply.header("set-cookie"), cookie);

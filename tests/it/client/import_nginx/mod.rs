@@ -23,7 +23,7 @@ mod upstreams;
 mod variables;
 
 use dgate::config::{Format, parse};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::Value;
 
 struct Imported {
@@ -34,7 +34,7 @@ struct Imported {
 
 impl Imported {
     #[track_caller]
-    fn from_file(dir: &Place, file: &str) -> Self {
+    fn from_file(dir: &TestDir, file: &str) -> Self {
         let output = dir.run(&["import", file]);
         assert_eq!(output.code, Some(0), "{output:?}");
         assert!(!output.stderr.contains("does not pass"), "{output:?}");
@@ -47,15 +47,15 @@ impl Imported {
 
     #[track_caller]
     fn from_text(text: &str) -> Self {
-        Self::from_file(&Place::new().file("site.conf", text), "site.conf")
+        Self::from_file(&TestDir::new().file("site.conf", text), "site.conf")
     }
 
     /// Serves the translation on free ports, with the files of `dir`.
-    fn serve(&self, dir: Place) -> Process {
+    fn serve(&self, dir: TestDir) -> Process {
         dir.file("dgate.yaml", &self.text)
-            .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
-            .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-            .variable("DGATE_LOG__FORMAT", "json")
+            .env("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+            .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+            .env("DGATE_LOG__FORMAT", "json")
             .serve(&[])
     }
 

@@ -2,9 +2,9 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -37,7 +37,7 @@ async fn a_path_with_a_new_prefix_is_normalized() {
         ("GET a.test/same/x/../%61%2f?", "/same/x/../%61%2f?"),
         ("GET a.test/sent/x/../%61%2f?", "/sent/x/../%61%2f?"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -52,7 +52,7 @@ async fn a_normalized_path_never_becomes_the_host_of_a_redirect() {
     );
     for (rest, location) in [("%5cb.test", "/%5Cb.test"), ("%2F%2Fb.test", "/b.test")] {
         let head = format!("GET /old/{rest} HTTP/1.1\r\nHost: a.test\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         assert_eq!(reply.header("location"), Some(location));
     }
 }
@@ -71,7 +71,7 @@ async fn an_invalid_request_gets_the_page_and_the_headers_of_its_server() {
         }}",
         url = upstream.url()
     );
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("www/e.html", "page")
         .file("site.conf", &site);
     let imported = Imported::from_file(&dir, "site.conf");
@@ -82,14 +82,14 @@ async fn an_invalid_request_gets_the_page_and_the_headers_of_its_server() {
         ("TRACE /own/", 405),
     ] {
         let head = format!("{line} HTTP/1.1\r\nHost: a.test\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         assert_eq!(reply.status, status, "{line}");
         assert_eq!(reply.header("x-frame-options"), Some("DENY"), "{line}");
         assert_eq!(reply.header("x-own"), None, "{line}");
         assert_eq!(reply.text() == "page", status == 400, "{line}");
     }
     let ambiguous = "GET / HTTP/1.1\r\nHost: a.test\r\nHost: b.test\r\n\r\n";
-    let reply = ask(gateway.addr(), ambiguous.to_owned()).await;
+    let reply = send_raw(gateway.addr(), ambiguous.to_owned()).await;
     assert_eq!(reply.text(), "page");
     assert_eq!(reply.header("connection"), Some("close"));
     assert!(upstream.requests().is_empty());
@@ -111,7 +111,7 @@ async fn an_upgrade_that_no_client_asked_for_opens_no_tunnel() {
     let gateway = TestGateway::configured(bundle, json!({}));
     for (sent, received) in [(200, 200), (101, 502)] {
         let head = format!("GET / HTTP/1.1\r\nHost: a.test\r\nX-Status: {sent}\r\n\r\n");
-        assert_eq!(ask(gateway.addr(), head).await.status, received);
+        assert_eq!(send_raw(gateway.addr(), head).await.status, received);
         let seen = upstream.requests().pop().unwrap();
         assert_eq!(seen.header("upgrade"), Some("websocket"));
         assert_eq!(seen.header("connection"), Some("upgrade"));

@@ -1,7 +1,7 @@
 //! The syntax and the includes, with the cases on which other readers of nginx's files have failed.
 
 use super::Imported;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 /// The body that a server with these directives returns.
@@ -13,7 +13,7 @@ fn body_of(directives: &str) -> String {
 }
 
 #[track_caller]
-fn error_of(dir: &Place) -> String {
+fn error_of(dir: &TestDir) -> String {
     let output = dir.run(&["import", "site.conf", "--from", "nginx"]);
     assert_eq!(output.code, Some(78), "{output:?}");
     assert_eq!(output.stdout, "");
@@ -100,7 +100,7 @@ fn a_site_or_a_location_needs_no_block_around_it() {
 
 #[test]
 fn an_empty_folder_includes_nothing() {
-    let dir = Place::new().file("conf.d/notes.txt", "}");
+    let dir = TestDir::new().file("conf.d/notes.txt", "}");
     dir.write(
         "nginx.conf",
         "http { include conf.d/*.conf; server { return 200; } }",
@@ -126,7 +126,7 @@ allow 10.0.0.0/8;
 
 #[test]
 fn the_includes_of_a_site_start_above_its_folder() {
-    let dir = Place::new().file("snippets/gone.conf", "return 410;");
+    let dir = TestDir::new().file("snippets/gone.conf", "return 410;");
     dir.write("sites-enabled/a", "server { include snippets/gone.conf; }");
     let imported = Imported::from_file(&dir, "sites-enabled/a");
     assert_eq!(imported.answer("root")["status"], 410);
@@ -150,7 +150,7 @@ fn a_missing_include_closes_its_block_unless_it_is_well_known() {
 
 #[test]
 fn a_missing_folder_includes_nothing_if_nginx_could_run_here() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let here = dir.path().display();
     let cases = [
         ("conf.d/*.conf".to_owned(), false),
@@ -170,7 +170,7 @@ fn a_missing_folder_includes_nothing_if_nginx_could_run_here() {
 
 #[test]
 fn other_encodings_and_line_ends_give_the_same() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let file = b"\xef\xbb\xbf# caf\xe9\r\nserver {\r\n  return 410;\r\n}\r\n";
     std::fs::write(dir.path().join("site.conf"), file).unwrap();
     let plain = Imported::from_text("\nserver { return 410; }");
@@ -202,7 +202,7 @@ fn a_broken_file_gets_its_line() {
         (&nested, "site.conf:2: blocks are nested"),
     ];
     for (text, expected) in cases {
-        let error = error_of(&Place::new().file("site.conf", text));
+        let error = error_of(&TestDir::new().file("site.conf", text));
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -210,7 +210,7 @@ fn a_broken_file_gets_its_line() {
 #[test]
 fn a_word_has_a_limit() {
     let text = format!("server {{\nlocation ~ {} {{}} }}", "[:".repeat(5000));
-    let output = Place::new()
+    let output = TestDir::new()
         .file("site.conf", &text)
         .run(&["import", "site.conf"]);
     assert!(output.stderr.contains("site.conf:2: a word"), "{output:?}");
@@ -218,7 +218,7 @@ fn a_word_has_a_limit() {
 
 #[test]
 fn includes_have_limits() {
-    let dir = Place::new().file("site.conf", "include 0;");
+    let dir = TestDir::new().file("site.conf", "include 0;");
     for number in 0..20 {
         dir.write(&number.to_string(), &format!("include {};", number + 1));
     }

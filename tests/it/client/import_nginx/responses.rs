@@ -1,15 +1,15 @@
 //! Tests of the response headers of imported files, fallbacks and error pages.
 
 use super::Imported;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
 /// A case has `METHOD target` with an optional header after it, and the status followed by the values of `names`.
 async fn assert_headers(site: &str, names: &[&str], cases: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     let site = site.replace("UPSTREAM", &upstream.addr().to_string());
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("site.conf", &format!("server {{ root www; {site} }}"))
         .file("www/index.html", "page")
         .file("www/a.js", "script")
@@ -20,7 +20,7 @@ async fn assert_headers(site: &str, names: &[&str], cases: &[(&str, &str)]) {
         let (method, rest) = request.split_once(' ').unwrap();
         let (target, header) = rest.split_once(' ').unwrap_or((rest, "Accept: */*"));
         let head = format!("{method} {target} HTTP/1.1\r\nHost: a.test\r\n{header}\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         let mut outcome = reply.status.to_string();
         for name in names {
             outcome.push_str(&format!(" {}", reply.header(name).unwrap_or("-")));

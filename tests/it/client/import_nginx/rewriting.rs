@@ -2,7 +2,7 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 #[tokio::test]
 async fn a_test_of_the_sent_uri_can_correct_the_url() {
@@ -16,7 +16,7 @@ async fn a_test_of_the_sent_uri_can_correct_the_url() {
         ("GET a.test/a.html?b=1", "302 /a?b=1"),
         ("GET a.test/own/a.pdf", "500"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn dot_segments_do_not_get_around_a_test_of_the_sent_uri() {
         ("GET a.test/x/../y", "400"),
         ("GET a.test/y", "/y"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn a_rewritten_path_can_be_rewritten_again() {
         ("GET a.test/api/v1/b", "/v1/b"),
         ("GET a.test/old/7", "200 7/show"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn a_look_ahead_can_exclude_whole_words() {
         ("GET a.test/in/open/a", "403"),
         ("GET a.test/in/", "403"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn doubled_slashes_do_not_get_into_a_replaced_path() {
         ("GET b.test//a?b=1", "301 https://c.test/a?b=1"),
         ("GET b.test/", "301 https://c.test/"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn a_query_in_proxy_pass_keeps_that_of_the_client() {
         ("GET a.test/c", "/s/?k=1"),
         ("GET a.test/c?b=2", "/s/?k=1&b=2"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -103,5 +103,5 @@ async fn methods_with_one_value_in_a_map_share_their_route() {
     let routes = imported.config["resources"]["routes"].as_array().unwrap();
     assert_eq!(routes.len(), 2, "{}", imported.text);
     let cases = [("POST a.test/a", "/a"), ("PUT a.test/a", "403")];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }

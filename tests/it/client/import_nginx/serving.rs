@@ -1,13 +1,13 @@
 //! Tests that a gateway with an imported configuration behaves like nginx with the original.
 
 use super::Imported;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
 /// A case has a request as `METHOD host/target`, with an optional header after it. Its outcome is the target that the
 /// upstream gets, or else the status with the `Location` or the body of a success.
-pub(super) async fn assert_outcomes(dir: Place, site: &str, cases: &[(&str, &str)]) {
+pub(super) async fn assert_outcomes(dir: TestDir, site: &str, cases: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     dir.write(
         "site.conf",
@@ -21,7 +21,7 @@ pub(super) async fn assert_outcomes(dir: Place, site: &str, cases: &[(&str, &str
         let (host, target) = url.split_at(url.find('/').unwrap());
         let forwarded = upstream.requests().len();
         let head = format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n{header}\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         let outcome = match (upstream.requests().get(forwarded), reply.header("location")) {
             (Some(seen), _) => seen.path().to_owned(),
             (None, Some(location)) => format!("{} {location}", reply.status),
@@ -67,7 +67,7 @@ async fn servers_and_locations_keep_their_precedence() {
         ("GET b.test/a.png", "404"),
         ("GET unknown.example/a.png", "200 png"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -90,7 +90,7 @@ async fn paths_are_rewritten_and_files_come_first() {
             location ~ ^/build/[0-9]+/ { rewrite ^/build/[0-9]+/(.*) /cut/$1 last; }
             location /spa/ { try_files $uri /spa/index.html; }
         }";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("www/a.txt", "a")
         .file("www/spa/index.html", "spa");
     let cases = [
@@ -129,7 +129,7 @@ async fn conditions_and_access_rules_refuse_the_same_requests() {
             location /near/ { satisfy any; allow 127.0.0.1; deny all; auth_basic a; proxy_pass http://UPSTREAM; }
             location /far/ { satisfy any; allow 10.0.0.1; deny all; auth_basic a; proxy_pass http://UPSTREAM; }
         }"#;
-    let dir = Place::new().file("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=\n");
+    let dir = TestDir::new().file("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=\n");
     let cases = [
         ("GET www.a.test/a?b=c", "301 https://a.test/a?b=c"),
         ("GET a.test/near/a User-Agent: A Crawler", "403"),
@@ -176,7 +176,7 @@ async fn no_request_gets_around_a_refusal() {
         ("GET a.inner.example/", "500"),
         ("GET a.example/", "200 open"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ async fn what_nginx_takes_as_malformed_is_rejected() {
         ("GET1 a.test/a", "400"),
         ("GET a.test/%2e%2e/a", "400"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -213,7 +213,7 @@ async fn a_longer_method_does_not_get_around_a_condition() {
         ("PUT a.test/whole/a", "403"),
         ("PUTX a.test/whole/a", "/whole/a"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn connection_cannot_hide_a_header_from_a_condition() {
             "/a",
         ),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -259,7 +259,7 @@ async fn a_map_can_read_several_variables() {
         ("PUT a.test/ Accept: text/plain", "/text"),
         ("PUT a.test/", "/changes"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -278,7 +278,7 @@ async fn a_look_ahead_can_end_a_group() {
         ("GET a.test/older", "/older"),
         ("GET a.test/oldest", "500"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -300,7 +300,7 @@ async fn a_look_ahead_can_stand_before_any_text() {
         ("GET a.test/old/a/b", "/new/a/b"),
         ("GET a.test/old/kept/a", "/old/kept/a"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -319,7 +319,7 @@ async fn files_come_before_the_upstream_also_under_another_path() {
         ("GET a.test/static/a.txt", "200 tea"),
         ("GET a.test/static/b.txt", "/b.txt"),
     ];
-    assert_outcomes(Place::new().file("a.txt", "tea"), site, &cases).await;
+    assert_outcomes(TestDir::new().file("a.txt", "tea"), site, &cases).await;
 }
 
 #[tokio::test]
@@ -340,5 +340,5 @@ async fn a_zone_has_one_count_whatever_its_bursts_are() {
         ("GET a.test/api/a", "/api/a"),
         ("GET a.test/api/a", "429"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }

@@ -3,7 +3,7 @@
 use super::serving::assert_outcomes;
 use dgate_core::Exchange;
 use dgate_core::placeholder::{Escape, Template};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 #[tokio::test]
 async fn a_rewrite_of_the_request_uri_keeps_its_escapes() {
@@ -16,7 +16,7 @@ async fn a_rewrite_of_the_request_uri_keeps_its_escapes() {
         ("GET a.test/git/a%2Fb?c=1", "/a%2Fb?c=1"),
         ("GET a.test/git/", "/"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -47,7 +47,7 @@ async fn the_query_of_a_redirect_has_the_url_as_it_was_sent() {
         ("GET a.test/d/none?x=1", "302 https://b.test/d/none?x=1"),
         ("GET a.test/e/a?x=1", "303 /in?to=/e/a?x=1"),
     ];
-    assert_outcomes(Place::new().file("www/a.txt", "a"), site, &cases).await;
+    assert_outcomes(TestDir::new().file("www/a.txt", "a"), site, &cases).await;
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn the_end_of_the_request_uri_matches_only_without_a_query() {
         ("GET a.test/docs/a?b=1", "302 https://b.test/docs/a?b=1"),
         ("POST a.test/topic", "/topic"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn a_missing_group_is_empty_and_a_map_falls_back_to_the_name_of_the_host()
             "200 b.test:82 []",
         ),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of imported TCP streams that are routed by SNI or terminate TLS.
 
 use super::Imported;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 #[test]
@@ -30,7 +30,7 @@ fn a_stream_ends_tls_unless_it_asks_for_client_certificates() {
         server { listen 8883 ssl; proxy_pass 10.0.0.1:1883; }
         server { listen 8884 ssl; ssl_verify_client on; proxy_pass 10.0.0.1:1883; }
     }";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("a.pem", &pair.cert.pem())
         .file("a.key", &pair.signing_key.serialize_pem())
         .file("site.conf", site);

@@ -1,7 +1,7 @@
 //! Tests of how nginx directives are translated into resources.
 
 use super::Imported;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 #[test]
@@ -95,7 +95,7 @@ fn tls_settings_that_refuse_nothing_more_leave_a_server_open() {
 #[test]
 fn the_depth_of_client_certificates_is_kept() {
     let authority = rcgen::generate_simple_self_signed(["ca.test".to_owned()]).unwrap();
-    let dir = Place::new().file("ca.pem", &authority.cert.pem());
+    let dir = TestDir::new().file("ca.pem", &authority.cert.pem());
     for (depth, expected) in [
         ("", json!(1)),
         ("ssl_verify_depth 2;", json!(2)),

@@ -2,12 +2,12 @@
 
 use super::Imported;
 use super::serving::assert_outcomes;
-use dgate_tests::client::{Reply, ask};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::client::{Reply, send_raw};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 
-fn files() -> Place {
-    Place::new()
+fn files() -> TestDir {
+    TestDir::new()
         .file("www/a.txt", "a")
         .file("www/index.html", "home")
         .file("www/about.html", "about")
@@ -33,7 +33,7 @@ fn serve(site: &str) -> (Process, TestUpstream) {
 
 async fn get(gateway: &Process, path: &str) -> Reply {
     let request = format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n\r\n");
-    ask(gateway.addr(), request).await
+    send_raw(gateway.addr(), request).await
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
 //! Tests of how an imported configuration modifies upstream responses.
 
 use super::Imported;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
 /// The upstream sends each `X-Send-NAME` of the request as `NAME`, with the status in `X-Status`. It sends the text in
@@ -35,7 +35,7 @@ fn header_driven_upstream() -> TestUpstream {
 async fn assert_responses(site: &str, names: &[&str], cases: &[(&str, &str)]) {
     let upstream = header_driven_upstream();
     let address = upstream.addr().to_string();
-    let dir = Place::new().file("site.conf", &site.replace("UPSTREAM", &address));
+    let dir = TestDir::new().file("site.conf", &site.replace("UPSTREAM", &address));
     let imported = Imported::from_file(&dir, "site.conf");
     assert!(!imported.notes.contains("left out"), "{}", imported.notes);
     let gateway = imported.serve(dir);
@@ -43,7 +43,7 @@ async fn assert_responses(site: &str, names: &[&str], cases: &[(&str, &str)]) {
         let lines = request.replace("UPSTREAM", &address).replace(" | ", "\r\n");
         let (target, headers) = lines.split_once("\r\n").unwrap_or((&lines, "Accept: */*"));
         let head = format!("GET {target} HTTP/1.1\r\nHost: a.test\r\n{headers}\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         let value = |name: &&str| match *name {
             "body" => reply.text(),
 

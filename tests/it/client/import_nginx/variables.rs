@@ -3,8 +3,8 @@
 use super::Imported;
 use super::serving::assert_outcomes;
 use crate::tables::assert_diagnostics;
-use dgate_tests::client::ask;
-use dgate_tests::process::Place;
+use dgate_tests::client::send_raw;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::json;
 
@@ -16,8 +16,8 @@ async fn forwarded(directives: &str, head: &str) -> RecordedRequest {
         upstream.url()
     );
     let imported = Imported::from_text(&site);
-    let gateway = imported.serve(Place::new());
-    let reply = ask(gateway.addr(), format!("{head}\r\nHost: a.test\r\n\r\n")).await;
+    let gateway = imported.serve(TestDir::new());
+    let reply = send_raw(gateway.addr(), format!("{head}\r\nHost: a.test\r\n\r\n")).await;
     assert_eq!(reply.status, 200, "{}", imported.text);
     upstream.requests().remove(0)
 }
@@ -82,7 +82,7 @@ async fn a_new_path_has_single_slashes_and_a_new_query_keeps_its_order() {
         ("GET a.test/same//a", "/same//a"),
         ("GET a.test/query?z=1&a", "/q?z=a/b&flag&z=1&a"),
     ];
-    assert_outcomes(Place::new(), site, &cases).await;
+    assert_outcomes(TestDir::new(), site, &cases).await;
 }
 
 #[tokio::test]

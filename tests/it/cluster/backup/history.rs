@@ -223,7 +223,7 @@ async fn a_random_history_looks_the_same_after_a_restore() {
     for (seed, (max_body, is_cluster)) in (first_seed..).zip(cases) {
         let old = gateway(max_body, false).await;
         make_history(&old, seed).await;
-        let at = |process| operator(process).variable("DGATE_ADMIN_KEY", &key_of(RESTORER));
+        let at = |process| operator(process).env("DGATE_ADMIN_KEY", &key_of(RESTORER));
         let backup = assert_succeeds(&at(&old), &["backup", "-"]);
         let new = gateway(max_body, is_cluster).await;
         let dir = at(&new).file("backup", &backup);

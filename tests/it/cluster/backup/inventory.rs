@@ -2,7 +2,7 @@
 
 use super::*;
 use dgate::store::{SledStore, Store};
-use dgate_ledger::inventory::{Fate, INVENTORY, Item};
+use dgate_ledger::inventory::{BackupPolicy, INVENTORY, Item};
 use std::collections::BTreeMap;
 
 const RECORDS: &str = "plugins.dgate.internal";
@@ -13,19 +13,19 @@ const SEALED: [&str; 2] = ["sealed", "digest_key"];
 /// One stored value: a whole record, or one of its fields.
 struct Found {
     item: Item,
-    fate: Fate,
+    fate: BackupPolicy,
     value: Value,
 }
 
 /// Returns the inventory entry for a stored item.
-fn listed(what: &str, matches: impl Fn(&Item) -> bool) -> (Item, Fate) {
+fn listed(what: &str, matches: impl Fn(&Item) -> bool) -> (Item, BackupPolicy) {
     let row = INVENTORY.iter().find(|(item, _)| matches(item));
     *row.unwrap_or_else(|| {
-        panic!("{what:?} is stored: back it up or declare it throwaway, in ledger/src/inventory.rs")
+        panic!("{what:?} is stored: back it up or declare it excluded, in ledger/src/inventory.rs")
     })
 }
 
-fn listed_key(key: &str) -> (Item, Fate) {
+fn listed_key(key: &str) -> (Item, BackupPolicy) {
     let covers = |known: &str| key == known || known.ends_with('/') && key.starts_with(known);
     listed(
         key,
@@ -33,7 +33,7 @@ fn listed_key(key: &str) -> (Item, Fate) {
     )
 }
 
-fn listed_records(name: &str) -> (Item, Fate) {
+fn listed_records(name: &str) -> (Item, BackupPolicy) {
     listed(
         name,
         |item| matches!(item, Item::Records(known) if *known == name),
@@ -67,7 +67,10 @@ fn stored(process: Process) -> BTreeMap<(String, String), Found> {
             None => (&*value, ""),
         };
         let fields: BTreeMap<String, Value> = serde_json::from_str(head).unwrap();
-        for (name, value) in fields.into_iter().filter(|_| fate == Fate::BackedUp) {
+        for (name, value) in fields
+            .into_iter()
+            .filter(|_| fate == BackupPolicy::BackedUp)
+        {
             let (item, fate) = listed(&name, |item| match item {
                 Item::MetaField(known) => key == "meta" && *known == name,
                 Item::Field(known) => key != "meta" && *known == name,
@@ -83,7 +86,12 @@ fn stored(process: Process) -> BTreeMap<(String, String), Found> {
 }
 
 async fn single_node(resources: &Value) -> Process {
-    let dir = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
+    let dir = configured(
+        TestDir::new(),
+        1,
+        &free_address(),
+        json!({"bootstrap": true}),
+    );
     let text = std::fs::read_to_string(dir.path().join("dgate.yaml")).unwrap();
     let mut config: Value = serde_json::from_str(&text).unwrap();
     config["resources"] = resources.clone();
@@ -134,8 +142,10 @@ async fn all_that_is_stored_is_backed_up_or_declared_throwaway() {
     for (place, found) in &before {
         let restored = after.get(place).map(|restored| &restored.value);
         match (found.item, found.fate) {
-            (Item::Records(_), Fate::Throwaway(_)) => assert_eq!(restored, None, "{place:?}"),
-            (_, Fate::Throwaway(_)) => {}
+            (Item::Records(_), BackupPolicy::Excluded(_)) => {
+                assert_eq!(restored, None, "{place:?}")
+            }
+            (_, BackupPolicy::Excluded(_)) => {}
             // They have the numbers of revisions, so `history.rs` compares them.
             (Item::Keys("rollout/") | Item::Field("manual_changes"), _) => {
                 assert!(restored.is_some(), "{place:?}")
@@ -147,7 +157,7 @@ async fn all_that_is_stored_is_backed_up_or_declared_throwaway() {
     for (item, fate) in INVENTORY {
         let is_tested = before.values().any(|found| found.item == *item);
         assert!(
-            is_tested || matches!(fate, Fate::Throwaway(_)),
+            is_tested || matches!(fate, BackupPolicy::Excluded(_)),
             "this test must store {item:?}"
         );
     }

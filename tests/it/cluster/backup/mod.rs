@@ -10,8 +10,8 @@ use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client};
 const PASSPHRASE: &str = "correct horse battery";
 const BACK_UP: [&str; 3] = ["export", "--with-secrets", "backup"];
 
-fn operator(process: &Process) -> Place {
-    client(process).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
+fn operator(process: &Process) -> TestDir {
+    client(process).env("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
 }
 
 async fn back_up(process: &Process) -> String {

@@ -82,7 +82,7 @@ async fn wait_for(node: &Process, id: &str) {
 }
 
 fn snapshots(node: &Process) -> usize {
-    let files = std::fs::read_dir(node.place().path().join("data")).unwrap();
+    let files = std::fs::read_dir(node.dir().path().join("data")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.starts_with("snapshot")).count()
 }

@@ -5,7 +5,7 @@ mod catch_up;
 use super::history::{self, Call, Outcome};
 use super::namespaces::Namespace;
 use dgate_tests::client::DEADLINE;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -54,7 +54,7 @@ fn exchange(mut stream: TcpStream, line: &str, headers: &str, body: &str) -> Opt
 }
 
 impl Node {
-    pub(super) fn start(&self, dir: Place) {
+    pub(super) fn start(&self, dir: TestDir) {
         let process = self.namespace.inside(|| dir.serve(&[])).unwrap();
         *self.proxy.lock().unwrap() = Some(process.addr());
         *self.process.lock().unwrap() = Some(process);
@@ -107,7 +107,7 @@ impl Load {
     /// Starts the nodes, runs `faults` under load, and checks the history. `place` creates the directory for a node id.
     pub(super) fn run(
         namespaces: [Namespace; 3],
-        place: impl Fn(usize) -> Place,
+        place: impl Fn(usize) -> TestDir,
         faults: impl FnOnce(&Self),
     ) {
         let node = |(id, namespace)| Node {

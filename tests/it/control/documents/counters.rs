@@ -1,7 +1,7 @@
 //! Tests of `increment` in the Admin API, in modules, and in the tests of modules.
 
 use dgate_tests::client::get;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use futures_util::future::join_all;
 
 use super::*;
@@ -164,7 +164,7 @@ test("counts", async () => {
   expect(await col.increment("e", { field: "n", by: -2, ttl: "1h" })).toBe(-2);
 });
 "#;
-    let dir = Place::new().file("counter.ts", COUNTER);
+    let dir = TestDir::new().file("counter.ts", COUNTER);
     let output = dir.file("counter.test.ts", test).run(&["module", "test"]);
     assert_eq!(output.code, Some(0), "{output:?}");
 }

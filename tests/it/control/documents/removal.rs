@@ -228,7 +228,7 @@ async fn sweeps_the_same_documents_however_far_the_removal_is() {
 
 #[tokio::test]
 async fn readers_do_not_see_documents_that_wait_for_their_removal() {
-    let dir = dgate_tests::process::Place::new();
+    let dir = dgate_tests::process::TestDir::new();
     let config = json!({"version": 1, "storage": {"path": "data"}, "proxy": {"listen": "127.0.0.1:0", "workers": 1},
         "admin": {"listen": "127.0.0.1:0"}});
     let process = dir.file("dgate.yaml", &config.to_string()).serve(&[]);

@@ -1,7 +1,7 @@
 //! Tests of sources in files: `source_file`, `dgate check` and SIGHUP.
 
 use dgate_tests::gateway::call;
-use dgate_tests::process::{CommandOutput, Place};
+use dgate_tests::process::{CommandOutput, TestDir};
 
 use super::{BROKEN, HANDLER};
 
@@ -23,7 +23,7 @@ fn assert_output(output: &CommandOutput, code: i32, parts: &[&str]) {
 
 #[tokio::test]
 async fn reads_source_files_at_the_start_and_on_sighup() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "conf/dgate.yaml",
             &config("      source_file: modules/fn.ts\n"),
@@ -37,12 +37,12 @@ async fn reads_source_files_at_the_start_and_on_sighup() {
     };
     assert_eq!(source().await, HANDLER);
     let changed = format!("// another one\n{HANDLER}");
-    process.place().write("conf/modules/fn.ts", &changed);
+    process.dir().write("conf/modules/fn.ts", &changed);
     process.signal("HUP");
     process.wait_for_line("configuration file reloaded");
     assert_eq!(source().await, changed);
     // An invalid file is rejected with its position, and the old module stays active.
-    process.place().write("conf/modules/fn.ts", BROKEN);
+    process.dir().write("conf/modules/fn.ts", BROKEN);
     process.signal("HUP");
     let line = process.wait_for_line("the old configuration stays active");
     assert!(line.contains("conf/modules/fn.ts:2:"), "{line}");
@@ -51,7 +51,7 @@ async fn reads_source_files_at_the_start_and_on_sighup() {
 
 #[test]
 fn reports_errors_of_source_files_with_positions() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("fn.ts", HANDLER)
         .file("conf/big.ts", &"x".repeat(8 * 1024 * 1024 + 1));
     std::fs::write(dir.path().join("conf/latin.ts"), b"// a\n// \xfc\n").unwrap();
@@ -93,7 +93,7 @@ fn reports_errors_in_modules_with_lines() {
             .map(|l| format!("        {l}\n"))
             .collect::<String>()
     );
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("inline.yaml", &config(&block))
         .file("file.yaml", &config("      source_file: fn.ts\n"))
         .file(
@@ -118,7 +118,7 @@ fn reports_errors_in_modules_with_lines() {
 
 #[test]
 fn checks_module_files_with_their_imports() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "src/main.ts",
             "import { a } from './library';\nexport const requestHandler = () => a;\n",
@@ -150,7 +150,7 @@ fn checks_module_files_with_their_imports() {
 
 #[test]
 fn keeps_variable_syntax_in_sources() {
-    let dir = Place::new().file(
+    let dir = TestDir::new().file(
         "dgate.yaml",
         &config("      source: 'export const requestHandler = (ctx) => `hello ${ctx}`;'\n"),
     );

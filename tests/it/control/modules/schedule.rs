@@ -4,7 +4,7 @@ use super::{MODULE, errors};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::fixtures::bundle;
 use dgate_tests::gateway::TestGateway;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -179,7 +179,7 @@ async fn a_shutdown_waits_for_a_run() {
 async fn the_command_line_runs_a_function_only_if_it_is_asked_to() {
     let upstream = TestUpstream::echo();
     let bundle = scheduled_bundle(&upstream, &[EVERY_SECOND], "await tell(env.WORD)");
-    let dir = Place::new().file("job.js", bundle["modules"][0]["source"].as_str().unwrap());
+    let dir = TestDir::new().file("job.js", bundle["modules"][0]["source"].as_str().unwrap());
     dir.write("dgate.yaml", &config(bundle).to_string());
     assert_eq!(dir.run(&["check", "dgate.yaml"]).code, Some(0));
     let url = format!("URL={}", upstream.url());
@@ -204,7 +204,7 @@ async fn the_command_line_runs_a_function_only_if_it_is_asked_to() {
 #[tokio::test]
 async fn one_node_of_a_cluster_does_each_run_also_after_the_leader_has_died() {
     let upstream = TestUpstream::echo();
-    let ports = [(); 3].map(|()| Reserved::any());
+    let ports = [(); 3].map(|()| ReservedPort::any());
     let node = |at: usize, resources| {
         let mut config = config(resources);
         config["node"] = json!({"id": at + 1});

@@ -3,11 +3,11 @@
 use super::pipeline::words;
 use super::*;
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-fn prepare_dir(site: &Site) -> Place {
+fn prepare_dir(site: &Site) -> TestDir {
     client(&site.0).file("next.json", &mock_bundle(200, "next").to_string())
 }
 
@@ -118,7 +118,7 @@ async fn errors_name_the_line_or_the_option() {
 
 #[tokio::test]
 async fn watch_prints_each_change_and_survives_a_restart() {
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     let site = Site::configured(
         json!({"storage": {"path": "data"}, "admin": {"listen": port.addr().to_string()}}),
     )

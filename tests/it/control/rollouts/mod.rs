@@ -22,7 +22,7 @@ mod traffic;
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
 use dgate_tests::fixtures::{mock_route, route_bundle, with_fields};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort};
 use serde_json::{Value, json};
 
 /// With a share of 50%, the chance that all of them get the same version is 2 in 10^12.

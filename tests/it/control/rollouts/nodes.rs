@@ -4,8 +4,8 @@ use super::restart::{leader, node};
 use super::*;
 
 /// Three voters, and their ports.
-pub(super) async fn cluster() -> (Vec<Site>, [Reserved; 3]) {
-    let ports = [(); 3].map(|()| Reserved::any());
+pub(super) async fn cluster() -> (Vec<Site>, [ReservedPort; 3]) {
+    let ports = [(); 3].map(|()| ReservedPort::any());
     let address = |at: usize| ports[at].addr().to_string();
     let seeds = json!({"seeds": [address(0)]});
     let nodes = vec![

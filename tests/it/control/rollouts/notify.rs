@@ -383,8 +383,8 @@ async fn the_command_line_takes_the_webhook_from_the_environment_or_from_secrets
     let site = Site::new().await;
     let place = || client(&site.0).file("next.json", &mock_bundle(200, "next").to_string());
     let set = place()
-        .variable("DGATE_NOTIFY_URL", &receiver.url())
-        .variable("DGATE_NOTIFY_SECRET", KEY);
+        .env("DGATE_NOTIFY_URL", &receiver.url())
+        .env("DGATE_NOTIFY_SECRET", KEY);
     let printed = assert_succeeds(&set, &["apply", "--rollout", "-f", "next.json"])
         + &assert_succeeds(&set, &["rollout", "status"])
         + &assert_succeeds(&set, &["rollout", "start", "--help"])

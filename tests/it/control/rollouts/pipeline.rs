@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -12,7 +12,7 @@ pub(super) fn words(line: &str) -> Vec<&str> {
 }
 
 /// A directory with the files `live.json`, `next.json` and `third.json`.
-pub(super) fn repository(site: &Site) -> Place {
+pub(super) fn repository(site: &Site) -> TestDir {
     let dir = client(&site.0);
     for version in ["live", "next", "third"] {
         dir.write(
@@ -30,7 +30,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn start(dir: &Place, line: &str) -> Self {
+    pub(super) fn start(dir: &TestDir, line: &str) -> Self {
         let mut child = dir.spawn(&words(line), Stdio::piped());
         let mut stdout = BufReader::new(child.stdout.take().unwrap()).lines();
         let (sender, lines) = channel();
@@ -70,11 +70,11 @@ impl Drop for Job {
 const APPLY: &str =
     "apply --rollout --sticky header:x-user --guard latency_p99=none --steps 50%,90% -f";
 
-fn apply(dir: &Place, rest: &str) -> String {
+fn apply(dir: &TestDir, rest: &str) -> String {
     assert_succeeds(dir, &words(&format!("{APPLY} {rest}")))
 }
 
-fn watched(dir: &Place, rest: &str) -> Job {
+fn watched(dir: &TestDir, rest: &str) -> Job {
     let mut job = Job::start(dir, &format!("{APPLY} {rest} --watch"));
     job.prints(" running at 50% ");
     job

@@ -26,15 +26,15 @@ fn and(text: &str, names: &[&str]) -> Value {
 impl Site {
     /// Changes the resources of the configuration file, without a reload.
     fn edit(&self, resources: &Value) {
-        let path = self.0.place().path().join("dgate.yaml");
+        let path = self.0.dir().path().join("dgate.yaml");
         let mut config: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         config["resources"] = resources.clone();
-        self.0.place().write("dgate.yaml", &config.to_string());
+        self.0.dir().write("dgate.yaml", &config.to_string());
     }
 
     /// Runs a command with the configuration file.
     fn with_file(&self, line: &str) {
-        let path = self.0.place().path().join("dgate.yaml");
+        let path = self.0.dir().path().join("dgate.yaml");
         assert_succeeds(
             &client(&self.0),
             &[&words(line)[..], &["-f", path.to_str().unwrap()]].concat(),
@@ -140,7 +140,7 @@ async fn a_restart_does_not_undo_the_rollback_of_a_completed_rollout() {
 
 #[tokio::test]
 async fn no_node_of_a_cluster_applies_the_candidate_from_its_file() {
-    let ports = [(); 2].map(|()| Reserved::any());
+    let ports = [(); 2].map(|()| ReservedPort::any());
     let node = |id: usize, more: Value| {
         let cluster = membership(&ports[id - 1].addr().to_string(), &more);
         Site(Process::start(

@@ -56,7 +56,7 @@ pub(super) async fn leader(site: &Site) -> Option<usize> {
 async fn cluster() -> (Vec<Site>, usize) {
     let quick = json!({"heartbeat": "100ms", "election_timeout": ["500ms", "1s"]});
     // The ports stay reserved, so that the remaining nodes do not reach another test at the address of a killed one.
-    let ports = [(); 3].map(|()| std::mem::ManuallyDrop::new(Reserved::any()));
+    let ports = [(); 3].map(|()| std::mem::ManuallyDrop::new(ReservedPort::any()));
     let seeds = with_fields(json!({"seeds": [ports[0].addr().to_string()]}), &quick);
     let nodes = vec![
         node(

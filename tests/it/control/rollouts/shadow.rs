@@ -2,7 +2,7 @@
 
 use super::*;
 use dgate::Body;
-use dgate_tests::client::{Conn, ask};
+use dgate_tests::client::{Conn, send_raw};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use futures_util::{StreamExt, stream};
 use http::Response;
@@ -293,7 +293,7 @@ async fn a_copy_is_the_request_of_the_client_with_a_mark_that_clients_cannot_set
         let id = site.shadow(version(next)).await;
         let send = async |more: &str| {
             let head = "GET /api/a%20b?q=1 HTTP/1.1\r\nHost: shop.test\r\nx-own: 1\r\nX-DGate-Shadow: 9\r\nX_DGate_Shadow: 9";
-            ask(site.0.addr(), format!("{head}\r\n{more}\r\n")).await
+            send_raw(site.0.addr(), format!("{head}\r\n{more}\r\n")).await
         };
         send("").await;
         site.compared(id, 1).await;

@@ -239,7 +239,7 @@ async fn the_command_shows_counts_and_ignores_names() {
 
 #[tokio::test]
 async fn adds_up_all_nodes_and_names_those_that_are_missing() {
-    let ports = [(); 3].map(|()| Reserved::any());
+    let ports = [(); 3].map(|()| ReservedPort::any());
     let seeds = json!({"seeds": [ports[0].addr().to_string()]});
     let mut nodes = vec![
         node(1, &ports[0].addr().to_string(), &json!({"bootstrap": true})),

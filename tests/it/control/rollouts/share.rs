@@ -161,7 +161,7 @@ async fn one_change_that_completes_two_rollouts_renews_no_quota() {
         let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
         let mut passed = 0;
         for _ in 0..requests {
-            let reply = dgate_tests::client::ask(site.0.addr(), request.clone()).await;
+            let reply = dgate_tests::client::send_raw(site.0.addr(), request.clone()).await;
             passed += usize::from(reply.status == 200);
         }
         passed

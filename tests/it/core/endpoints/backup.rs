@@ -4,7 +4,7 @@ use super::dns::{Dns, Zone};
 use super::sticky::Browser;
 use super::*;
 use dgate_tests::fixtures::proxy_to_service;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use dgate_tests::upstream::RawUpstream;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -58,7 +58,7 @@ async fn a_post_reaches_a_backup_with_its_own_path_behind_any_number_of_dead_end
     urls.extend([backup(url_of(&closed[0])), backup(standby.url() + "/sorry")]);
     let gateway = serve(json!({"urls": urls}));
     let request = "POST /orders HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}";
-    let echo = ask(gateway.addr(), request).await.json();
+    let echo = send_raw(gateway.addr(), request).await.json();
     assert_eq!([&echo["path"], &echo["body"]], ["/sorry/orders", "{}"]);
 }
 
@@ -99,7 +99,7 @@ async fn a_failed_backup_gets_no_free_retries_and_a_sent_post_is_not_repeated() 
     assert_eq!(get(gateway.addr(), "/").await.status, 503);
     assert_eq!(received(), [1, 1, 1]);
     let post = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n";
-    assert_eq!(server_of(&ask(gateway.addr(), post).await), "a");
+    assert_eq!(server_of(&send_raw(gateway.addr(), post).await), "a");
     assert_eq!(received(), [2, 1, 1]);
 }
 
@@ -231,8 +231,8 @@ async fn a_stream_uses_its_backup_only_if_the_primary_refuses() {
     let primary = greeting("p");
     let standby = greeting("s");
     let closed = ClosedPort::new();
-    let fronts = [Reserved::any(), Reserved::any()];
-    let [up, down] = fronts.each_ref().map(Reserved::addr);
+    let fronts = [ReservedPort::any(), ReservedPort::any()];
+    let [up, down] = fronts.each_ref().map(ReservedPort::addr);
     let urls = |first| {
         json!([
             backup(format!("tcp://{}", standby.addr())),

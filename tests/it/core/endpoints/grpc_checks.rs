@@ -280,7 +280,7 @@ async fn a_server_gets_requests_only_while_it_is_serving() {
     let admin = format!("http://{}", process.admin_addr());
     let run = |args: &[&str]| {
         process
-            .place()
+            .dir()
             .run(&[args, &["--admin", &admin]].concat())
             .stdout
     };

@@ -9,7 +9,7 @@ mod srv;
 mod sticky;
 mod tcp;
 
-use dgate_tests::client::{Conn, Reply, ask, get, poll_until};
+use dgate_tests::client::{Conn, Reply, get, poll_until, send_raw};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};

@@ -10,7 +10,7 @@ fn sticky(urls: impl serde::Serialize) -> Value {
 
 async fn visit(gateway: SocketAddr, path: &str, headers: &str) -> Reply {
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
-    ask(gateway, request).await
+    send_raw(gateway, request).await
 }
 
 /// The name and the value of the cookie that a response sets.
@@ -226,7 +226,7 @@ async fn the_addresses_of_one_name_keep_their_clients_after_a_restart() {
 #[tokio::test]
 async fn a_websocket_handshake_sets_the_cookie_and_follows_it() {
     let switching = |name: &str| {
-        RawUpstream::answering(format!(
+        RawUpstream::with_response(format!(
             "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nX-Server: {name}\r\n\r\n"
         ))
     };

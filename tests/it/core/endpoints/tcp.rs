@@ -2,7 +2,7 @@
 
 use super::dns::{Dns, Zone};
 use super::*;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -119,7 +119,7 @@ async fn an_srv_name_gives_a_stream_its_port() {
     for records in [vec![record], vec![]] {
         let has_records = !records.is_empty();
         let dns = Dns::start(Zone::with_records(records)).await;
-        let reserved = Reserved::any();
+        let reserved = ReservedPort::any();
         let front = reserved.addr();
         let mut config = dns.config();
         config["proxy"]["streams"] = json!({"listen": [front.to_string()]});

@@ -1,7 +1,7 @@
 //! The gateway's own errors as `grpc-status`, and plugins on routes for gRPC.
 
 use super::*;
-use dgate_tests::client::{ask, get, poll_until};
+use dgate_tests::client::{get, poll_until, send_raw};
 use dgate_tests::process::Process;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 
@@ -92,7 +92,7 @@ async fn only_calls_get_a_grpc_status() {
         ("GET", GRPC, 409),
     ] {
         let head = format!("{method} / HTTP/1.1\r\nHost: a\r\nContent-Type: {media_type}\r\n\r\n");
-        let reply = ask(gateway.addr(), head).await;
+        let reply = send_raw(gateway.addr(), head).await;
         assert_eq!(reply.status, status, "{media_type}");
         assert_eq!(reply.header("grpc-status").is_some(), status == 200);
     }
@@ -257,7 +257,7 @@ async fn the_media_type_of_grpc_does_not_avoid_operations_on_json() {
     }));
     let head =
         "POST / HTTP/1.1\r\nHost: a\r\nContent-Type: application/grpc+json\r\nContent-Length: 12";
-    let reply = ask(gateway.addr(), format!("{head}\r\n\r\n{{\"secret\":1}}")).await;
+    let reply = send_raw(gateway.addr(), format!("{head}\r\n\r\n{{\"secret\":1}}")).await;
     assert_eq!(upstream.requests()[0].body, "{}");
     assert_eq!(reply.text(), "{}");
 }

@@ -5,7 +5,7 @@ use super::*;
 use dgate::Guard;
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -61,7 +61,7 @@ async fn records_are_in_backups_but_not_in_lists_exports_and_revisions() {
     assert!(page.json()["next"].is_null(), "{}", page.text());
 
     let restored = with_plugin::<Blocklist>(json!({}));
-    let dir = Place::new().file("pass", "correct horse battery");
+    let dir = TestDir::new().file("pass", "correct horse battery");
     let dgate = |gateway: &TestGateway, args: &[&str]| {
         let url = format!("http://{}", gateway.admin_addr());
         let output = dir.run(&[args, &["--passphrase-file", "pass", "--admin", &url]].concat());

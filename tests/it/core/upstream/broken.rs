@@ -38,7 +38,7 @@ async fn truncated_responses_are_errors() {
         "Transfer-Encoding: chunked\r\n\r\n9\r\nhalf",
         "Transfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n0\r\n",
     ] {
-        let origin = RawUpstream::answering(format!("HTTP/1.1 200 OK\r\n{framing}"));
+        let origin = RawUpstream::with_response(format!("HTTP/1.1 200 OK\r\n{framing}"));
         let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
         let error = within("the body", response.into_body().collect())
             .await
@@ -49,7 +49,7 @@ async fn truncated_responses_are_errors() {
 
 #[tokio::test]
 async fn responses_may_end_with_the_connection() {
-    let origin = RawUpstream::answering("HTTP/1.1 200 OK\r\n\r\nuntil the end");
+    let origin = RawUpstream::with_response("HTTP/1.1 200 OK\r\n\r\nuntil the end");
     let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
     assert_eq!(text(response).await, "until the end");
 }
@@ -64,7 +64,7 @@ async fn invalid_http_is_a_protocol_error() {
         "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
         "\x16\x03\x01\x02\x00",
     ] {
-        let origin = RawUpstream::answering(garbage);
+        let origin = RawUpstream::with_response(garbage);
         let error = error_of(&plain(origin.url())).await;
         assert_eq!(
             error.kind(),
@@ -76,7 +76,7 @@ async fn invalid_http_is_a_protocol_error() {
 
 #[tokio::test]
 async fn invalid_chunks_are_errors_in_the_body() {
-    let origin = RawUpstream::answering(
+    let origin = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\nzz\r\n",
     );
     let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
@@ -89,8 +89,8 @@ async fn invalid_chunks_are_errors_in_the_body() {
 
 #[tokio::test]
 async fn closing_before_the_response_is_a_reset() {
-    let closing = RawUpstream::answering("");
-    let halfway = RawUpstream::answering("HTTP/1.1 200 OK\r\nContent-Le");
+    let closing = RawUpstream::with_response("");
+    let halfway = RawUpstream::with_response("HTTP/1.1 200 OK\r\nContent-Le");
     let resetting = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.reset().await

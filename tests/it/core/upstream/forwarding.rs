@@ -89,7 +89,7 @@ async fn connection_options_cannot_remove_identity_headers() {
 
 #[tokio::test]
 async fn removes_hop_by_hop_response_headers() {
-    let origin = RawUpstream::answering(
+    let origin = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nConnection: close\r\nConnection: X-Private\r\nX-Private: 1\r\nKeep-Alive: timeout=9\r\n\
          Proxy-Connection: x\r\nTransfer-Encoding: chunked\r\nUpgrade: h2c\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\n\r\n2\r\nok\r\n0\r\n\r\n",
     );

@@ -294,7 +294,7 @@ async fn checks_accept_unusual_response_heads() {
     for lines in ["X-A : b\r\n".to_owned(), "X-A: b\r\n".repeat(150)] {
         let head =
             format!("HTTP/1.1 200 OK\r\n{lines}Connection: close\r\nContent-Length: 0\r\n\r\n");
-        let unusual = RawUpstream::answering(head);
+        let unusual = RawUpstream::with_response(head);
         let (_, usual) = checked(200);
         let upstream = watched(&[unusual.url(), usual.url()], active(json!({})));
         poll_until(DEADLINE, "some checks", async || unusual.connections() > 4).await;

@@ -269,7 +269,8 @@ async fn reset_streams_are_errors() {
 
 #[tokio::test]
 async fn upstreams_without_http2_are_connect_errors() {
-    let origin = RawUpstream::answering("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
+    let origin =
+        RawUpstream::with_response("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     let upstream = Upstream::builder()
         .endpoint(origin.url())
         .protocol(Protocol::H2c);

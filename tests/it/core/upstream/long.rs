@@ -104,7 +104,7 @@ async fn idle_timeout_applies_to_long_responses() {
 #[tokio::test]
 async fn joins_the_chunks_of_one_read() {
     let chunks = "2\r\nab\r\n".repeat(100);
-    let origin = RawUpstream::answering(format!(
+    let origin = RawUpstream::with_response(format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n"
     ));
     let mut response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();

@@ -184,7 +184,7 @@ async fn no_request_hangs_if_the_upstream_closes() {
 
 #[tokio::test]
 async fn closes_connections_on_request_of_the_upstream() {
-    let origin = RawUpstream::answering(
+    let origin = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok",
     );
     let upstream = plain(origin.url());
@@ -346,7 +346,7 @@ async fn streams_large_responses_and_keeps_the_connection() {
 
 #[tokio::test]
 async fn forwards_trailers_of_responses() {
-    let origin = RawUpstream::answering(
+    let origin = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: x-sum\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 42\r\n\r\n",
     );
     let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
@@ -357,7 +357,7 @@ async fn forwards_trailers_of_responses() {
 
 #[tokio::test]
 async fn interim_responses_are_not_final() {
-    let origin = RawUpstream::answering(format!(
+    let origin = RawUpstream::with_response(format!(
         "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n{OK}"
     ));
     let response = call_upstream(&plain(origin.url()), get("/")).await.unwrap();
@@ -367,7 +367,7 @@ async fn interim_responses_are_not_final() {
 
 #[tokio::test]
 async fn an_unrequested_101_is_a_protocol_error() {
-    let origin = RawUpstream::answering(
+    let origin = RawUpstream::with_response(
         "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n",
     );
     let error = call_upstream(&plain(origin.url()), get("/"))

@@ -1,6 +1,6 @@
 //! Tests of retries: conditions, number, pauses and bodies.
 
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
@@ -346,7 +346,7 @@ async fn a_backup_responds_after_the_attempt_timeout_of_the_primary() {
 
 #[tokio::test]
 async fn unsent_posts_are_complete_at_the_next_endpoint() {
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     let listener = tokio::net::TcpListener::bind(port.addr()).await.unwrap();
     let gone = format!("http://{}", listener.local_addr().unwrap());
     let closed = tokio::spawn(async move {

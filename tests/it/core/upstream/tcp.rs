@@ -3,7 +3,7 @@
 use super::*;
 use dgate_core::exchange::Client;
 use dgate_core::internal::batch::{self, BatchedStream};
-use dgate_core::internal::upstream::{RelayEnd, Relayed, TcpUpstream};
+use dgate_core::internal::upstream::{RelayEnd, RelaySummary, TcpUpstream};
 use dgate_core::layer::retry::RetryConfig;
 use dgate_core::upstream::{ProxyProtocol, UpstreamBuilder};
 use dgate_core::{Exchange, Target};
@@ -77,7 +77,7 @@ struct Joined {
     client: TcpStream,
     server: TcpStream,
     cut: oneshot::Sender<()>,
-    relayed: JoinHandle<Relayed>,
+    relayed: JoinHandle<RelaySummary>,
 }
 
 /// Starts a relay, and treats its client as the gateway does.
@@ -118,7 +118,7 @@ async fn join(idle_timeout: Option<Duration>) -> Joined {
 async fn join_sides(
     is_client_first: bool,
     idle_timeout: Option<Duration>,
-) -> (TcpStream, TcpStream, JoinHandle<Relayed>) {
+) -> (TcpStream, TcpStream, JoinHandle<RelaySummary>) {
     let Joined {
         client,
         server,
@@ -132,7 +132,7 @@ async fn join_sides(
     }
 }
 
-async fn end_of(relayed: JoinHandle<Relayed>) -> RelayEnd {
+async fn end_of(relayed: JoinHandle<RelaySummary>) -> RelayEnd {
     within("the relay", relayed).await.unwrap().end
 }
 
@@ -249,7 +249,7 @@ async fn a_cut_resets_the_upstream() {
         rest(&mut joined.server).await,
         (vec![], Some(ConnectionReset))
     );
-    assert_eq!(end_of(joined.relayed).await, RelayEnd::Cut);
+    assert_eq!(end_of(joined.relayed).await, RelayEnd::Aborted);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dgate_core::upstream::{Fetcher, TlsConfig};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use rcgen::{CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
@@ -404,10 +404,10 @@ async fn health_checks_modules_and_telemetry_name_their_own_settings() {
         (authority().pem(), "not trusted"),
         (String::new(), "the system has no trusted certificates"),
     ] {
-        let dir = Place::new()
+        let dir = TestDir::new()
             .file("dgate.yaml", &config.to_string())
             .file("roots.pem", &roots);
-        let gateway = dir.variable("SSL_CERT_FILE", "roots.pem").serve(&[]);
+        let gateway = dir.env("SSL_CERT_FILE", "roots.pem").serve(&[]);
         let fetched = dgate_tests::client::get(gateway.addr(), "/").await.text();
         assert_says(&fetched, &[cause, "SSL_CERT_FILE"]);
         assert_says(

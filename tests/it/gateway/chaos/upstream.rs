@@ -3,7 +3,7 @@
 //! failures.
 
 use super::{SplitMix64, pattern};
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -41,7 +41,7 @@ const FAULTS: [Behaviour; 6] = [
 
 pub(super) struct FaultyUpstream {
     /// Keeps other tests from taking the port while nothing listens on it.
-    port: Reserved,
+    port: ReservedPort,
     behaviour: Arc<watch::Sender<Behaviour>>,
     runtime: Handle,
     accepting: Mutex<Option<JoinHandle<()>>>,
@@ -51,7 +51,7 @@ impl FaultyUpstream {
     /// Starts on a free loopback port in the caller's runtime, with normal behaviour.
     pub(super) fn start() -> Self {
         let upstream = Self {
-            port: Reserved::any(),
+            port: ReservedPort::any(),
             behaviour: Arc::new(watch::Sender::new(Behaviour::Healthy)),
             runtime: Handle::current(),
             accepting: Mutex::new(None),

@@ -1,18 +1,18 @@
 //! Assets in changes, the history, rollouts, exports and backups.
 
 use super::*;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 
 const MODULE: &str = "/api/v1/module/default/site";
 
 /// Starts a gateway that has a disk and keeps few revisions.
-fn stored(dir: Place) -> Process {
+fn stored(dir: TestDir) -> Process {
     let config = json!({"version": 1, "storage": {"path": "data", "history": 3}, "log": {"format": "json"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
     let dir = dir.file("dgate.yaml", &config.to_string());
     let bundle = site("", json!({"directory": "public"}));
     let dir = dir.file("site.json", &bundle.to_string());
-    dir.variable("DGATE_BACKUP_PASSPHRASE", "a long passphrase of a test")
+    dir.env("DGATE_BACKUP_PASSPHRASE", "a long passphrase of a test")
         .serve(&[])
 }
 
@@ -20,13 +20,13 @@ fn stored(dir: Place) -> Process {
 fn run(gateway: &Process, command: &str) -> String {
     let admin = format!("http://{}", gateway.admin_addr());
     let args: Vec<_> = command.split(' ').chain(["--admin", &admin]).collect();
-    let output = gateway.place().run(&args);
+    let output = gateway.dir().run(&args);
     assert_eq!(output.code, Some(0), "{command}: {output:?}");
     output.stdout
 }
 
 fn deploy(gateway: &Process, text: &str) {
-    gateway.place().write("public/a.txt", text);
+    gateway.dir().write("public/a.txt", text);
     run(gateway, "apply -f site.json");
 }
 
@@ -37,7 +37,7 @@ async fn assert_serves(gateway: &Process, text: &str) {
 
 #[tokio::test]
 async fn assets_outlast_their_first_revision_and_return_with_a_rollback() {
-    let gateway = stored(Place::new().file("public/same.txt", "same"));
+    let gateway = stored(TestDir::new().file("public/same.txt", "same"));
     for text in ["1", "2", "3", "4", "5", "6"] {
         deploy(&gateway, text);
     }
@@ -52,9 +52,9 @@ async fn assets_outlast_their_first_revision_and_return_with_a_rollback() {
 
 #[tokio::test]
 async fn a_rollout_keeps_both_versions_through_a_restart() {
-    let gateway = stored(Place::new().file("public/same.txt", "same"));
+    let gateway = stored(TestDir::new().file("public/same.txt", "same"));
     deploy(&gateway, "live");
-    gateway.place().write("public/a.txt", "candidate");
+    gateway.dir().write("public/a.txt", "candidate");
     run(&gateway, "rollout start -f site.json --steps hold,50%");
     let gateway = gateway.kill().serve(&[]);
     assert_serves(&gateway, "live").await;
@@ -65,10 +65,10 @@ async fn a_rollout_keeps_both_versions_through_a_restart() {
 
 #[tokio::test]
 async fn backups_and_exports_have_the_contents_and_diffs_do_not() {
-    let gateway = stored(Place::new().file("public/same.txt", "same"));
+    let gateway = stored(TestDir::new().file("public/same.txt", "same"));
     deploy(&gateway, "first");
     assert!(run(&gateway, "apply -f site.json").contains("nothing to change"));
-    gateway.place().write("public/a.txt", "second");
+    gateway.dir().write("public/a.txt", "second");
     let diff = run(&gateway, "diff -f site.json");
     assert!(
         diff.contains("/a.txt") && diff.lines().count() < 12,
@@ -77,14 +77,12 @@ async fn backups_and_exports_have_the_contents_and_diffs_do_not() {
     assert!(!run(&gateway, "get module site").contains("contents"));
 
     run(&gateway, "export --with-secrets backup");
-    gateway
-        .place()
-        .write("export.yaml", &run(&gateway, "export"));
+    gateway.dir().write("export.yaml", &run(&gateway, "export"));
     for name in ["backup", "export.yaml"] {
-        let other = stored(Place::new());
+        let other = stored(TestDir::new());
         std::fs::copy(
-            gateway.place().path().join(name),
-            other.place().path().join(name),
+            gateway.dir().path().join(name),
+            other.dir().path().join(name),
         )
         .unwrap();
         run(&other, &format!("apply -f {name}"));
@@ -95,12 +93,12 @@ async fn backups_and_exports_have_the_contents_and_diffs_do_not() {
 #[tokio::test]
 async fn put_replaces_the_files_and_patch_refuses_a_folder() {
     let gateway = stored(
-        Place::new()
+        TestDir::new()
             .file("public/same.txt", "same")
             .file("public/old.txt", "old"),
     );
     deploy(&gateway, "first");
-    let dir = gateway.place();
+    let dir = gateway.dir();
     std::fs::remove_file(dir.path().join("public/old.txt")).unwrap();
     dir.write("module.yaml", "assets: { directory: public }");
     let patched = dir.run(&[

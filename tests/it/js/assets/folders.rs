@@ -2,10 +2,10 @@
 
 use super::*;
 use dgate_tests::client::{DEADLINE, poll_until};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 /// A folder whose configuration has a module without a source, with the assets in `public`.
-fn project() -> Place {
+fn project() -> TestDir {
     let mut resources = site("", json!({"directory": "./public"}));
     resources["modules"][0]
         .as_object_mut()
@@ -18,10 +18,10 @@ fn project() -> Place {
         "log": {"format": "json"},
         "resources": resources,
     });
-    Place::new().file("dgate.yaml", &config.to_string())
+    TestDir::new().file("dgate.yaml", &config.to_string())
 }
 
-fn assert_refused(dir: &Place, reason: &str) {
+fn assert_refused(dir: &TestDir, reason: &str) {
     let output = dir.run(&["check", "dgate.yaml"]);
     assert!(
         output.code != Some(0) && output.stderr.contains(reason),
@@ -91,7 +91,7 @@ async fn dev_notices_a_new_file_in_an_empty_folder() {
         get(dev.addr(), "/a.txt").await.status == 200
     })
     .await;
-    dev.place().write("public/deep/empty/b.txt", "b");
+    dev.dir().write("public/deep/empty/b.txt", "b");
     poll_until(DEADLINE, "the new file", async || {
         get(dev.addr(), "/deep/empty/b.txt").await.text() == "b"
     })
@@ -153,8 +153,8 @@ fn limits_end_the_reading_of_a_folder() {
 fn a_deployment_names_each_link_that_leaves_the_folder() {
     let gateway = TestGateway::start(json!({}));
     let module = json!({"name": "other", "assets": {"directory": "public"}});
-    let dir = Place::new()
-        .variable(
+    let dir = TestDir::new()
+        .env(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
         )

@@ -1,7 +1,7 @@
 //! Which requests get an asset, and what it looks like.
 
 use super::*;
-use dgate_tests::client::{Conn, ask};
+use dgate_tests::client::{Conn, send_raw};
 use dgate_tests::gateway::call;
 use dgate_tests::upstream::TestUpstream;
 
@@ -276,7 +276,7 @@ async fn the_service_stands_in_for_a_missing_handler() {
     bundle["routes"][0]["service"] = "api".into();
     let gateway = TestGateway::start(bundle);
     assert_outcomes(gateway.addr(), &[("/a.txt", "200 /a.txt")]).await;
-    let passed = ask(gateway.addr(), "GET /orders HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    let passed = send_raw(gateway.addr(), "GET /orders HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert_eq!(passed.json()["path"], "/orders");
 }
 

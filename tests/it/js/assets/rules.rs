@@ -59,7 +59,7 @@ async fn invalid_rules_are_ignored_with_a_warning() {
     );
     let warnings = gateway.apply(site("", assets)).await["warnings"].to_string();
     for part in [
-        "line 1 of `_redirects` is ignored: it would redirect without end",
+        "line 1 of `_redirects` is ignored: it would cause a redirect loop",
         "line 2 of `_redirects`",
         "line 3 of `_redirects`",
         "line 2 of `_headers`",

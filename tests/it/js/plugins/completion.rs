@@ -2,10 +2,10 @@
 
 use super::{assert_contains, module_plugin_bundle, push, start};
 use crate::tables::assert_responses;
-use dgate_tests::client::{DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{DEADLINE, get, poll_until, send_raw};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::TestGateway;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
@@ -63,7 +63,7 @@ async fn reports_rejections_cache_hits_and_chunked_uploads() {
     .await;
     let upload = "POST /c HTTP/1.1\r\nHost: h\r\napikey: key-of-ann-0123456789\r\n\
         Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
-    ask(gateway.addr(), upload).await;
+    send_raw(gateway.addr(), upload).await;
     let fields = [
         "path", "status", "attempts", "bytesIn", "bytesOut", "consumer", "error", "upstream",
     ];
@@ -130,7 +130,7 @@ async fn it_is_a_hook_only_in_plugins() {
         + "export function requestModifier() {}";
     let mut resources = reporting(&upstream, &sink, &source);
     let gateway = start(resources.clone());
-    let dir = Place::new().variable(
+    let dir = TestDir::new().env(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
     );
@@ -154,7 +154,7 @@ fn module_run_waits_for_the_hook() {
     let source = "import { sleep } from 'dgate';
         export const requestHandler = () => 'ok';
         export async function requestComplete(ctx, { status }) { await sleep(20); console.log('ended with', status); }";
-    let output = Place::new()
+    let output = TestDir::new()
         .file("m.ts", source)
         .run(&["module", "run", "m.ts", "--plugin"]);
     assert_contains(&output.stderr, "ended with 200");

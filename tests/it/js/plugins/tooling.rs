@@ -4,7 +4,7 @@ use super::{AUTHENTICATE, SCHEMA, STAMP, assert_contains, module_plugin_bundle, 
 use crate::tables::assert_responses;
 use dgate::js::JsModule;
 use dgate::{Body, Exchange, Pipeline};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 use tower::ServiceExt;
@@ -14,7 +14,7 @@ fn source() -> String {
 }
 
 /// Runs a command that must succeed, and returns its output.
-fn run(dir: &Place, command: &str) -> String {
+fn run(dir: &TestDir, command: &str) -> String {
     let output = dir.run(&Vec::from_iter(command.split(' ')));
     assert_eq!(output.code, Some(0), "{command}: {}", output.stderr);
     output.stdout
@@ -24,7 +24,7 @@ fn run(dir: &Place, command: &str) -> String {
 async fn the_command_line_uses_the_schema_of_the_module() {
     let upstream = TestUpstream::echo();
     let gateway = start(module_plugin_bundle(&upstream, &source(), json!([])));
-    let dir = Place::new().variable(
+    let dir = TestDir::new().env(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
     );
@@ -62,10 +62,10 @@ async fn a_trial_uses_the_entry_of_the_matching_route() {
 
 #[test]
 fn module_run_takes_a_config_with_secrets() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("m.ts", &source())
         .file("config.yaml", "text: ${secret:word}")
-        .variable("WORD", "hello");
+        .env("WORD", "hello");
     assert_contains(&run(&dir, "module run m.ts --plugin"), "HTTP/1.1 401");
     let command =
         r#"module run m.ts --config @config.yaml --secret word=env:WORD -H x-result:{"name":"a"}"#;
@@ -74,7 +74,7 @@ fn module_run_takes_a_config_with_secrets() {
 
 #[test]
 fn a_global_entry_points_to_the_namespace() {
-    let dir = Place::new().file("dgate.yaml", "version: 1\nproxy: {plugins: [module/m]}");
+    let dir = TestDir::new().file("dgate.yaml", "version: 1\nproxy: {plugins: [module/m]}");
     let output = dir.run(&["check", "dgate.yaml"]);
     assert_ne!(output.code, Some(0));
     assert_contains(&output.stderr, "the namespace's `plugins`");
@@ -82,7 +82,7 @@ fn a_global_entry_points_to_the_namespace() {
 
 #[tokio::test]
 async fn a_rust_application_gets_the_same_layer() {
-    let dir = Place::new().file("m.ts", &source());
+    let dir = TestDir::new().file("m.ts", &source());
     let module = JsModule::load(dir.path().join("m.ts")).await.unwrap();
     assert_eq!(
         module.plugin(json!({"text": 1})).unwrap_err().pointer(),

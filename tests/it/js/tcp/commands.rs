@@ -1,7 +1,7 @@
 //! Sockets in `dgate module test`, and in the log of a gateway.
 
 use super::*;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 
 #[test]
 fn a_test_connects_only_where_it_is_permitted() {
@@ -13,7 +13,7 @@ fn a_test_connects_only_where_it_is_permitted() {
     let test = "import { expect, gateway, test } from 'dgate/test';
         const gw = gateway({ modules: ['./app'], limits: { cpu: '30s' } });
         test('asks', async () => expect(await (await gw.fetch('/app/ask')).json()).toBe('hello'));";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("app.js", &module)
         .file("app.test.js", test);
     let address = format!("127.0.0.1:{}", server.port);

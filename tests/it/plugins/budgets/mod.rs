@@ -250,7 +250,7 @@ async fn a_budget_that_nothing_is_charged_to_gets_a_warning() {
         assert_eq!(reply.status, 200, "{}", reply.text());
         let warnings = reply.json()["warnings"].to_string();
         assert_eq!(
-            warnings.contains("never refuses"),
+            warnings.contains("never rejects"),
             !expected.is_empty(),
             "{bundle}: {warnings}"
         );

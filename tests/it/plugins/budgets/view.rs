@@ -2,7 +2,7 @@
 
 use super::{provider, token_usage};
 use crate::client::{assert_succeeds, client};
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
@@ -69,7 +69,7 @@ impl Teams {
         let request = format!(
             "POST /chat HTTP/1.1\r\nHost: {namespace}.test\r\napikey: {consumer}-0123456789abcdef\r\nx-key: confidential\r\ntokens: {tokens}\r\nContent-Length: 0\r\n\r\n"
         );
-        assert_eq!(ask(self.process.addr(), request).await.status, 200);
+        assert_eq!(send_raw(self.process.addr(), request).await.status, 200);
     }
 
     async fn get(&self, key: &str, query: &str) -> Reply {
@@ -167,7 +167,7 @@ async fn the_command_shows_what_is_left_and_who_is_refused() {
     let teams = Teams::start(&[plans_in_a_zone()], &[]);
     teams.chat("red", "ann", 300).await;
     teams.chat("red", "bob", 80).await;
-    let dir = client(&teams.process).variable("DGATE_ADMIN_KEY", TEAM);
+    let dir = client(&teams.process).env("DGATE_ADMIN_KEY", TEAM);
     let table = assert_succeeds(&dir, &["budgets"]);
     let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
     for row in [

@@ -3,15 +3,15 @@
 use super::oidc_proxy;
 use super::provider::{Browser, Provider};
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
-use dgate_tests::process::{Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort};
 use dgate_tests::upstream::TestUpstream;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 /// The ports stay reserved for restarts.
-async fn cluster<const N: usize>(resources: &Value) -> ([Process; N], [Reserved; N]) {
-    let ports = [(); N].map(|()| Reserved::any());
-    let addresses: Vec<_> = ports.iter().map(Reserved::addr).collect();
+async fn cluster<const N: usize>(resources: &Value) -> ([Process; N], [ReservedPort; N]) {
+    let ports = [(); N].map(|()| ReservedPort::any());
+    let addresses: Vec<_> = ports.iter().map(ReservedPort::addr).collect();
     let nodes = ports.each_ref().map(|port| {
         let cluster = json!({"listen": port.addr(), "secret": "a secret of the test cluster", "expect": N, "seeds": addresses});
         Process::start(json!({"storage": {}, "cluster": cluster, "resources": resources}))

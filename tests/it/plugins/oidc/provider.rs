@@ -1,7 +1,7 @@
 //! An OpenID provider whose responses a test can change, and a browser with cookies.
 
 use data_encoding::{BASE64, BASE64URL_NOPAD};
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::Response;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
@@ -294,7 +294,7 @@ impl Browser {
     }
 
     pub(super) async fn send(&mut self, method: &str, target: &str, more: &str) -> Reply {
-        let reply = ask(self.gateway, self.head(method, target, more)).await;
+        let reply = send_raw(self.gateway, self.head(method, target, more)).await;
         for line in reply.headers_named("set-cookie") {
             assert!(line.len() <= 4096);
             let (name, value) = line.split(';').next().unwrap().split_once('=').unwrap();
@@ -330,7 +330,7 @@ impl Browser {
     pub(super) async fn report_logout(&self, form: &str) -> Reply {
         let length = format!("Content-Length: {}\r\n", form.len());
         let head = self.head("POST", "/oidc/backchannel-logout", &length);
-        ask(self.gateway, head + form).await
+        send_raw(self.gateway, head + form).await
     }
 
     pub(super) async fn fetch(&mut self, path: &str) -> Reply {

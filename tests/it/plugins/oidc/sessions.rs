@@ -253,7 +253,7 @@ async fn a_refusal_ends_the_session_and_an_outage_does_not() {
 
 #[tokio::test]
 async fn a_websocket_passes_with_a_session_and_carries_its_refresh() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\nhello",
     );
     let provider = Provider::start();

@@ -5,7 +5,7 @@ mod schemas;
 
 use super::{Site, header_driven_upstream, metrics};
 use crate::tables::{assert_responses, send};
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::fixtures::proxy_with_plugins;
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
@@ -122,7 +122,7 @@ async fn a_body_above_the_limit_is_rejected_or_forwarded_whole() {
         let head = format!(
             "POST /v1/pets HTTP/1.1\r\nHost: a.test\r\n{JSON}\r\nTransfer-Encoding: chunked"
         );
-        let reply = ask(gateway.addr(), format!("{head}\r\n\r\n{chunks}0\r\n\r\n")).await;
+        let reply = send_raw(gateway.addr(), format!("{head}\r\n\r\n{chunks}0\r\n\r\n")).await;
         assert_eq!(reply.status, status);
         let received: usize = upstream.requests().iter().map(|req| req.body.len()).sum();
         assert_eq!(received, if enforce { 0 } else { 3072 });
@@ -228,7 +228,7 @@ async fn a_body_in_tiny_chunks_is_validated_and_forwarded_whole() {
             body.chars()
                 .map(|character| format!("1\r\n{character}\r\n")),
         );
-        let reply = ask(site.gateway.addr(), request + "0\r\n\r\n").await;
+        let reply = send_raw(site.gateway.addr(), request + "0\r\n\r\n").await;
         assert_eq!(reply.status, status);
     }
     assert_eq!(&site.upstream.requests()[0].body[..], br#"{"age": 1}"#);

@@ -83,7 +83,7 @@ async fn handlers_are_charged_and_rejections_by_modifiers_are_not() {
 
 #[tokio::test]
 async fn upstream_errors_and_cache_hits_are_charged() {
-    let closed = dgate_tests::process::Reserved::any();
+    let closed = dgate_tests::process::ReservedPort::any();
     let gateway = TestGateway::start(with_service(
         format!("http://{}", closed.addr()),
         json!(["key-auth", monthly(1)]),

@@ -150,7 +150,7 @@ async fn a_plan_that_is_not_a_number_is_reported() {
     }
     bundle["consumers"][0]["metadata"] = json!({"monthly": "50k"});
     let config = json!({"version": 1, "resources": bundle});
-    let checked = Place::new()
+    let checked = TestDir::new()
         .file("dgate.yaml", &config.to_string())
         .run(&["check", "dgate.yaml"]);
     assert!(checked.stderr.contains(WARNING), "{}", checked.stderr);

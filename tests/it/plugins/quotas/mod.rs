@@ -8,7 +8,7 @@ mod storage;
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::gateway::{TestGateway, call};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
@@ -101,12 +101,12 @@ pub(crate) fn long_limits(requests: u64) -> [Value; 2] {
 
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn command(gateway: &Process, args: &[&str]) -> String {
-    let dir = Place::new()
-        .variable(
+    let dir = TestDir::new()
+        .env(
             "DGATE_ADMIN_API",
             &format!("http://{}", gateway.admin_addr()),
         )
-        .variable("DGATE_BACKUP_PASSPHRASE", "correct horse battery");
+        .env("DGATE_BACKUP_PASSPHRASE", "correct horse battery");
     let output = dir.run(args);
     assert_eq!(output.code, Some(0), "{}", output.stderr);
     output.stdout

@@ -142,8 +142,8 @@ async fn limits_that_are_not_enforced_report_their_overage() {
 
 #[test]
 fn an_invalid_period_is_a_usage_error() {
-    let closed = dgate_tests::process::Reserved::any();
-    let dir = Place::new().variable("DGATE_ADMIN_API", &format!("http://{}", closed.addr()));
+    let closed = dgate_tests::process::ReservedPort::any();
+    let dir = TestDir::new().env("DGATE_ADMIN_API", &format!("http://{}", closed.addr()));
     for period in ["2027-13", "2027-02-30"] {
         let output = dir.run(&["usage", "--period", period]);
         assert_eq!(output.code, Some(2));

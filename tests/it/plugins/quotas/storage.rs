@@ -28,7 +28,7 @@ async fn a_restore_never_lowers_the_usage_and_counts_once() {
     let old = with_storage(paid_api(monthly(4)));
     expect(old.addr(), &[200, 200]).await;
     expect_usage(old.admin_addr(), "", 2).await;
-    let file = old.place().path().join("backup");
+    let file = old.dir().path().join("backup");
     let file = file.to_str().unwrap();
     command(&old, &["backup", file]);
     let new = with_storage(paid_api(monthly(4)));

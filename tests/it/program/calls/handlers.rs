@@ -4,7 +4,7 @@ use super::{ANN, Backend, configured, get};
 use axum::middleware::{Next, from_fn};
 use dgate::reply::Ending;
 use dgate::{Body, DGate, Exchange, Request, Response};
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use serde_json::{Value, json};
 
 const TO_OTHER: &str = "return ctx.next(ctx.request, { service: 'other' });";
@@ -44,7 +44,7 @@ async fn start(app: &Backend, handler: &str, plugins: Value, mut other: Value) -
 #[tokio::test]
 async fn a_rescued_call_does_not_exempt_a_merged_response_from_redaction() {
     let app = Backend::start("app").await;
-    let dead = Reserved::any();
+    let dead = ReservedPort::any();
     let handler = "
         const user = await ctx.next();
         const orders = await ctx.next(ctx.request, { service: 'other' });

@@ -9,7 +9,7 @@ use dgate::{
     Upstream, plugin,
 };
 use dgate_plugin_cache::Cache;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use http::request::Parts;
 use serde_json::json;
 use tower::{ServiceExt, service_fn};
@@ -90,7 +90,7 @@ async fn a_cache_keeps_tenants_apart_on_either_side_of_the_selection() {
 #[tokio::test]
 async fn retries_keep_the_selected_upstream() {
     let shared = Backend::start("shared").await;
-    let dead = Reserved::any();
+    let dead = ReservedPort::any();
     for (name, selector) in selectors(&format!("http://{}", dead.addr())) {
         let retrying = Upstream::builder()
             .endpoint(&shared.url)
@@ -113,7 +113,7 @@ async fn retries_keep_the_selected_upstream() {
 #[tokio::test]
 async fn a_selection_does_not_apply_to_a_fallback_stack() {
     let shared = Backend::start("shared").await;
-    let dead = Reserved::any();
+    let dead = ReservedPort::any();
     for (name, selector) in selectors(&format!("http://{}", dead.addr())) {
         let stacks = [upstream(&shared).layer(selector), upstream(&shared)];
         let with_fallback = service_fn(move |req: Request| {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::process::{Process, ReservedPort, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -11,15 +11,15 @@ use super::LISTEN;
 
 #[tokio::test]
 async fn healthcheck_reports_readiness() {
-    let admin = Reserved::any();
-    let process = Place::new()
+    let admin = ReservedPort::any();
+    let process = TestDir::new()
         .file("dgate.yaml", LISTEN)
-        .variable("DGATE_ADMIN__LISTEN", &admin.addr().to_string())
+        .env("DGATE_ADMIN__LISTEN", &admin.addr().to_string())
         .serve(&[]);
     let url = format!("http://{}", process.admin_addr());
-    let dir = Place::new();
+    let dir = TestDir::new();
     assert_eq!(dir.run(&["healthcheck", "--admin", &url]).code, Some(0));
-    let by_variable = Place::new().variable("DGATE_ADMIN_API", &url);
+    let by_variable = TestDir::new().env("DGATE_ADMIN_API", &url);
     assert_eq!(by_variable.run(&["healthcheck"]).code, Some(0));
     drop(process);
     let output = dir.run(&["healthcheck", "--admin", &url]);
@@ -32,7 +32,7 @@ async fn healthcheck_reports_readiness() {
 
 #[test]
 fn help_matches_the_golden_file() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let mut help = String::new();
     for args in [
         &["--help"][..],
@@ -97,7 +97,7 @@ fn help_matches_the_golden_file() {
 
 #[test]
 fn version_completions_and_usage_errors_have_their_exit_codes() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     let output = dir.run(&["--version"]);
     assert_eq!(
         (output.code, output.stdout),
@@ -125,7 +125,7 @@ async fn healthcheck_hides_responses_of_other_servers() {
     let upstream = TestUpstream::echo();
     let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     let other = format!("http://{}/nothing", process.admin_addr());
-    let output = Place::new().run(&["healthcheck", "--admin", &other]);
+    let output = TestDir::new().run(&["healthcheck", "--admin", &other]);
     assert_eq!(output.code, Some(1), "{output:?}");
     assert!(
         output.stderr.contains("the response is 404") && output.stderr.contains("--admin"),
@@ -140,7 +140,7 @@ fn errors_do_not_repeat_addresses_with_passwords() {
         "ops:hunter2@gate",
         "http//hunter2",
     ] {
-        let dir = Place::new().variable("DGATE_ADMIN_API", address);
+        let dir = TestDir::new().env("DGATE_ADMIN_API", address);
         for args in [
             &["list", "routes"][..],
             &["healthcheck"],

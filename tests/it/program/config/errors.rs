@@ -1,16 +1,16 @@
 //! Invalid configurations: messages, positions and exit codes.
 
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 
 use super::LISTEN;
 
 #[test]
 fn invalid_configurations_end_with_78_and_all_errors() {
     let text = "version: 1\nproxy:\n  listne: []\nadmin:\n  alow: []\nlog: { lvl: info }\n";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("dgate.yaml", text)
-        .variable("DGATE_PROXY__LIMITS__MAX_HEADERS", "many");
+        .env("DGATE_PROXY__LIMITS__MAX_HEADERS", "many");
     for args in [
         &["serve"][..],
         &["serve", "-c", "dgate.yaml"],
@@ -43,7 +43,7 @@ fn invalid_configurations_end_with_78_and_all_errors() {
 fn reports_the_first_hundred_errors() {
     let unknown: String = (0..300).map(|n| format!("field_{n}: 1\n")).collect();
     let long = format!("log: {{ level: {} }}\n", "x".repeat(5000));
-    let dir = Place::new().file("dgate.yaml", &format!("version: 1\n{long}{unknown}"));
+    let dir = TestDir::new().file("dgate.yaml", &format!("version: 1\n{long}{unknown}"));
     for args in [&["serve"][..], &["check", "dgate.yaml"]] {
         let output = dir.run(args);
         assert_eq!(output.code, Some(78), "{output:?}");
@@ -60,7 +60,7 @@ fn invalid_resources_end_with_78_and_their_positions() {
         "{LISTEN}resources:\n  namespaces: [{{ name: default }}]\n  services:\n    - {{ name: s, urls: ['ftp://x'] }}\n  routes:\n    \
          - name: r\n      paths: [/x]\n      service: ghost\n"
     );
-    let dir = Place::new().file("dgate.yaml", &text);
+    let dir = TestDir::new().file("dgate.yaml", &text);
     let output = dir.run(&["serve"]);
     assert_eq!(output.code, Some(78), "{output:?}");
     for part in ["dgate.yaml:8:", "ftp", "dgate.yaml:12:", "ghost"] {
@@ -70,7 +70,7 @@ fn invalid_resources_end_with_78_and_their_positions() {
 
 #[test]
 fn rejects_incomplete_certificates_and_limits_of_zero() {
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file(
             "tls.yaml",
             "version: 1\nproxy:\n  tls: { listen: '127.0.0.1:1', cert_file: a.crt }\n",
@@ -103,7 +103,7 @@ fn rejects_incomplete_certificates_and_limits_of_zero() {
 #[test]
 fn check_accepts_files_and_bundles_and_reports_their_errors() {
     let bundle = "services:\n  - name: s\n    urls: [http://a]\nroutes:\n  - name: r\n    paths: [/x]\n    service: ghost\n";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("ok.yaml", LISTEN)
         .file(
             "ok.json",
@@ -157,7 +157,7 @@ fn check_and_serve_reject_missing_and_mismatched_tls_files() {
     let one = key();
     let other = key();
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("c.pem", &params.self_signed(&one).unwrap().pem())
         .file("other.pem", &other.serialize_pem());
     for (key, line) in [
@@ -183,7 +183,7 @@ fn check_and_serve_reject_missing_and_mismatched_tls_files() {
 
 #[test]
 fn check_recognises_misspelt_bundles() {
-    let dir = Place::new().file("b.yaml", "servces: []\n");
+    let dir = TestDir::new().file("b.yaml", "servces: []\n");
     let output = dir.run(&["check", "b.yaml"]);
     assert_eq!(output.code, Some(78), "{output:?}");
     assert!(
@@ -199,7 +199,7 @@ resources:
   namespaces: [{ name: default }]
   modules: [{ name: m, type: javascript, source: "export const requestHandler = () => 'a\0';" }]
 "#;
-    let output = Place::new()
+    let output = TestDir::new()
         .file("dgate.yaml", text)
         .run(&["check", "dgate.yaml"]);
     assert!(

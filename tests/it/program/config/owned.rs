@@ -2,7 +2,7 @@
 //! `mark`, which shows that the file was applied.
 
 use dgate_tests::client::{self, DEADLINE, Reply, poll_until};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use serde_json::{Value, json};
 
 /// A file with a service for each name, which has this tag.
@@ -44,7 +44,7 @@ impl Gateway {
 
     fn restart(self, resources: Value) -> Self {
         let marks = self.marks + 1;
-        let dir: Place = self.process.kill();
+        let dir: TestDir = self.process.kill();
         dir.write("dgate.yaml", &config(resources, marks).to_string());
         Self {
             process: dir.serve(&[]),
@@ -139,7 +139,7 @@ async fn a_rotated_key_survives_edits_of_other_fields() {
     let ask = async |gateway: &Gateway, key: &str| {
         let request =
             format!("GET / HTTP/1.1\r\nHost: h\r\napikey: {key}\r\nConnection: close\r\n\r\n");
-        let response = client::ask(gateway.process.addr(), request).await;
+        let response = client::send_raw(gateway.process.addr(), request).await;
         (response.status, response.text())
     };
     assert_eq!(ask(&gateway, "old-key-of-ann").await.0, 401);

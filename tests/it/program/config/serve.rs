@@ -2,7 +2,7 @@
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use super::LISTEN;
 
 #[tokio::test]
 async fn demo_adds_an_echo_upstream_in_a_separate_namespace() {
-    let process = Place::new().file("dgate.yaml", LISTEN).serve(&["--demo"]);
+    let process = TestDir::new().file("dgate.yaml", LISTEN).serve(&["--demo"]);
     let response = get(process.addr(), "/users/7").await;
     assert_eq!(
         (response.status, &response.json()["path"]),
@@ -32,12 +32,12 @@ async fn demo_adds_an_echo_upstream_in_a_separate_namespace() {
 
 #[tokio::test]
 async fn used_ports_end_with_1_and_the_address() {
-    let running = Place::new().file("dgate.yaml", LISTEN).serve(&[]);
+    let running = TestDir::new().file("dgate.yaml", LISTEN).serve(&[]);
     let taken = running.addr().to_string();
     let free = "127.0.0.1:0".to_owned();
     for (proxy, admin) in [(&taken, &free), (&free, &taken)] {
         let config = json!({"version": 1, "proxy": {"listen": proxy}, "admin": {"listen": admin}});
-        let output = Place::new()
+        let output = TestDir::new()
             .file("dgate.yaml", &config.to_string())
             .run(&["serve"]);
         assert_eq!(output.code, Some(1), "{output:?}");
@@ -80,13 +80,15 @@ async fn writes_json_log_lines_and_one_per_request() {
 #[test]
 fn waiting_for_the_storage_is_logged_and_can_be_interrupted() {
     let file = |text: &str| format!("{LISTEN}storage: {{ path: {text} }}\n");
-    let holder = Place::new()
+    let holder = TestDir::new()
         .file("dgate.yaml", &file("data, lock_timeout: 1s"))
         .serve(&[]);
     holder.wait_for_line("storage.lock_timeout (1s) is below proxy.shutdown_timeout");
-    let path = holder.place().path().join("data").display().to_string();
+    let path = holder.dir().path().join("data").display().to_string();
     for signal in ["TERM", "INT"] {
-        let mut waiting = Place::new().file("dgate.yaml", &file(&path)).begin(&[]);
+        let mut waiting = TestDir::new()
+            .file("dgate.yaml", &file(&path))
+            .spawn_serve(&[]);
         let line = waiting.wait_for_line("waiting for process");
         assert!(line.contains(&path), "{line}");
         waiting.signal(signal);

@@ -2,7 +2,7 @@
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use super::LISTEN;
 
 #[test]
 fn reports_the_missing_file() {
-    let dir = Place::new();
+    let dir = TestDir::new();
     for args in [
         ["serve", "-c", "absent.yaml"].as_slice(),
         &["check", "absent.yaml"],
@@ -30,12 +30,12 @@ async fn replaces_variables_and_applies_overrides() {
     let mut bundle = proxy_to("${UPSTREAM}");
     bundle["routes"][0]["paths"] = json!(["/${ABSENT:-fallback}/**"]);
     let config = json!({"version": 1, "log": {"format": "json"}, "proxy": {"listen": "127.0.0.1:1", "limits": {"max_uri": "8KiB"}}, "resources": bundle});
-    let process = Place::new()
+    let process = TestDir::new()
         .file("dgate.json", &config.to_string())
-        .variable("UPSTREAM", &upstream.url())
-        .variable("DGATE_PROXY__LISTEN", "[\"127.0.0.1:0\"]")
-        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
-        .variable("DGATE_PROXY__LIMITS__MAX_URI", "64")
+        .env("UPSTREAM", &upstream.url())
+        .env("DGATE_PROXY__LISTEN", "[\"127.0.0.1:0\"]")
+        .env("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .env("DGATE_PROXY__LIMITS__MAX_URI", "64")
         .serve(&[]);
     assert_eq!(get(process.addr(), "/fallback/x").await.status, 200);
     assert_eq!(
@@ -50,19 +50,19 @@ async fn replaces_variables_and_applies_overrides() {
 async fn the_option_precedes_the_variable_and_the_directory() {
     let broken = "nonsense: true\n";
     let place = || {
-        Place::new()
+        TestDir::new()
             .file("dgate.yaml", broken)
             .file("good.yaml", LISTEN)
             .file("bad.yaml", broken)
     };
     let by_option = place()
-        .variable("DGATE_CONFIG", "bad.yaml")
+        .env("DGATE_CONFIG", "bad.yaml")
         .serve(&["-c", "good.yaml"]);
     assert_eq!(get(by_option.addr(), "/").await.status, 404);
-    let by_variable = place().variable("DGATE_CONFIG", "good.yaml").serve(&[]);
+    let by_variable = place().env("DGATE_CONFIG", "good.yaml").serve(&[]);
     assert_eq!(get(by_variable.addr(), "/").await.status, 404);
     for name in ["dgate.yaml", "dgate.yml"] {
-        Place::new().file(name, LISTEN).serve(&[]);
+        TestDir::new().file(name, LISTEN).serve(&[]);
     }
 }
 
@@ -83,9 +83,7 @@ fn reports_incomplete_json_in_variables_without_repeating_it() {
             &format!(r#"{{"secrets": [{{"name": "s", "data": "{key}"}}"#),
         ),
     ] {
-        let dir = Place::new()
-            .file("dgate.yaml", LISTEN)
-            .variable(name, value);
+        let dir = TestDir::new().file("dgate.yaml", LISTEN).env(name, value);
         let output = dir.run(&["serve"]);
         assert_eq!(output.code, Some(78), "{output:?}");
         assert!(output.stderr.contains(name), "{output:?}");

@@ -4,7 +4,7 @@
 
 use crate::client::{assert_exit_code, assert_succeeds, client};
 use dgate_tests::client::get;
-use dgate_tests::process::{PROCESS_TIMEOUT, Place, Process};
+use dgate_tests::process::{PROCESS_TIMEOUT, Process, TestDir};
 use serde_json::{Value, json};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -27,8 +27,8 @@ fn unreadable_certificate() -> Value {
 }
 
 /// A directory whose processes report to the returned socket.
-fn managed(is_abstract: bool) -> (Place, UnixDatagram) {
-    let dir = Place::new();
+fn managed(is_abstract: bool) -> (TestDir, UnixDatagram) {
+    let dir = TestDir::new();
     let path = dir.path().join("notify").display().to_string();
     let (address, name) = if is_abstract {
         (SocketAddr::from_abstract_name(&path), format!("@{path}"))
@@ -37,7 +37,7 @@ fn managed(is_abstract: bool) -> (Place, UnixDatagram) {
     };
     let socket = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
     socket.set_read_timeout(Some(PROCESS_TIMEOUT)).unwrap();
-    (dir.variable("NOTIFY_SOCKET", &name), socket)
+    (dir.env("NOTIFY_SOCKET", &name), socket)
 }
 
 fn next(socket: &UnixDatagram) -> String {
@@ -53,7 +53,7 @@ fn the_manager_hears_of_the_start_of_each_reload_and_of_the_end() {
         let gateway = place.file("dgate.yaml", &file("", json!({}))).serve(&[]);
         assert_eq!(next(&manager), "READY=1\n");
         for proxy in [unreadable_certificate(), json!({})] {
-            gateway.place().write("dgate.yaml", &file("", proxy));
+            gateway.dir().write("dgate.yaml", &file("", proxy));
             gateway.signal("HUP");
             assert!(next(&manager).starts_with("RELOADING=1\nMONOTONIC_USEC="));
             assert_eq!(next(&manager), "READY=1\n");
@@ -94,7 +94,7 @@ async fn the_reload_command_has_the_result_of_the_reload() {
         ("two", on_taken, 0, "proxy.listen has changed", "two"),
         ("three", json!({}), 0, "", "three"),
     ] {
-        gateway.place().write("dgate.yaml", &file(body, proxy));
+        gateway.dir().write("dgate.yaml", &file(body, proxy));
         let message = assert_exit_code(dir.run(&["reload", &pid]), code).stderr;
         assert!(
             message.contains(says) && message.is_empty() == says.is_empty(),

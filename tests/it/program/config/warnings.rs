@@ -1,6 +1,6 @@
 //! Warnings of `dgate check` about valid settings.
 
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use serde_json::json;
 
 #[test]
@@ -27,7 +27,7 @@ resources:
       tls: { skip_verify: true }
 "#;
     let signed = "version: 1\nproxy:\n  trusted_proxies: [0.0.0.0/1, 128.0.0.0/1]\n  tls: { listen: ':1', self_signed: true }\n";
-    let dir = Place::new()
+    let dir = TestDir::new()
         .file("open.yaml", text)
         .file("signed.yaml", signed)
         .file(
@@ -83,7 +83,7 @@ fn check_warns_about_an_insecure_admin_api() {
         let key = rcgen::KeyPair::generate().unwrap();
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let text = json!({"version": 1, "admin": admin}).to_string();
-        let dir = Place::new()
+        let dir = TestDir::new()
             .file("c.pem", &params.self_signed(&key).unwrap().pem())
             .file("k.pem", &key.serialize_pem())
             .file("dgate.json", &text);
@@ -103,7 +103,7 @@ fn check_warns_about_an_insecure_admin_api() {
 fn warns_of_a_max_uri_without_effect() {
     for (limit, warns) in [("65534", false), ("1MiB", true)] {
         let text = format!("version: 1\nproxy: {{ limits: {{ max_uri: {limit} }} }}\n");
-        let output = Place::new()
+        let output = TestDir::new()
             .file("dgate.yaml", &text)
             .run(&["check", "dgate.yaml"]);
         assert_eq!(

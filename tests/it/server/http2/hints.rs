@@ -87,8 +87,8 @@ async fn hints_of_an_http2_upstream_pass() {
 
 #[tokio::test]
 async fn only_the_upstream_of_the_route_sends_hints() {
-    let main = RawUpstream::answering(hint("main") + OK);
-    let other = RawUpstream::answering(hint("other") + OK);
+    let main = RawUpstream::with_response(hint("main") + OK);
+    let other = RawUpstream::with_response(hint("other") + OK);
     let source = format!(
         "export default {{ async fetch(request, env, ctx) {{ await fetch('{}'); return ctx.next(); }} }};",
         other.url()

@@ -144,7 +144,7 @@ async fn trailers_pass_both_ways_over_http2() {
 
 #[tokio::test]
 async fn trailers_of_an_http1_upstream_pass() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: X-Sum\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 42\r\n\r\n",
     );
     let gateway = to(upstream.url(), "http1");

@@ -405,7 +405,7 @@ async fn a_shutdown_closes_a_socket_with_1001() {
 #[tokio::test]
 async fn plugins_and_modules_treat_the_handshake_as_over_http1() {
     let origin = Origin::new().await;
-    let auth = RawUpstream::answering(OK);
+    let auth = RawUpstream::with_response(OK);
     let mut bundle = proxy_to(origin.url());
     bundle["consumers"] =
         json!([{"name": "ann", "credentials": [{"key": "a-key-that-is-long-enough"}]}]);

@@ -119,7 +119,7 @@ async fn large_bodies_and_trailers_pass_both_ways() {
 
 #[tokio::test]
 async fn response_trailers_lose_the_fields_of_the_connection() {
-    let upstream = RawUpstream::answering(crate::server::trailers::RESPONSE);
+    let upstream = RawUpstream::with_response(crate::server::trailers::RESPONSE);
     let edge = Http3Gateway::to(upstream.url());
     let mut client = edge.client().await;
     let mut stream = client.send("GET", "/", &[]).await;

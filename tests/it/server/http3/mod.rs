@@ -12,7 +12,7 @@ use crate::server::tls::client::Authority;
 use bytes::{Buf, Bytes};
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use h3::error::{Code, StreamError};
 use http::{HeaderMap, Request, Response};
@@ -68,13 +68,13 @@ impl Http3Gateway {
             "version": 1, "proxy": proxy, "resources": resources,
             "admin": {"listen": "127.0.0.1:0"}, "log": {"format": "json"},
         });
-        let dir = Place::new().file("dgate.yaml", &config.to_string());
+        let dir = TestDir::new().file("dgate.yaml", &config.to_string());
         let dir = dir.file("cert", &issued.cert).file("key", &issued.key);
         Self::serve(dir, authority)
     }
 
     /// Starts the gateway of a directory whose certificate for [`HOST`] is from `authority`.
-    fn serve(dir: Place, authority: Authority) -> Self {
+    fn serve(dir: TestDir, authority: Authority) -> Self {
         let process = dir.serve(&[]);
         let line = process.wait_for_line(r#""scheme":"https""#);
         let line: Value = serde_json::from_str(&line).unwrap();

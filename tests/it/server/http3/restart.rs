@@ -1,7 +1,7 @@
 //! Stateless resets after a crash. `tests/python/test_quic.py` checks who must not send them.
 
 use super::*;
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use futures_util::future::join_all;
 
 #[tokio::test]
@@ -10,7 +10,7 @@ async fn the_next_process_resets_the_connections_of_a_killed_one() {
     for secret in ["storage", "variable", "default certificate", "domain"] {
         let authority = Authority::new("test");
         let issued = authority.issue(&[HOST]);
-        let port = Reserved::any();
+        let port = ReservedPort::any();
         // Only the TCP port is reserved. On 127.0.0.1, another test's client may have the UDP port.
         let address = SocketAddr::from(([127, 0, 96, 1], port.addr().port()));
         let mut config = json!({
@@ -30,9 +30,9 @@ async fn the_next_process_resets_the_connections_of_a_killed_one() {
         if has_storage {
             config["storage"] = json!({"path": "data"});
         }
-        let mut dir = Place::new().file("dgate.yaml", &config.to_string());
+        let mut dir = TestDir::new().file("dgate.yaml", &config.to_string());
         if secret == "variable" {
-            dir = dir.variable("DGATE_SECRET_KEY", &"5a".repeat(32));
+            dir = dir.env("DGATE_SECRET_KEY", &"5a".repeat(32));
         }
         let dir = dir.file("cert", &issued.cert).file("key", &issued.key);
         let edge = Http3Gateway::serve(dir, authority);

@@ -1,9 +1,9 @@
 //! Tests of PROXY protocol headers received from load balancers.
 
 use super::{GET, connect_and_send, line, v2};
-use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -93,7 +93,7 @@ async fn the_header_names_the_client_and_the_port() {
         ("an empty field", with_fields(b"\x04\0\0"), v4),
         ("4096 bytes", with_fields(&padding), v4),
     ] {
-        let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
+        let reply = send_raw(gateway.addr(), [&header[..], GET].concat()).await;
         assert_eq!(reply.status, 200, "{case}");
         let seen = ["x-forwarded-for", "x-real-ip", "x-forwarded-port"]
             .map(|n| last_request_header(&upstream, n));
@@ -118,7 +118,7 @@ async fn health_checks_keep_the_address_of_the_load_balancer() {
         ("no family", v2(0x21, 0, b"")),
         ("unix sockets", v2(0x21, 0x31, &[b'a'; 216])),
     ] {
-        let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
+        let reply = send_raw(gateway.addr(), [&header[..], GET].concat()).await;
         assert_eq!(reply.status, 200, "{case}");
         assert_eq!(
             last_request_header(&upstream, "x-forwarded-for"),
@@ -185,7 +185,7 @@ async fn invalid_headers_close_the_connection() {
 async fn a_client_cannot_add_a_second_header() {
     let (upstream, gateway) = behind(json!({}));
     let both = line("192.0.2.1") + &line("10.0.0.1");
-    let reply = ask(gateway.addr(), [both.as_bytes(), GET].concat()).await;
+    let reply = send_raw(gateway.addr(), [both.as_bytes(), GET].concat()).await;
     assert_eq!((reply.status, upstream.requests().len()), (400, 0));
 }
 
@@ -237,7 +237,7 @@ async fn an_unlisted_peer_gets_400_until_a_reload_lists_it() {
     let requests =
         [line("192.0.2.1").into_bytes(), with_fields(b"")].map(|h| [&h[..], GET].concat());
     for request in &requests {
-        assert_eq!(ask(gateway.addr(), request).await.status, 400);
+        assert_eq!(send_raw(gateway.addr(), request).await.status, 400);
     }
     let record = gateway.wait_for_line(r#""reason":"proxy_protocol_unlisted""#);
     assert!(record.contains("`proxy.proxy_protocol`") && record.contains("127.0.0.1"));
@@ -246,7 +246,7 @@ async fn an_unlisted_peer_gets_400_until_a_reload_lists_it() {
     assert!(upstream.requests().is_empty());
 
     gateway.reload(config(&upstream, json!({})));
-    let served = async || ask(gateway.addr(), &requests[0]).await.status == 200;
+    let served = async || send_raw(gateway.addr(), &requests[0]).await.status == 200;
     poll_until(DEADLINE, "the new list", served).await;
     assert_eq!(
         last_request_header(&upstream, "x-forwarded-for"),
@@ -278,7 +278,10 @@ async fn trusted_proxies_are_compared_with_the_address_in_the_header() {
     let (upstream, gateway) = behind(json!({"trusted_proxies": ["127.0.0.1/32", "10.0.0.0/8"]}));
     for (peer, client) in [("192.0.2.1", "192.0.2.1"), ("10.0.0.1", "203.0.113.9")] {
         let head = "GET / HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: 203.0.113.9\r\n\r\n";
-        assert_eq!(ask(gateway.addr(), line(peer) + head).await.status, 200);
+        assert_eq!(
+            send_raw(gateway.addr(), line(peer) + head).await.status,
+            200
+        );
         assert_eq!(last_request_header(&upstream, "x-real-ip"), client);
     }
 }
@@ -291,7 +294,7 @@ async fn access_rules_and_the_log_see_the_client() {
     config["log"] = json!({"format": "json", "access": true});
     let gateway = Process::start(config);
     for (client, status) in [("192.0.2.1", 200), ("192.0.2.66", 403)] {
-        let reply = ask(gateway.addr(), [line(client).as_bytes(), GET].concat()).await;
+        let reply = send_raw(gateway.addr(), [line(client).as_bytes(), GET].concat()).await;
         assert_eq!(reply.status, status);
         gateway.wait_for_line(&format!("\"{client}\""));
     }
@@ -336,7 +339,7 @@ async fn the_peer_of_a_unix_socket_counts_as_loopback() {
 #[test]
 fn check_warns_about_a_list_with_all_addresses() {
     let text = "version: 1\nproxy:\n  proxy_protocol: [0.0.0.0/0]\n";
-    let dir = Place::new().file("open.yaml", text);
+    let dir = TestDir::new().file("open.yaml", text);
     let output = dir.run(&["check", "open.yaml"]);
     let warning = "`proxy_protocol` contains all addresses";
     assert!(output.stderr.contains(warning), "{output:?}");

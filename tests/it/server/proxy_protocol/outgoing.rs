@@ -2,7 +2,7 @@
 
 use super::{GET, connect_and_send, line, v2};
 use dgate::upstream::{ProxyProtocol, Upstream};
-use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, poll_until, send_raw};
 use dgate_tests::fixtures::{proxy_with, with_fields};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{ClosedPort, RawUpstream};
@@ -83,7 +83,7 @@ fn serving(bundle: Value) -> TestGateway {
 
 /// The response to a request on a new connection with this header.
 async fn named(gateway: &TestGateway, header: &str) -> String {
-    let reply = ask(gateway.addr(), [header.as_bytes(), GET].concat()).await;
+    let reply = send_raw(gateway.addr(), [header.as_bytes(), GET].concat()).await;
     reply.text()
 }
 

@@ -1,9 +1,9 @@
 //! Tests of load balancers that terminate TLS and report it in the PROXY protocol header.
 
 use super::{GET, v2};
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::Place;
+use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ fn behind(bundle: Value, trusted: &[&str]) -> TestGateway {
 
 async fn get(gateway: &TestGateway, fields: &[u8], path: &str, headers: &str) -> Reply {
     let request = format!("GET {path} HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n");
-    ask(
+    send_raw(
         gateway.addr(),
         [header(fields), request.into_bytes()].concat(),
     )
@@ -64,7 +64,7 @@ async fn upstreams_are_told_the_scheme_of_the_client() {
             "http",
         ),
     ] {
-        let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
+        let reply = send_raw(gateway.addr(), [&header[..], GET].concat()).await;
         assert_eq!(reply.status, 200, "{case}");
         let told = upstream.requests().pop().unwrap();
         assert_eq!(told.header("x-forwarded-proto"), Some(scheme), "{case}");
@@ -90,7 +90,7 @@ async fn only_a_trusted_proxy_in_front_can_name_another_scheme() {
 
 #[tokio::test]
 async fn redirects_cookies_and_urls_follow_the_scheme() {
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 302 Found\r\nLocation: http://shop.test/next\r\nConnection: close\r\nContent-Length: 0\r\n\r\n",
     );
     let mut bundle = proxy_to(upstream.url());
@@ -135,7 +135,7 @@ async fn redirect_https_ends_and_needs_no_tls_listener() {
     for (listed, warns) in [(json!(["10.0.0.0/24"]), false), (json!([]), true)] {
         let config =
             json!({"version": 1, "proxy": {"proxy_protocol": listed}, "resources": bundle});
-        let dir = Place::new().file("dgate.yaml", &config.to_string());
+        let dir = TestDir::new().file("dgate.yaml", &config.to_string());
         let done = dir.run(&["check", "dgate.yaml"]);
         let output = done.stdout + &done.stderr;
         assert_eq!(output.contains("no HTTPS listener"), warns, "{output}");

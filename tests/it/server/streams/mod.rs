@@ -7,8 +7,8 @@ mod names;
 mod ports;
 
 use super::tls::client::Authority;
-use dgate_tests::client::{Conn, ask};
-use dgate_tests::process::{Process, Reserved};
+use dgate_tests::client::{Conn, send_raw};
+use dgate_tests::process::{Process, ReservedPort};
 use dgate_tests::upstream::RawUpstream;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ struct Gateway {
     process: Process,
     plain: SocketAddr,
     https: SocketAddr,
-    _reserved: [Reserved; 2],
+    _reserved: [ReservedPort; 2],
 }
 
 impl Gateway {
@@ -27,8 +27,8 @@ impl Gateway {
     }
 
     fn with(mut proxy: Value) -> Self {
-        let reserved = [Reserved::any(), Reserved::any()];
-        let [plain, https] = reserved.each_ref().map(Reserved::addr);
+        let reserved = [ReservedPort::any(), ReservedPort::any()];
+        let [plain, https] = reserved.each_ref().map(ReservedPort::addr);
         proxy["streams"] = json!({ "listen": [plain] });
         proxy["tls"] = json!({ "listen": [https] });
         let resources = json!({ "namespaces": [{ "name": "default" }] });
@@ -46,7 +46,7 @@ impl Gateway {
              content-length: {}\r\n\r\n{body}",
             body.len()
         );
-        let reply = ask(self.process.admin_addr(), request).await;
+        let reply = send_raw(self.process.admin_addr(), request).await;
         (reply.status, reply.text())
     }
 

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use client::{Authority, Client, IssuedCert};
-use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ impl TlsGateway {
         let dir = files
             .into_iter()
             .flatten()
-            .fold(dgate_tests::process::Place::new(), |dir, (name, text)| {
+            .fold(dgate_tests::process::TestDir::new(), |dir, (name, text)| {
                 dir.file(name, text)
             });
         let config = config(default.is_some(), json!({}));
@@ -338,7 +338,7 @@ async fn connections_for_another_name_are_misdirected() {
     for (host, status) in [("one.test", 421), ("lax.test", 200)] {
         let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
         assert_eq!(
-            ask(edge.process.addr(), request).await.status,
+            send_raw(edge.process.addr(), request).await.status,
             status,
             "{host}"
         );
@@ -365,7 +365,7 @@ async fn redirects_plain_http_to_https() {
     edge.apply(json!([secure, {"name": "b", "patterns": ["b.test"]}]))
         .await;
     let request = "POST /x/y?q=1 HTTP/1.1\r\nHost: a.test:8080\r\nContent-Length: 0\r\n\r\n";
-    let response = ask(edge.process.addr(), request).await;
+    let response = send_raw(edge.process.addr(), request).await;
     let expected = format!("https://a.test:{}/x/y?q=1", edge.tls.port());
     assert_eq!(
         (response.status, response.header("location")),
@@ -373,9 +373,9 @@ async fn redirects_plain_http_to_https() {
     );
     // The client used port 80, and a port mapping forwards it to this listener.
     let mapped = "GET /x HTTP/1.1\r\nHost: a.test\r\n\r\n";
-    let response = ask(edge.process.addr(), mapped).await;
+    let response = send_raw(edge.process.addr(), mapped).await;
     assert_eq!(response.header("location"), Some("https://a.test/x"));
-    let other = ask(
+    let other = send_raw(
         edge.process.addr(),
         "GET / HTTP/1.1\r\nHost: b.test\r\n\r\n",
     )
@@ -388,12 +388,12 @@ async fn redirects_plain_http_to_https() {
 
     let mut forwarded = config(false, json!({}));
     forwarded["proxy"]["tls"]["public_port"] = 4443.into();
-    let dir = edge.process.place();
+    let dir = edge.process.dir();
     dir.write("dgate.yaml", &forwarded.to_string());
     edge.process.signal("HUP");
     edge.process.wait_for_line("reloaded");
     for request in [request, mapped] {
-        let response = ask(edge.process.addr(), request).await;
+        let response = send_raw(edge.process.addr(), request).await;
         let location = response.header("location").unwrap();
         assert!(location.starts_with("https://a.test:4443/x"), "{location}");
     }
@@ -413,7 +413,7 @@ async fn does_not_redirect_https_requests_of_trusted_proxies() {
         let gateway = TestGateway::configured(bundle.clone(), config);
         let request =
             format!("GET / HTTP/1.1\r\nHost: a.test\r\nX-Forwarded-Proto: {proto}\r\n\r\n");
-        let response = ask(gateway.addr(), request).await;
+        let response = send_raw(gateway.addr(), request).await;
         assert_eq!(response.status, status, "{trusted} {proto}");
         let location = (status == 308).then_some("https://a.test/");
         assert_eq!(response.header("location"), location);
@@ -511,7 +511,7 @@ async fn sighup_reloads_certificate_files() {
         "namespaces": [{"name": "default"}],
         "domains": [{"name": "a", "patterns": ["a.test"], "cert_file": "a.crt", "key_file": "a.key"}],
     });
-    let dir = edge.process.place();
+    let dir = edge.process.dir();
     let write = |name: &str, issued: &IssuedCert| {
         dir.write(&format!("{name}.crt"), &issued.cert);
         dir.write(&format!("{name}.key"), &issued.key);
@@ -557,7 +557,7 @@ async fn another_host_does_not_bypass_client_certificates() {
     edge.apply(json!([partners(true)])).await;
     let plain = async |host: &str| {
         let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        ask(edge.process.addr(), request).await.status
+        send_raw(edge.process.addr(), request).await.status
     };
     assert_eq!(
         (plain("partners.test").await, plain("other.test").await),

@@ -9,7 +9,7 @@ mod samples;
 
 use dgate::resource::{AssetContents, Key, Kind};
 use dgate::{Builder, DGate};
-use dgate_tests::client::{Reply, ask};
+use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::fixtures::plugin;
 use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
@@ -98,13 +98,13 @@ impl AccessFixture {
 
     async fn request(&self, method: &str, host: &str, path: &str) -> Reply {
         let head = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        ask(self.gateway.addr(), head).await
+        send_raw(self.gateway.addr(), head).await
     }
 
     /// The status of a `GET`. Each line in `headers` ends with CRLF.
     async fn status_with(&self, target: &str, headers: &str) -> u16 {
         let head = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
-        ask(self.gateway.addr(), head).await.status
+        send_raw(self.gateway.addr(), head).await.status
     }
 
     /// Whether the upstream gets the request.

@@ -1,14 +1,14 @@
 //! `dgate explain`.
 
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 use dgate_tests::gateway::{TestGateway, proxy_to};
-use dgate_tests::process::{CommandOutput, Place};
+use dgate_tests::process::{CommandOutput, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
 fn run(gateway: &TestGateway, args: &[&str]) -> CommandOutput {
     let admin = gateway.admin_addr().to_string();
-    Place::new().run(&[&["explain", "--admin", &admin], args].concat())
+    TestDir::new().run(&[&["explain", "--admin", &admin], args].concat())
 }
 
 fn output(gateway: &TestGateway, args: &[&str]) -> String {
@@ -146,7 +146,7 @@ async fn it_sends_a_request_with_a_token_or_prints_one() {
         header.trim_end()
     );
     assert!(
-        ask(gateway.addr(), request)
+        send_raw(gateway.addr(), request)
             .await
             .header("server-timing")
             .is_some()

@@ -78,7 +78,7 @@ async fn each_client_gets_the_explained_version_and_only_real_requests_count() {
 #[tokio::test]
 async fn chance_previews_and_shadows_are_named() {
     for (steps, certain, why) in [
-        (json!(["50%"]), false, "chance decides: 50%"),
+        (json!(["50%"]), false, "assigned at random: 50%"),
         (json!(["0%"]), true, "a share of 0%"),
         (json!(["shadow", "50%"]), true, "only copies"),
     ] {

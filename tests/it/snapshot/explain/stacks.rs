@@ -91,7 +91,7 @@ async fn routes_of_a_program_are_explained() {
     let report = explain_get(&gateway, "/hello/ann").await;
     assert_eq!(
         report["summary"],
-        "route `/hello/{name}` of the program responds"
+        "application route `/hello/{name}` responds"
     );
     assert_eq!(report["route"]["params"], json!({"name": "ann"}));
 }

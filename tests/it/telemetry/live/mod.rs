@@ -6,7 +6,7 @@ mod redaction;
 mod steps;
 
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Process, TestDir};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Lines};
@@ -21,16 +21,16 @@ pub(crate) struct Tracing {
     child: Child,
     stdout: Lines<BufReader<ChildStdout>>,
     stderr: Lines<BufReader<ChildStderr>>,
-    _place: Place,
+    _place: TestDir,
 }
 
 impl Tracing {
     pub(crate) fn start(gateway: &Process, options: &[&str]) -> Self {
-        Self::start_in(Place::new(), gateway, options)
+        Self::start_in(TestDir::new(), gateway, options)
     }
 
     /// Returns when the trace is armed.
-    pub(crate) fn start_in(dir: Place, gateway: &Process, options: &[&str]) -> Self {
+    pub(crate) fn start_in(dir: TestDir, gateway: &Process, options: &[&str]) -> Self {
         let admin = format!("http://{}", gateway.admin_addr());
         let command = ["trace", "--admin", &admin, "-o", "json", "--for", "1m"];
         let mut child = dir.spawn(&[&command[..], options].concat(), Stdio::piped());
@@ -106,5 +106,5 @@ fn logged(gateway: &Process, record: &Value) -> Value {
 
 fn command(gateway: &Process, args: &[&str]) -> dgate_tests::process::CommandOutput {
     let admin = format!("http://{}", gateway.admin_addr());
-    Place::new().run(&[args, &["--admin", &admin]].concat())
+    TestDir::new().run(&[args, &["--admin", &admin]].concat())
 }

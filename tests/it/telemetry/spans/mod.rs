@@ -5,7 +5,7 @@ mod sampling;
 
 use super::debug_tokens::token;
 use dgate_core::internal::timeline::{Kind, Sampling, Span, Trace, Tracer, Value as Attribute};
-use dgate_tests::client::{Conn, DEADLINE, Reply, ask, get, poll_until};
+use dgate_tests::client::{Conn, DEADLINE, Reply, get, poll_until, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ impl Traced {
     }
 
     async fn get(&self, target: &str, headers: &str) -> Reply {
-        ask(self.gateway.addr(), request(target, headers)).await
+        send_raw(self.gateway.addr(), request(target, headers)).await
     }
 
     async fn next(&self) -> Trace {
@@ -239,7 +239,7 @@ async fn failures_are_named_and_span_names_stay_few() {
     let path = "x".repeat(3000);
     let agent = "ü".repeat(300);
     let odd = format!("BREW /{path} HTTP/1.1\r\nHost: h\r\nUser-Agent: a{agent}\r\n\r\n");
-    ask(traced.gateway.addr(), odd).await;
+    send_raw(traced.gateway.addr(), odd).await;
     let root = &traced.next().await.spans[0];
     assert_eq!((&*root.name, &root.error), ("HTTP", &None));
     let attributes = json!({

@@ -221,7 +221,7 @@ fn run_with(builder: Builder) -> ExitCode {
                 Path::new(""),
             );
             if found.is_none()
-                && let Some(unread) = config::unread_old_file()
+                && let Some(unread) = config::legacy_file_warning()
             {
                 let is_set = ["/resources", "/storage"]
                     .iter()
@@ -284,7 +284,7 @@ fn report_start_error_as(format: LogFormat, error: &StartError) -> ExitCode {
     match error {
         StartError::Config(ConfigError::Invalid { problems, .. })
             if problems.iter().any(|p| {
-                [config::OLD_FILE, config::BUNDLE_FILE].contains(&&*p.diagnostic.detail)
+                [config::LEGACY_FILE_ERROR, config::BUNDLE_FILE].contains(&&*p.diagnostic.detail)
             }) =>
         {
             report_wrong_file_type(format, &error.to_string())

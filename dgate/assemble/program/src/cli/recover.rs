@@ -118,7 +118,9 @@ fn consequences(recovery: &Recovery) -> String {
     }
     for other in others {
         let condition = match other.condition {
-            MemberCondition::Silent => "is unreachable, and its storage may have newer changes",
+            MemberCondition::Unreachable => {
+                "is unreachable, and its storage may have newer changes"
+            }
             MemberCondition::Ahead => "runs, and HAS NEWER CHANGES: recover that node instead",
             _ => "runs, and has applied no newer changes",
         };

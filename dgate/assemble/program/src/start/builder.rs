@@ -546,7 +546,7 @@ impl Builder {
         let _random = super::random::WarmUp::start();
         self = self.load()?;
         let mut config = self.config.take().unwrap_or_default();
-        config.warn_of_variables(self.source.as_deref());
+        config.log_variable_warnings(self.source.as_deref());
         if config.cluster.is_some() && !self.is_started_by_run {
             let detail = "only `start()`, `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
             return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
@@ -560,7 +560,7 @@ impl Builder {
         // Connection pools are sharded by worker, so the worker count must be set first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
         self.registry.add_defaults(crate::built_in_plugins());
-        config.type_variables(self.resources.as_mut(), &self.registry);
+        config.coerce_plugin_variables(self.resources.as_mut(), &self.registry);
         let globals = Settings::globals(&config);
         let settings = Settings::read(&config, &self.base_dir, self.source.as_deref())?;
         let stream_ports = self.stream_ports(&config)?;
@@ -607,7 +607,7 @@ impl Builder {
             let may_arrive = expects_resources(&config, &control, declared.as_ref());
             if !may_arrive || !globals.plugins.iter().any(uses_secret) {
                 let errors = rejection.into_diagnostics();
-                return Err(ConfigError::placed(self.source.as_deref(), errors).into());
+                return Err(ConfigError::with_positions(self.source.as_deref(), errors).into());
             }
             control.keep_serving(rejection);
         }

@@ -16,7 +16,7 @@ impl AutoCertificates {
         settings: Option<Settings>,
     ) -> Result<(), StartError> {
         self.0 = match (settings, &self.0) {
-            (Some(new), Some(old)) if new.are_those_of(&old.acme) => return Ok(()),
+            (Some(new), Some(old)) if new.matches_running(&old.acme) => return Ok(()),
             (Some(new), _) => {
                 let started = Acme::start(gateway.control().clone(), new).await;
                 Some(started.map_err(|error| StartError::Storage(error.to_string()))?)

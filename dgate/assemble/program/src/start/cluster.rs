@@ -33,7 +33,7 @@ pub(super) async fn start_cluster(
     let running = start.await.map_err(StartError::io(what))?;
     let node = running.node().clone();
     gateway.join_cluster(move || node.cluster().lacks_routes());
-    if let Some(caution) = cluster.caution(config.node.id) {
+    if let Some(caution) = cluster.warning(config.node.id) {
         tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
     }
     let cluster = running.node().cluster();
@@ -70,7 +70,7 @@ pub(super) fn declare_in_cluster(
                 tracing::error!(target: LOG_TARGET, %error, "the cluster rejects the resources of the configuration file");
                 status.set_reload(Err(error.to_string()));
             }
-            cluster.file_is_done();
+            cluster.mark_file_processed();
         });
     };
     let restart = start.clone();
@@ -85,7 +85,8 @@ fn declare(gateway: &Gateway, cluster: &Cluster, pending: &PendingFile) -> Resul
             let mut pending = pending.lock();
             let Some(file) = &mut *pending else { break };
             let plugins = gateway.control().registry();
-            file.config.type_variables(file.resources.as_mut(), plugins);
+            file.config
+                .coerce_plugin_variables(file.resources.as_mut(), plugins);
             let declared = file.resources.as_ref().map(|bundle| DeclaredBundle {
                 bundle,
                 files: &file.files,

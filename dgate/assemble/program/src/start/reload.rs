@@ -44,7 +44,7 @@ pub(super) fn reload(
         }
         let new = &loaded.config;
         logging::apply(&new.log);
-        for warning in new.proxy.cautions() {
+        for warning in new.proxy.warnings() {
             tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
         }
         for setting in &gateway.server_settings().pending_restart {
@@ -83,9 +83,9 @@ pub(crate) fn apply_loaded(
     let plugins = gateway.control().registry();
     loaded
         .config
-        .type_variables(loaded.resources.as_mut(), plugins);
+        .coerce_plugin_variables(loaded.resources.as_mut(), plugins);
     let source = loaded.source.as_deref();
-    loaded.config.warn_of_variables(source);
+    loaded.config.log_variable_warnings(source);
     let keys = default_certificate(&loaded.config, &loaded.base_dir, source)?;
     let settings = Settings::read(&loaded.config, &loaded.base_dir, source)?;
     let declared = loaded.resources.as_ref().map(|bundle| DeclaredBundle {

@@ -256,7 +256,7 @@ impl Builder {
         #[cfg(feature = "telemetry")]
         let telemetry_settings = super::telemetry::read(&loaded)?;
         warn_of_timeouts(config);
-        for warning in config.proxy.cautions() {
+        for warning in config.proxy.warnings() {
             tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
         }
         let reports_unused_storage = !is_demo && start_config.path.is_some();

@@ -215,7 +215,7 @@ impl Exchange {
         self.extras().denial_detail.get_or_insert(detail);
     }
 
-    pub(crate) fn noted_refusal(&self) -> Option<String> {
+    pub(crate) fn denial_detail(&self) -> Option<String> {
         self.existing_extras()?.denial_detail.clone()
     }
 

@@ -2,7 +2,7 @@
 
 use super::Exchange;
 use crate::timeline::live::{Capture, Phase, Step};
-use crate::timeline::{Decision, LiveRecording, Recording, Timing};
+use crate::timeline::{LiveRecording, Recording, SamplingDecision, SpanGuard};
 
 /// The trace step of the plugin that a call most recently entered. It is stored per call, so that notes from concurrent calls are not mixed up.
 #[derive(Clone)]
@@ -81,7 +81,7 @@ impl Exchange {
     /// Shows a span as a step. `timing` is `None` if the request has too many spans.
     pub(crate) fn add_step(
         &self,
-        timing: Option<&mut Timing>,
+        timing: Option<&mut SpanGuard>,
         name: &str,
         phase: Phase,
     ) -> Option<Step> {
@@ -101,7 +101,7 @@ impl Exchange {
             let recording = request
                 .diagnostics
                 .recording
-                .get_or_insert_with(|| Box::new(Recording::new(Decision::default(), None)));
+                .get_or_insert_with(|| Box::new(Recording::new(SamplingDecision::default(), None)));
             recording.live = Some(Box::new(live));
         }
         self

@@ -55,7 +55,7 @@ pub(crate) use locals::Locals;
 pub use log_fields::LogFieldError;
 pub(crate) use log_fields::LogFields;
 pub use observer::Observer;
-pub(crate) use origin::{is_origin_header, is_spelling_of};
+pub(crate) use origin::{is_origin_header, is_variant_of};
 pub(crate) use route_internals::Extractors;
 pub(crate) use trace_headers::carries_trace;
 pub use usage::{TokenUsage, UsageMeter, UsagePayer};
@@ -374,7 +374,7 @@ impl Exchange {
     /// Reports to [`Self::client_left`] that the client has closed its sending side. The request continues, because
     /// such a client may still read, and the listener needs a moment to rule that out.
     #[inline]
-    pub(crate) fn notice_closed_client(&self) {
+    pub(crate) fn detect_client_close(&self) {
         let is_watched =
             self.has_recorded_hook() || self.request().client_disconnected.get().is_some();
         if is_watched

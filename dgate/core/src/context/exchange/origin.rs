@@ -67,14 +67,14 @@ pub fn is_origin_header(name: &HeaderName) -> bool {
 /// Returns whether a header name uses separators other than hyphens. Proxies forward such client
 /// headers unchanged.
 #[inline]
-pub fn is_misspelt(name: &HeaderName) -> bool {
+pub fn has_nonstandard_separator(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
     name.iter().any(|b| is_separator(b) && *b != b'-')
 }
 
 /// Returns whether `name` equals `known` when any separator is treated as a hyphen.
 #[inline]
-pub fn is_spelling_of(name: &HeaderName, known: impl AsRef<str>) -> bool {
+pub fn is_variant_of(name: &HeaderName, known: impl AsRef<str>) -> bool {
     equals_ignoring_separators(name.as_str().as_bytes(), known.as_ref())
 }
 

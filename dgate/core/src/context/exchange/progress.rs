@@ -20,7 +20,7 @@ pub(super) struct Progress {
 
 impl Exchange {
     /// Declares that [`Self::set_ended`] will be called. Must be called before any hook runs.
-    pub(crate) fn set_begun(&self) {
+    pub(crate) fn set_tracked(&self) {
         self.request().progress.flags.store(TRACKED, Relaxed);
     }
 
@@ -35,7 +35,7 @@ impl Exchange {
     }
 
     /// Whether [`Self::ended`] will ever complete. This is false in a stack without DGate's outer layers.
-    pub(crate) fn reports_its_end(&self) -> bool {
+    pub(crate) fn is_tracked(&self) -> bool {
         self.request().progress.flags.load(Relaxed) & TRACKED != 0
     }
 
@@ -64,12 +64,12 @@ mod tests {
     #[test]
     fn the_end_reaches_earlier_and_later_waiters() {
         let exchange = Exchange::new(Client::default());
-        assert!(!exchange.reports_its_end());
-        exchange.set_begun();
+        assert!(!exchange.is_tracked());
+        exchange.set_tracked();
         let mut earlier = pin!(exchange.ended());
         assert!(earlier.as_mut().now_or_never().is_none());
         exchange.set_ended();
-        assert!(exchange.reports_its_end() && exchange.has_ended());
+        assert!(exchange.is_tracked() && exchange.has_ended());
         assert!(earlier.now_or_never().is_some());
         assert!(exchange.ended().now_or_never().is_some());
     }

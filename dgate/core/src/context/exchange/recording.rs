@@ -2,7 +2,7 @@
 
 use super::{Client, Exchange, RouteInfo};
 use crate::timeline::live::{Phase, Subscribers};
-use crate::timeline::{Context, Decision, LiveRecording, Recording, Timeline, Timing};
+use crate::timeline::{Context, LiveRecording, Recording, SamplingDecision, SpanGuard, Timeline};
 use http::HeaderMap;
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ impl Exchange {
 
     /// Starts a span for time spent waiting, if the exchange is being recorded.
     #[inline]
-    pub(crate) fn start_span(&self, metric: &'static str, description: &str) -> Option<Timing> {
+    pub(crate) fn start_span(&self, metric: &'static str, description: &str) -> Option<SpanGuard> {
         let mut timing = self.timeline()?.begin(metric, description);
         if let Some(step) = self.add_step(timing.as_mut(), metric, Phase::Queue)
             && !description.is_empty()
@@ -60,7 +60,7 @@ impl Exchange {
 
     /// If the request carries a debug token, adds `Server-Timing` to the response and makes it uncacheable.
     #[inline]
-    pub(crate) fn show_timings(&self, headers: &mut HeaderMap) {
+    pub(crate) fn add_server_timing(&self, headers: &mut HeaderMap) {
         if let Some(timeline) = self.timeline().filter(|timeline| timeline.has_token()) {
             timeline.show(headers, self.namespace().as_deref());
         }
@@ -93,7 +93,7 @@ impl Exchange {
             own.set_current_step(self.step_of(owner));
             return own;
         }
-        let decision = Decision {
+        let decision = SamplingDecision {
             timeline: Some(timeline.for_subrequest(owner)),
             context: None,
         };

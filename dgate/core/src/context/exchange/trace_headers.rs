@@ -1,6 +1,6 @@
 //! Recognises distributed tracing headers.
 
-use super::origin::is_spelling_of;
+use super::origin::is_variant_of;
 use http::HeaderName;
 
 /// Header names from W3C Trace Context and from vendor formats.
@@ -21,5 +21,5 @@ const PREFIXES: [&str; 4] = ["uberctx-", "x-amzn-trace-", "x-b3-", "x-datadog-"]
 /// Whether a header carries a trace context in any known format.
 pub(crate) fn carries_trace(name: &HeaderName) -> bool {
     let has_prefix = |prefix: &&str| name.as_str().starts_with(prefix);
-    NAMES.iter().any(|known| is_spelling_of(name, known)) || PREFIXES.iter().any(has_prefix)
+    NAMES.iter().any(|known| is_variant_of(name, known)) || PREFIXES.iter().any(has_prefix)
 }

@@ -87,7 +87,7 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
             FallbackLayer::Service(other) => {
                 call.ctx.count_fallback(|counts| counts.service += 1);
                 // Dropping the unread body returns it to `copy`.
-                call.body = RequestBody::Gone;
+                call.body = RequestBody::Consumed;
                 let future = match copy.and_then(|copy| copy.into_request()) {
                     Some(mut req) => {
                         let ctx = call.ctx.new_call(&mut req);
@@ -131,7 +131,7 @@ impl RequestCopy {
     fn into_request(self) -> Option<Request> {
         let body = match &self.body {
             None => Body::empty(),
-            Some(lender) if lender.is_whole() => lender.lend(),
+            Some(lender) if lender.is_replayable() => lender.lend(),
             Some(_) => return None,
         };
         Some(Request::from_parts(self.head, body))

@@ -24,7 +24,7 @@ use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::pipeline::Inner;
-use crate::pipeline::outcome::Judge;
+use crate::pipeline::outcome::OutcomeClassifier;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
 use crate::reply::{restore_error, take_error};
 use std::sync::Arc;
@@ -102,7 +102,7 @@ impl<S: Inner> Service<Request> for CircuitBreaker<S> {
 
     fn call(&mut self, req: Request) -> Self::Future {
         let steps = CircuitBreakerLayer::shared(self.breaker.clone()).layer(TowerStep);
-        let mut call = step::call_of(req);
+        let mut call = step::call_from_request(req);
         self.breaker.ensure_name(&call.ctx);
         call.track_upload();
         step::serve(steps, &mut self.inner, call)
@@ -124,7 +124,7 @@ impl<X: Send, S: Step<X>> Step<X> for CircuitBreaker<S> {
 /// A call that is waiting for its response. Dropping it records a cancellation.
 struct PendingCall {
     permit: Option<Permit>,
-    judge: Judge,
+    classifier: OutcomeClassifier,
     ctx: Exchange,
     /// The time that the request spent in queues before it reached the breaker.
     earlier_queue_time: Duration,
@@ -139,7 +139,7 @@ impl PendingCall {
         }
         Box::new(Self {
             permit: Some(permit),
-            judge: Judge::start(&call.upload),
+            classifier: OutcomeClassifier::start(&call.upload),
             ctx: call.ctx.clone(),
             earlier_queue_time: call.ctx.queue_time(),
         })
@@ -151,19 +151,19 @@ impl PendingCall {
         };
         let response = match result {
             Ok(response) => response,
-            Err(error) => return permit.record(&self.judge.error(call, error)),
+            Err(error) => return permit.record(&self.classifier.error(call, error)),
         };
         // If an adapter converted an error to a response, classify the error, because the status does not show who caused it.
         if let Some(mut error) = take_error(response) {
-            permit.record(&self.judge.error(call, &mut error));
+            permit.record(&self.classifier.error(call, &mut error));
             return restore_error(response, error);
         }
-        let at_head = self.judge.response(call, response, Instant::now());
+        let at_head = self.classifier.response(call, response, Instant::now());
         if !at_head.depends_on_body(response) {
             return permit.record(&at_head);
         }
         permit.note_head(&at_head);
-        self.judge
+        self.classifier
             .follow(call, at_head, response, |outcome| permit.record(&outcome));
     }
 
@@ -174,7 +174,7 @@ impl PendingCall {
             .ctx
             .queue_time()
             .saturating_sub(self.earlier_queue_time);
-        self.judge.exclude(queue_time);
+        self.classifier.exclude(queue_time);
         Some(permit)
     }
 }
@@ -182,7 +182,7 @@ impl PendingCall {
 impl Drop for PendingCall {
     fn drop(&mut self) {
         if let Some(permit) = self.stop_waiting() {
-            permit.record(&self.judge.dropped(&self.ctx));
+            permit.record(&self.classifier.dropped(&self.ctx));
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::log_limit::NamespaceRateLimit;
 use crate::pipeline::Inner;
-use crate::pipeline::outcome::status_of;
+use crate::pipeline::outcome::effective_status;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, TowerStep};
 use crate::pipeline::timer::{Timer, run_within};
 use crate::reply::{restore_error, take_error};
@@ -284,7 +284,7 @@ impl<'a> RetryState<'a> {
         policy.budget_for(ctx).deposit();
         let is_repeatable = policy.retries_method(method);
         if is_repeatable {
-            body.keep(policy.max_body());
+            body.buffer_for_replay(policy.max_body());
         } else {
             body.lend();
         }
@@ -305,7 +305,7 @@ impl<'a> RetryState<'a> {
                 self.is_repeatable
                     && self
                         .policy
-                        .retries_status(status_of(response, self.is_grpc))
+                        .retries_status(effective_status(response, self.is_grpc))
             }
             Err(error) if error.unsent() => self.policy.retries_connect(),
             Err(error) => self.is_repeatable && self.policy.retries_error(error),
@@ -335,7 +335,7 @@ impl<'a> RetryState<'a> {
         if self.is_single || self.count - self.exempt > policy.attempts() {
             return None;
         }
-        if !body.is_whole() {
+        if !body.is_replayable() {
             report_unreplayable_body(ctx, body);
             return None;
         }

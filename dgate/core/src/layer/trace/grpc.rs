@@ -5,7 +5,7 @@ use super::{Record, Recorded};
 use crate::body::{Body, Response};
 use crate::error::ErrorKind;
 use crate::grpc::{self, Code};
-use crate::reply::grpc::{Caller, is_own_error};
+use crate::reply::grpc::{GrpcClient, is_local_error};
 use http::{HeaderMap, StatusCode};
 use http_body::Body as _;
 
@@ -59,15 +59,15 @@ impl Record {
     #[inline(never)]
     pub(super) fn attach_to_grpc_body(
         mut self,
-        caller: Caller,
+        caller: GrpcClient,
         mut response: Response,
         error: Option<ErrorKind>,
     ) -> http::Response<Recorded> {
-        if is_own_error(&response) {
+        if is_local_error(&response) {
             *response.body_mut() = Body::empty();
             self.grpc_code = Some(Code::from_http_status(response.status()));
             let mut response = self.attach_to_body(response, error);
-            caller.refuse(&mut response, error);
+            caller.convert_error(&mut response, error);
             return response;
         }
         self.awaits_grpc_status = caller.reads_trailers() && grpc::needs_trailers(&response);

@@ -30,11 +30,11 @@ use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Client, Exchange, ExchangeId, ResponseEnd, carries_trace, random_u128};
 use crate::grpc::Code;
-use crate::metrics::{Head, RequestAttributes, RouteMetrics, exports_durations};
+use crate::metrics::{HeadTiming, RequestAttributes, RouteMetrics, exports_durations};
 use crate::pipeline::Inner;
-use crate::reply::grpc::Caller;
+use crate::reply::grpc::GrpcClient;
 use crate::reply::{Ending, is_early, problem, problem_exposed, take_error};
-use crate::timeline::{self, Arrival, Link, Tracer};
+use crate::timeline::{self, IncomingTrace, Link, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
 use failure::RequestFailure;
@@ -207,7 +207,7 @@ fn begin_trace(
 ) -> Exchange {
     let mut arrival = None;
     let ctx = assign_ids(req, client, new_trace_id, |parent, is_inherited| {
-        arrival = timeline::Context::new(parent).map(|context| Arrival {
+        arrival = timeline::Context::new(parent).map(|context| IncomingTrace {
             context,
             is_inherited,
             ignored,
@@ -296,7 +296,7 @@ pub struct Record {
     /// Whether the method is HEAD, so the server discards the response body.
     is_head_request: bool,
     /// Set for a gRPC call.
-    caller: Option<Caller>,
+    caller: Option<GrpcClient>,
     /// The status code of a failed gRPC call.
     grpc_code: Option<Code>,
     /// Whether a `grpc-status` trailer is still expected.
@@ -305,7 +305,7 @@ pub struct Record {
     replaced_error: Option<ErrorKind>,
     /// Whether the record only triggers completion hooks, without logs or metrics.
     is_unlogged: bool,
-    head: Head,
+    head: HeadTiming,
     access: Option<Box<AccessRecord>>,
     /// The method and path for error logs, set only if `access` is `None`.
     line: Option<Box<str>>,
@@ -324,16 +324,16 @@ impl Record {
             line.extend([method, " ", path]);
             line.into()
         };
-        ctx.set_begun();
+        ctx.set_tracked();
         Self {
             ctx,
             written: false,
             exposes_errors: false,
             is_head_request: req.method() == Method::HEAD,
-            caller: Caller::from_request(req),
+            caller: GrpcClient::from_request(req),
             grpc_code: None,
             awaits_grpc_status: false,
-            head: Head::default(),
+            head: HeadTiming::default(),
             replaced_error: None,
             is_unlogged: false,
             line: access.is_none().then(line),
@@ -382,7 +382,7 @@ impl Record {
             caller: None,
             grpc_code: None,
             awaits_grpc_status: false,
-            head: Head::default(),
+            head: HeadTiming::default(),
             replaced_error: None,
             is_unlogged: false,
             access: None,
@@ -475,7 +475,7 @@ impl Record {
         }
         let exact = response.body().size_hint().exact();
         let expected = exact.or_else(|| self.declared_length(&response));
-        self.head = Head::from_response(&response, self.ctx.started());
+        self.head = HeadTiming::from_response(&response, self.ctx.started());
         if !self.written && response.body().is_end_stream() {
             // A trailers-only gRPC response carries its status in the headers.
             self.note_trailers(response.headers());

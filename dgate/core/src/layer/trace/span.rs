@@ -5,7 +5,9 @@ use super::policy;
 use crate::body::Request;
 use crate::error::ErrorKind;
 use crate::exchange::Exchange;
-use crate::timeline::{Arrival, Decision, Kind, Recording, Span, TRACESTATE, Timeline, Tracer};
+use crate::timeline::{
+    IncomingTrace, Kind, Recording, SamplingDecision, Span, TRACESTATE, Timeline, Tracer,
+};
 use http::header::USER_AGENT;
 use http::uri::Authority;
 
@@ -14,12 +16,12 @@ use http::uri::Authority;
 pub(super) fn begin(
     ctx: Exchange,
     req: &mut Request,
-    mut arrival: Arrival,
+    mut arrival: IncomingTrace,
     tracer: Option<&Tracer>,
     has_token: bool,
 ) -> Exchange {
     match tracer {
-        Some(_) if arrival.is_inherited => arrival.context.keep_state(req.headers()),
+        Some(_) if arrival.is_inherited => arrival.context.copy_tracestate(req.headers()),
         // A new trace was started, so any `tracestate` belongs to a different trace.
         Some(_) => drop(req.headers_mut().remove(TRACESTATE)),
         None if !has_token => return ctx,
@@ -45,7 +47,7 @@ pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio
     let Some(arrival) = &recording.arrival else {
         return;
     };
-    let is_sampled = tracer.samples_share(&arrival.context, ratio);
+    let is_sampled = tracer.samples_with_ratio(&arrival.context, ratio);
     if is_sampled == recording.current().timeline.is_some() {
         return;
     }
@@ -62,10 +64,10 @@ pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio
 fn sampled_decision(
     ctx: &Exchange,
     req: &mut Request,
-    arrival: &Arrival,
+    arrival: &IncomingTrace,
     sampler: Option<&Tracer>,
     has_token: bool,
-) -> Decision {
+) -> SamplingDecision {
     let mut root = server_span(ctx, req);
     root.parent = arrival.is_inherited.then(|| arrival.context.span_id());
     root.link = arrival.ignored;
@@ -75,14 +77,14 @@ fn sampled_decision(
         // Update `traceparent` now so that hooks and shadow requests see the new span.
         context.update(req.headers_mut());
     }
-    Decision {
+    SamplingDecision {
         timeline: Some(timeline),
         context,
     }
 }
 
-fn unsampled_decision(arrival: &Arrival) -> Decision {
-    Decision {
+fn unsampled_decision(arrival: &IncomingTrace) -> SamplingDecision {
+    SamplingDecision {
         timeline: None,
         context: Some(arrival.context.clone()),
     }

@@ -34,7 +34,7 @@ impl Record {
         };
         let cause: &(dyn std::error::Error + 'static) = &*error;
         let kind = ErrorKind::of(cause)
-            .or_else(|| chain(Some(cause)).find_map(ErrorKind::of_foreign))
+            .or_else(|| chain(Some(cause)).find_map(ErrorKind::from_foreign))
             .unwrap_or(ErrorKind::Internal);
         let status = cause.downcast_ref().map_or(kind.status(), Error::status);
         self.write(status, 0, Some(kind));

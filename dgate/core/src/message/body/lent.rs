@@ -28,7 +28,7 @@ impl Lender {
     }
 
     /// Whether the body is available for the next attempt.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_replayable(&self) -> bool {
         self.0.lock().is_some()
     }
 }
@@ -85,14 +85,14 @@ mod tests {
     async fn returns_an_untouched_body() {
         let lender = Lender::new(Body::from("one two"));
         drop(lender.lend());
-        assert!(lender.is_whole());
+        assert!(lender.is_replayable());
         let body = lender.lend();
-        assert!(!lender.is_whole());
+        assert!(!lender.is_replayable());
         let read = body
             .collect()
             .await
             .expect("a body from memory cannot fail");
         assert_eq!(read.to_bytes(), "one two");
-        assert!(!lender.is_whole());
+        assert!(!lender.is_replayable());
     }
 }

@@ -78,7 +78,7 @@ pub fn hold<G: Send + Unpin + 'static>(response: &mut Response, guard: G) {
 }
 
 /// Adds the length of a `bytes`-long prefix to the size hint `rest`.
-pub(crate) fn size_with(bytes: u64, mut rest: SizeHint) -> SizeHint {
+pub(crate) fn size_hint_with_prefix(bytes: u64, mut rest: SizeHint) -> SizeHint {
     // Set the upper bound first, because the lower bound must never exceed it.
     if let Some(upper) = rest.upper() {
         rest.set_upper(upper.saturating_add(bytes));

@@ -1,6 +1,6 @@
 //! Buffers a request body as it streams, so that a retry can replay it. Replay is possible until the buffer limit is exceeded.
 
-use crate::body::{Body, size_with};
+use crate::body::{Body, size_hint_with_prefix};
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ impl Replay {
     }
 
     /// Whether the body can be read from the start. This may change while an attempt reads.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_replayable(&self) -> bool {
         self.0.lock().can_replay()
     }
 
@@ -152,7 +152,7 @@ impl http_body::Body for ReplayReader {
         let buffer = self.buffer.lock();
         let unread = buffer.chunks.get(self.next_chunk..).unwrap_or_default();
         let unread_bytes = unread.iter().map(|chunk| chunk.len() as u64).sum();
-        size_with(unread_bytes, buffer.body.size_hint())
+        size_hint_with_prefix(unread_bytes, buffer.body.size_hint())
     }
 }
 
@@ -175,7 +175,7 @@ mod tests {
         let mut first = replay.attempt();
         assert!(first.frame().await.is_some());
         drop(first);
-        assert!(replay.is_whole());
+        assert!(replay.is_replayable());
         let again = replay.attempt();
         let hint = again.size_hint();
         assert_eq!((hint.lower(), hint.upper()), (8, Some(12)));
@@ -195,7 +195,7 @@ mod tests {
     async fn replays_bodies_within_the_limit() {
         let replay = Replay::new(chunks(&["one ", "two"]), 16);
         assert_eq!(read(replay.attempt()).await, "one two");
-        assert!(replay.is_whole());
+        assert!(replay.is_replayable());
         assert!(replay.rewind());
         assert_eq!(read(replay.attempt()).await, "one two");
     }
@@ -204,14 +204,14 @@ mod tests {
     async fn streams_bodies_above_the_limit_only_once() {
         let replay = Replay::new(chunks(&["one ", "two"]), 5);
         assert_eq!(read(replay.attempt()).await, "one two");
-        assert!(!replay.is_whole() && !replay.rewind());
+        assert!(!replay.is_replayable() && !replay.rewind());
     }
 
     #[tokio::test]
     async fn reuses_untouched_bodies_of_any_size() {
         let replay = Replay::new(chunks(&["one ", "two"]), 0);
         drop(replay.attempt());
-        assert!(replay.is_whole());
+        assert!(replay.is_replayable());
         assert!(replay.rewind());
         assert_eq!(read(replay.attempt()).await, "one two");
     }

@@ -13,7 +13,7 @@ pub(crate) enum RequestBody {
     Replay(Replay),
     /// Available again only if no attempt has read from it.
     Lent(Lender),
-    Gone,
+    Consumed,
 }
 
 impl RequestBody {
@@ -26,7 +26,7 @@ impl RequestBody {
     }
 
     /// Buffers up to `limit` bytes for retries. Only the first call of this method or [`Self::lend`] has an effect.
-    pub(crate) fn keep(&mut self, limit: u64) {
+    pub(crate) fn buffer_for_replay(&mut self, limit: u64) {
         if let Self::Once(_) = self {
             *self = Self::Replay(Replay::new(self.take(), limit));
         }
@@ -40,7 +40,7 @@ impl RequestBody {
     }
 
     /// Switches a lent body to buffering up to `limit` bytes, so that it can be read before anything is sent.
-    pub(crate) fn keep_lent(&mut self, limit: u64) {
+    pub(crate) fn buffer_lent_body(&mut self, limit: u64) {
         if let Self::Lent(_) = self {
             *self = Self::Replay(Replay::new(self.take(), limit));
         }
@@ -49,10 +49,10 @@ impl RequestBody {
     /// Returns the body to send in the current attempt.
     pub(crate) fn take(&mut self) -> Body {
         match self {
-            Self::Empty | Self::Gone => Body::empty(),
+            Self::Empty | Self::Consumed => Body::empty(),
             Self::Once(body) => {
                 let body = std::mem::take(body);
-                *self = Self::Gone;
+                *self = Self::Consumed;
                 body
             }
             Self::Replay(replay) => Body::new(replay.attempt()),
@@ -61,12 +61,12 @@ impl RequestBody {
     }
 
     /// Whether the complete body is available for the next attempt.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_replayable(&self) -> bool {
         match self {
             Self::Empty | Self::Once(_) => true,
-            Self::Replay(replay) => replay.is_whole(),
-            Self::Lent(lender) => lender.is_whole(),
-            Self::Gone => false,
+            Self::Replay(replay) => replay.is_replayable(),
+            Self::Lent(lender) => lender.is_replayable(),
+            Self::Consumed => false,
         }
     }
 
@@ -74,26 +74,26 @@ impl RequestBody {
     pub(crate) fn rewind(&self) -> bool {
         match self {
             Self::Replay(replay) => replay.rewind(),
-            _ => self.is_whole(),
+            _ => self.is_replayable(),
         }
     }
 
     /// Whether the body is expected to remain replayable after it has been sent.
-    pub(crate) fn is_kept(&self) -> bool {
+    pub(crate) fn stays_replayable(&self) -> bool {
         match self {
             Self::Empty => true,
             Self::Replay(replay) => replay.fits_in_buffer(),
-            Self::Once(_) | Self::Lent(_) | Self::Gone => false,
+            Self::Once(_) | Self::Lent(_) | Self::Consumed => false,
         }
     }
 
     /// Whether reading from the body rules out further attempts.
     pub(crate) fn is_read_once(&self) -> bool {
-        matches!(self, Self::Once(_) | Self::Lent(_) | Self::Gone)
+        matches!(self, Self::Once(_) | Self::Lent(_) | Self::Consumed)
     }
 
     /// Rewinds and returns the body, to resend it within the same attempt.
-    pub(crate) fn again(&mut self) -> Option<Body> {
+    pub(crate) fn rewind_and_take(&mut self) -> Option<Body> {
         self.rewind().then(|| self.take())
     }
 }

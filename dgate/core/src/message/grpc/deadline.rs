@@ -31,7 +31,7 @@ impl Deadline {
     }
 
     /// Reduces the request's `grpc-timeout` to the remaining time.
-    pub(crate) fn pass_on(self, headers: &mut HeaderMap) {
+    pub(crate) fn propagate(self, headers: &mut HeaderMap) {
         let remaining = self.remaining();
         if Self::requested_timeout(headers).is_some_and(|requested| requested > remaining) {
             headers.insert(GRPC_TIMEOUT, format(remaining));
@@ -90,7 +90,7 @@ mod tests {
             let timeout = Deadline::requested_timeout(&headers).expect("a valid timeout");
             let at = Instant::now() + timeout;
             tokio::time::advance(Duration::from_millis(spent_millis)).await;
-            Deadline { at, timeout }.pass_on(&mut headers);
+            Deadline { at, timeout }.propagate(&mut headers);
             assert_eq!(headers[GRPC_TIMEOUT], passed_on);
         }
     }

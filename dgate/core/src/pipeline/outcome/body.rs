@@ -1,7 +1,7 @@
 //! Observes a response until it ends, because a body can fail after successful headers, and gRPC
 //! reports its status in the trailers.
 
-use super::judge::{Judge, RequestKind, SLOW_CLIENT};
+use super::classifier::{OutcomeClassifier, RequestKind, SLOW_CLIENT};
 use super::{Blame, Ending, Outcome};
 use crate::body::{Response, observe};
 use crate::content::is_stream;
@@ -28,7 +28,7 @@ impl Outcome {
     }
 }
 
-impl Judge {
+impl OutcomeClassifier {
     /// Calls `report` once, when the response body ends, fails or is dropped. `at_head` is the provisional outcome based on the response headers.
     pub(crate) fn follow(
         &self,
@@ -41,7 +41,7 @@ impl Judge {
         let may_be_idle = has_stream_type || response.body().size_hint().exact().is_none();
         let needs_trailers = call.is_grpc && grpc::needs_trailers(response);
         let mut pending = Some(PendingOutcome {
-            judge: self.clone(),
+            classifier: self.clone(),
             request: call.into(),
             head_status: response.status(),
             needs_trailers,
@@ -66,7 +66,7 @@ impl Judge {
 
 /// Reports its outcome when it is dropped.
 struct PendingOutcome<F: FnOnce(Outcome)> {
-    judge: Judge,
+    classifier: OutcomeClassifier,
     request: RequestKind,
     head_status: StatusCode,
     /// Whether the response is incomplete without a `grpc-status` in its trailers.
@@ -120,7 +120,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             return;
         };
         self.outcome = self
-            .judge
+            .classifier
             .failed_call(self.request, code, self.outcome.waited);
         if self.outcome.is_failure() && self.is_long() {
             self.outcome.blame = Blame::Unclear;
@@ -139,7 +139,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
             ..self.outcome
         };
         if outcome.is_failure() {
-            self.judge.check_client(self.request, &mut outcome);
+            self.classifier.check_client(self.request, &mut outcome);
         }
         let is_expected_end = if kind == ErrorKind::UpstreamTimeout {
             self.may_be_idle
@@ -166,7 +166,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
 impl<F: FnOnce(Outcome)> Drop for PendingOutcome<F> {
     fn drop(&mut self) {
         if self.has_missed_deadline() {
-            self.outcome = self.judge.abandoned();
+            self.outcome = self.classifier.abandoned();
         }
         if let Some(report) = self.report.take() {
             report(self.outcome);

@@ -1,13 +1,13 @@
 //! The outcome of an upstream attempt: how it ended, which party was responsible, and the upstream's latency.
 //!
-//! Only a [`Judge`] creates outcomes. Circuit breakers, passive health checks, unresponsive
+//! Only a [`OutcomeClassifier`] creates outcomes. Circuit breakers, passive health checks, unresponsive
 //! endpoint detection, load balancers and endpoint metrics all use them instead of defining their
 //! own failure rules. The manual lists the same rules in a table.
 
 mod body;
-mod judge;
+mod classifier;
 
-pub(crate) use judge::{Judge, status_of};
+pub(crate) use classifier::{OutcomeClassifier, effective_status};
 
 use crate::error::ErrorKind;
 use http::StatusCode;

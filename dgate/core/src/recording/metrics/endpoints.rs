@@ -22,7 +22,7 @@ const MAX_FAILURE_AGE: Duration = Duration::from_secs(300);
 
 static ENDPOINTS: Family<EndpointMetrics> = Family::new();
 static BREAKERS: Family<BreakerMetrics> = Family::new();
-static HOSTS: Family<NameMetrics> = Family::new();
+static HOSTS: Family<DnsMetrics> = Family::new();
 
 /// Attempt metrics and reachability state for one endpoint.
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl EndpointMetrics {
 
     /// Records a response and the time until its headers arrived.
     #[inline]
-    pub(crate) fn answered(&self, status: StatusCode, latency: Duration) {
+    pub(crate) fn record_response(&self, status: StatusCode, latency: Duration) {
         let class = class_of(status);
         self.count(class, latency);
         if class == 5 {
@@ -95,7 +95,7 @@ impl EndpointMetrics {
 
     /// Records a missing or truncated response that is attributed to the endpoint.
     #[cold]
-    pub(crate) fn failed(&self, latency: Duration) {
+    pub(crate) fn record_failure(&self, latency: Duration) {
         self.count(FAILED, latency);
         recent::upstream_error();
         if let Some(tally) = &self.tally {
@@ -105,7 +105,7 @@ impl EndpointMetrics {
 
     /// Records an attempt that its client has abandoned, or may have caused to fail.
     #[cold]
-    pub(crate) fn inconclusive(&self, latency: Duration) {
+    pub(crate) fn record_inconclusive(&self, latency: Duration) {
         self.count(INCONCLUSIVE, latency);
         if let Some(tally) = &self.tally {
             tally.ended(true, latency);
@@ -200,13 +200,13 @@ impl BreakerMetrics {
 
 /// The DNS resolution status of a service's host name.
 #[derive(Default)]
-pub(crate) struct NameMetrics {
+pub(crate) struct DnsMetrics {
     names: Names,
     /// Why the last lookup failed.
     failure: Mutex<Option<String>>,
 }
 
-impl NameMetrics {
+impl DnsMetrics {
     /// Pass `None` for an unnamed service, which exports no series.
     pub(crate) fn new(names: Option<Names>) -> Arc<Self> {
         names.map_or_else(Arc::default, |names| {

@@ -36,7 +36,7 @@ impl Fault {
     }
 
     /// Returns a failed gRPC call's status code and category, from its headers or trailers.
-    pub fn of_grpc(headers: &HeaderMap) -> Option<(u16, Self)> {
+    pub fn from_grpc_status(headers: &HeaderMap) -> Option<(u16, Self)> {
         let code = Code::from_headers(headers)?;
         let fault = Self::from_outcome(code.http_status(), None, false)?;
         Some((code.number(), fault))

@@ -23,7 +23,7 @@ pub use plugins::{Counter, Gauge};
 pub use route_limit::set_max_routes;
 pub use routes::RouteMetrics;
 pub use tally::{Counts, Subject, Tally, since, tallies, tally};
-pub(crate) use watch::SrvSeen;
+pub(crate) use watch::SrvStatus;
 pub use watch::{Seen, Watched, watch, watched};
 
 pub(crate) use fault::Fault;
@@ -31,10 +31,10 @@ pub(crate) use latencies::Latencies;
 pub use tokens::TokenUsage;
 pub(crate) use {
     consumers::ConsumerMetrics,
-    endpoints::{BreakerMetrics, EndpointMetrics, NameMetrics, StreamingGuard},
+    endpoints::{BreakerMetrics, DnsMetrics, EndpointMetrics, StreamingGuard},
     exported::{RequestAttributes, exports_durations},
     in_flight::WaitingGuard,
-    recent::Head,
+    recent::HeadTiming,
 };
 
 /// The labels that identify a measured object: its namespace, its name, and a kind-specific third

@@ -119,18 +119,18 @@ fn has_reader() -> bool {
 
 /// Timing that is captured with the response headers, because it is no longer available when the exchange ends.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Head {
+pub(crate) struct HeadTiming {
     /// The time to response headers, if a body follows.
     latency: Option<Duration>,
 }
 
 /// The time to response headers and the total duration of an exchange.
 pub(crate) struct ResponseTiming {
-    head: Head,
+    head: HeadTiming,
     pub(super) total: Duration,
 }
 
-impl Head {
+impl HeadTiming {
     /// Measures the time to response headers for a request that arrived at `started`.
     #[inline]
     pub(crate) fn from_response(
@@ -151,7 +151,7 @@ impl Head {
 
 impl From<Duration> for ResponseTiming {
     fn from(total: Duration) -> Self {
-        Head::default().until(total)
+        HeadTiming::default().until(total)
     }
 }
 

@@ -32,7 +32,7 @@ pub struct Seen {
     /// The SRV record that the endpoint comes from.
     // Used by `dgate-admin`.
     #[doc(hidden)]
-    pub srv: Option<SrvSeen>,
+    pub srv: Option<SrvStatus>,
     /// Whether the endpoint is a backup.
     // Used by `dgate-admin`.
     #[doc(hidden)]
@@ -41,7 +41,7 @@ pub struct Seen {
 
 /// The SRV record of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SrvSeen {
+pub struct SrvStatus {
     /// The SRV name from the service's URL.
     pub name: Box<str>,
     /// The SRV priority. Lower values are preferred.

@@ -16,7 +16,7 @@ const LENGTH: usize = 55;
 const MAX_STATE_LENGTH: usize = 512;
 
 /// An incoming request's trace context, before the sampling decision.
-pub(crate) struct Arrival {
+pub(crate) struct IncomingTrace {
     pub(crate) context: Context,
     /// Whether the context came with the request.
     pub(crate) is_inherited: bool,
@@ -43,7 +43,7 @@ impl Context {
     }
 
     /// Copies a request's `tracestate`, joining multiple header lines.
-    pub(crate) fn keep_state(&mut self, headers: &HeaderMap) {
+    pub(crate) fn copy_tracestate(&mut self, headers: &HeaderMap) {
         let mut state = Vec::new();
         for line in headers.get_all(TRACESTATE) {
             if !state.is_empty() && !line.is_empty() {

@@ -1,7 +1,7 @@
 //! Stores a request's sampling decision. The gateway decides when the request arrives, and a route with `trace_sample` can override that decision.
 
 use super::Timeline;
-use super::context::{Arrival, Context};
+use super::context::{Context, IncomingTrace};
 use super::live::{Capture, Subscribers};
 use parking_lot::Mutex;
 use std::mem::take;
@@ -9,12 +9,12 @@ use std::sync::OnceLock;
 
 /// The tracing state of one exchange.
 pub(crate) struct Recording {
-    initial: Decision,
-    route_override: OnceLock<Decision>,
+    initial: SamplingDecision,
+    route_override: OnceLock<SamplingDecision>,
     /// The matched path patterns, saved in case the route starts a timeline after routing.
     patterns: Mutex<Vec<Box<str>>>,
     /// Present if a route may override the decision.
-    pub(crate) arrival: Option<Arrival>,
+    pub(crate) arrival: Option<IncomingTrace>,
     /// Present if a live trace may show the request. Sampling does not depend on it.
     pub(crate) live: Option<Box<LiveRecording>>,
 }
@@ -27,7 +27,7 @@ pub(crate) struct LiveRecording {
 }
 
 #[derive(Default)]
-pub(crate) struct Decision {
+pub(crate) struct SamplingDecision {
     /// Present if the request is sampled or has a debug token.
     pub(crate) timeline: Option<Timeline>,
     /// The context to propagate to subrequests. Present if trace export is enabled.
@@ -35,7 +35,7 @@ pub(crate) struct Decision {
 }
 
 impl Recording {
-    pub(crate) fn new(initial: Decision, arrival: Option<Arrival>) -> Self {
+    pub(crate) fn new(initial: SamplingDecision, arrival: Option<IncomingTrace>) -> Self {
         Self {
             initial,
             route_override: OnceLock::new(),
@@ -45,7 +45,7 @@ impl Recording {
         }
     }
 
-    pub(crate) fn current(&self) -> &Decision {
+    pub(crate) fn current(&self) -> &SamplingDecision {
         self.route_override.get().unwrap_or(&self.initial)
     }
 
@@ -64,7 +64,7 @@ impl Recording {
     }
 
     /// Overrides the initial decision, whose spans are then not exported. Only the first call has an effect.
-    pub(crate) fn revise(&self, decision: Decision) {
+    pub(crate) fn revise(&self, decision: SamplingDecision) {
         if let Some(timeline) = &decision.timeline {
             let patterns = take(&mut *self.patterns.lock());
             for pattern in &patterns {

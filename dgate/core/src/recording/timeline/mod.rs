@@ -21,8 +21,8 @@ mod server_timing;
 mod span;
 mod tracer;
 
-pub(crate) use context::{Arrival, Context, TRACEPARENT, TRACESTATE};
-pub(crate) use decision::{Decision, LiveRecording, Recording};
+pub(crate) use context::{Context, IncomingTrace, TRACEPARENT, TRACESTATE};
+pub(crate) use decision::{LiveRecording, Recording, SamplingDecision};
 pub use exception::Exception;
 pub use span::{Kind, Link, Span, Trace, Value};
 pub use tracer::{Sampling, Tracer};
@@ -165,7 +165,7 @@ impl Timeline {
 
     /// Starts a span, which `metric` and `description` identify in `Server-Timing`. Returns `None` once the span limit is reached.
     #[cold]
-    pub(crate) fn begin(&self, metric: &'static str, description: &str) -> Option<Timing> {
+    pub(crate) fn begin(&self, metric: &'static str, description: &str) -> Option<SpanGuard> {
         self.begin_for(None, metric, description)
     }
 
@@ -175,7 +175,7 @@ impl Timeline {
         metric: &'static str,
         owner: &str,
         phase: &str,
-    ) -> Option<Timing> {
+    ) -> Option<SpanGuard> {
         self.begin_for(Some(owner), metric, &[owner, phase].join(" "))
     }
 
@@ -184,7 +184,7 @@ impl Timeline {
         owner: Option<&str>,
         metric: &'static str,
         description: &str,
-    ) -> Option<Timing> {
+    ) -> Option<SpanGuard> {
         let shared = self.shared.clone();
         let mut span = Span::default();
         let mut state = self.shared.state.lock();
@@ -224,7 +224,7 @@ impl Timeline {
             "" => span.set_name(&[metric]),
             _ => span.set_name(&[metric, description]),
         }
-        Some(Timing(Box::new(OpenSpan {
+        Some(SpanGuard(Box::new(OpenSpan {
             shared,
             outcome: Outcome::Cancelled,
             step: None,
@@ -356,7 +356,7 @@ impl TimelineState {
 }
 
 /// A guard for an open span. Dropping it without calling [`Self::end`] marks the span as cancelled.
-pub(crate) struct Timing(Box<OpenSpan>);
+pub(crate) struct SpanGuard(Box<OpenSpan>);
 
 struct OpenSpan {
     shared: Arc<TimelineState>,
@@ -373,7 +373,7 @@ enum Outcome {
     Discarded,
 }
 
-impl Timing {
+impl SpanGuard {
     pub(crate) fn step(&self) -> Option<&live::Step> {
         self.0.step.as_ref()
     }

@@ -61,7 +61,7 @@ impl Tracer {
     }
 
     /// Decides whether to sample a request on a route with its own ratio, ignoring the parent's sampled flag.
-    pub(crate) fn samples_share(&self, context: &Context, ratio: f64) -> bool {
+    pub(crate) fn samples_with_ratio(&self, context: &Context, ratio: f64) -> bool {
         if self.sampling.parent_based {
             fastrand::f64() < ratio
         } else {

@@ -2,7 +2,7 @@
 
 use super::Client;
 use super::connect::addresses;
-use super::dial_types::{DialError, Secured, SocketTls};
+use super::dial_types::{DialError, SocketTls, TlsConnection};
 use super::happy_eyeballs::race;
 use super::tls::SocketTlsConnector;
 use super::tunnel::KEEP_ALIVE;
@@ -93,7 +93,11 @@ impl Dialer {
     ///
     /// # Errors
     /// A setting is invalid, or the handshake fails or takes too long.
-    pub async fn secure(&self, tcp: BatchedStream, tls: SocketTls) -> Result<Secured, DialError> {
+    pub async fn secure(
+        &self,
+        tcp: BatchedStream,
+        tls: SocketTls,
+    ) -> Result<TlsConnection, DialError> {
         let handshake = self.handshakes.connect(tcp, tls, self.fields);
         let secured = timeout(TimeoutsConfig::CONNECT, handshake).await;
         secured.map_err(|_| DialError::Timeout)?

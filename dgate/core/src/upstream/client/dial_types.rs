@@ -42,7 +42,7 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// An established TLS connection and its handshake results.
-pub struct Secured {
+pub struct TlsConnection {
     /// The connection.
     pub stream: Box<dyn Duplex>,
     /// The server's DER-encoded certificate chain, leaf first.

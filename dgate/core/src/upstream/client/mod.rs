@@ -26,9 +26,9 @@ mod tunnel;
 mod websocket_log;
 
 pub use dial::Dialer;
-pub use dial_types::{CertificateFault, DialError, Duplex, Secured, SocketTls};
+pub use dial_types::{CertificateFault, DialError, Duplex, SocketTls, TlsConnection};
 pub use pool::{SIDE_THREADS, enter_worker, set_workers, worker, workers};
-pub use relay::{RelayEnd, Relayed};
+pub use relay::{RelayEnd, RelaySummary};
 pub use resolve::{Resolve, Resolved};
 pub use switched::SwitchedConnection;
 pub use tunnel::TunnelGuard;

@@ -24,7 +24,7 @@ thread_local! {
 
 /// The byte counts and end reason of a relayed connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Relayed {
+pub struct RelaySummary {
     /// Bytes to the client.
     pub sent: u64,
     /// Bytes from the client.
@@ -50,7 +50,7 @@ pub enum RelayEnd {
     /// The idle timeout expired.
     Idle,
     /// The gateway closed the connection.
-    Cut,
+    Aborted,
 }
 
 /// See [`TcpUpstream::relay`](crate::upstream::TcpUpstream::relay).
@@ -59,7 +59,7 @@ pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     upstream: &mut BatchedStream,
     idle_timeout: Option<Duration>,
     abort: impl Future<Output = ()>,
-) -> Relayed {
+) -> RelaySummary {
     let mut relay = Relay {
         client: Side::new(client),
         upstream: Side::new(upstream),
@@ -67,20 +67,20 @@ pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     };
     let end = tokio::select! {
         biased;
-        () = abort => RelayEnd::Cut,
+        () = abort => RelayEnd::Aborted,
         end = relay.run(idle_timeout) => end,
     };
     // Send a reset, because after an orderly close the upstream would mistake truncated data for a complete stream.
-    if matches!(end, RelayEnd::ClientReset | RelayEnd::Cut) || relay.client.unsent() > 0 {
+    if matches!(end, RelayEnd::ClientReset | RelayEnd::Aborted) || relay.client.unsent() > 0 {
         let socket = SockRef::from(relay.upstream.io.as_ref());
         // This only fails if the connection has ended already.
         let _ = socket.set_linger(Some(Duration::ZERO));
     }
-    Relayed {
+    RelaySummary {
         sent: relay.upstream.read - relay.upstream.unsent(),
         received: relay.client.read,
         end,
-        needs_reset: matches!(end, RelayEnd::UpstreamReset | RelayEnd::Cut)
+        needs_reset: matches!(end, RelayEnd::UpstreamReset | RelayEnd::Aborted)
             || relay.upstream.unsent() > 0,
     }
 }

@@ -66,7 +66,7 @@ impl ConnectionConstraints {
             return None;
         }
         self.reuse = self.reuse.next()?;
-        source.again()
+        source.rewind_and_take()
     }
 }
 
@@ -91,7 +91,7 @@ impl Sender<'_> {
         source: &mut RequestBody,
     ) -> Result<UpstreamReply, Error> {
         if self.is_repeatable {
-            source.keep(MAX_REPLAY_BYTES);
+            source.buffer_for_replay(MAX_REPLAY_BYTES);
         }
         let mut body = source.take();
         let mut constraints = self.initial_constraints(request, source, &body);
@@ -148,8 +148,9 @@ impl Sender<'_> {
     ) -> ConnectionConstraints {
         let http2 = self.speaks_http2(request);
         let is_grpc = http2 && request.is_grpc();
-        let needs_dedicated =
-            http2 && !source.is_kept() && self.peer.pools.prefers_dedicated_connections(self.begun);
+        let needs_dedicated = http2
+            && !source.stays_replayable()
+            && self.peer.pools.prefers_dedicated_connections(self.begun);
         let sharing = if http2 {
             Sharing::for_request(request, body, is_grpc)
         } else {
@@ -164,7 +165,7 @@ impl Sender<'_> {
                 Reuse::Any
             },
             sharing,
-            can_resend: self.is_repeatable && source.is_kept(),
+            can_resend: self.is_repeatable && source.stays_replayable(),
             was_refused: false,
         }
     }

@@ -140,7 +140,7 @@ impl BodyError {
                     detail: own.detail().to_owned(),
                 };
             }
-            if let Some(kind @ ErrorKind::BodyTooLarge) = ErrorKind::of_foreign(link) {
+            if let Some(kind @ ErrorKind::BodyTooLarge) = ErrorKind::from_foreign(link) {
                 return Self {
                     kind,
                     detail: kind.title().to_owned(),

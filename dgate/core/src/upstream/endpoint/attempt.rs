@@ -7,8 +7,8 @@ use crate::body::Response;
 use crate::error::Error;
 use crate::exchange::AttemptFailure;
 use crate::metrics::{StreamingGuard, WaitingGuard};
-use crate::pipeline::outcome::{Ending, Judge, Outcome};
-use crate::timeline::Timing;
+use crate::pipeline::outcome::{Ending, Outcome, OutcomeClassifier};
+use crate::timeline::SpanGuard;
 use crate::upstream::client::{HeadReceived, OutgoingRequest, StageCell, Stream, UpstreamReply};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct Attempt {
     pub(crate) endpoint: Arc<Endpoint>,
     /// Whether the service has other endpoints.
     pub(crate) has_alternatives: bool,
-    pub(crate) judge: Judge,
+    pub(crate) classifier: OutcomeClassifier,
     /// The request to send, built by the forwarding layer. A retry starts with the previous attempt's request.
     pub(crate) request: Option<OutgoingRequest>,
     pub(crate) stage: StageCell,
@@ -39,7 +39,7 @@ pub(crate) struct Attempt {
     /// An attempt that is abandoned after this many microseconds counts as unanswered.
     pub(super) unanswered_threshold: u32,
     /// The attempt's open span, if the exchange is traced.
-    pub(crate) timing: Option<Timing>,
+    pub(crate) timing: Option<SpanGuard>,
 }
 
 impl Attempt {
@@ -81,7 +81,7 @@ impl Attempt {
     pub(super) fn failure(&self) -> AttemptFailure {
         let stage = self.stage.get();
         AttemptFailure {
-            phase: stage.phase(self.judge.is_uploading()),
+            phase: stage.phase(self.classifier.is_uploading()),
             connection: stage.connection(),
         }
     }
@@ -105,7 +105,7 @@ impl Attempt {
         if is_unanswered && self.has_alternatives {
             self.endpoint
                 .reachability
-                .note_unanswered(self.judge.begun());
+                .note_unanswered(self.classifier.begun());
         }
         let recorder = Recorder {
             metrics: self.endpoint.metrics.as_deref(),

@@ -11,7 +11,7 @@ use super::set::{EndpointSet, EndpointsConfig, urls_to_resolve};
 use super::weights::EndpointUrl;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
-use crate::metrics::{EndpointMetrics, NameMetrics, Names};
+use crate::metrics::{DnsMetrics, EndpointMetrics, Names};
 use crate::target::Target;
 use crate::upstream::client::{Client, LOOKUP_TIMEOUT};
 use arc_swap::{ArcSwap, Guard};
@@ -195,7 +195,10 @@ impl Endpoints {
         // An unresolved host name matches all of its IP addresses.
         set.list
             .iter()
-            .filter(|known| known.peer.target.is_at(target) || target.is_at(&known.peer.target))
+            .filter(|known| {
+                known.peer.target.is_same_or_pinned(target)
+                    || target.is_same_or_pinned(&known.peer.target)
+            })
             .map(|known| known.health().is_none_or(|health| health.is_healthy()))
             .max()
     }
@@ -249,7 +252,7 @@ impl Endpoints {
         let known: SmallVec<[_; 4]> = set
             .list
             .iter()
-            .filter(|e| e.peer.target.is_at(&target))
+            .filter(|e| e.peer.target.is_same_or_pinned(&target))
             .collect();
         if let Some(known) = fastrand::choice(&known) {
             return Ok(Arc::clone(known));
@@ -382,7 +385,7 @@ async fn refresh_addresses(
     config: Arc<EndpointsConfig>,
     resolve_again: Arc<Notify>,
 ) {
-    let mut states: BTreeMap<String, Arc<NameMetrics>> = BTreeMap::new();
+    let mut states: BTreeMap<String, Arc<DnsMetrics>> = BTreeMap::new();
     let resolver = &*config.client.resolver;
     while let Some((listed, mut lookup_results)) = addresses_to_refresh(&weak) {
         let mut older_states = std::mem::take(&mut states);
@@ -392,7 +395,7 @@ async fn refresh_addresses(
             states.entry(host.to_owned()).or_insert_with(|| {
                 older_states
                     .remove(host)
-                    .unwrap_or_else(|| NameMetrics::new(config.names(host)))
+                    .unwrap_or_else(|| DnsMetrics::new(config.names(host)))
             });
             urls.insert((host, url.is_srv()), url);
         }

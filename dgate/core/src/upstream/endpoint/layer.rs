@@ -15,7 +15,7 @@ use crate::hook::fetch_upstream::OfferEndpoints;
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy};
 use crate::layer::trace::policy;
 use crate::metrics::StreamingGuard;
-use crate::pipeline::outcome::{Judge, Outcome, status_of};
+use crate::pipeline::outcome::{Outcome, OutcomeClassifier, effective_status};
 use crate::pipeline::step::{Call, Step};
 use crate::reply::restore_error;
 use crate::retry_after;
@@ -65,10 +65,10 @@ impl BalanceState {
             return;
         }
         record_failure(call, attempt, error);
-        let mut outcome = attempt.judge.error(call, error);
+        let mut outcome = attempt.classifier.error(call, error);
         // Do not blame this endpoint if earlier attempts consumed most of the timeout.
         if call.attempts() > 1 && !attempt.exceeds_unanswered_threshold(&outcome) {
-            outcome = attempt.judge.abandoned();
+            outcome = attempt.classifier.abandoned();
         }
         attempt.note_failure_cause(&outcome, error);
         attempt.end_without_response(&outcome, &endpoints.current().list);
@@ -81,7 +81,7 @@ impl BalanceState {
             && attempt.is_pending
         {
             record_cancellation(ctx, attempt);
-            let outcome = attempt.judge.dropped(ctx);
+            let outcome = attempt.classifier.dropped(ctx);
             attempt.end_without_response(&outcome, &endpoints.current().list);
         }
     }
@@ -235,7 +235,7 @@ impl BalanceLayer {
             call.upload.end_wait();
         }
         ctx.set_reached_upstream();
-        let judge = Judge::start(&call.upload);
+        let classifier = OutcomeClassifier::start(&call.upload);
         let timing = ctx
             .timeline()
             .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
@@ -243,7 +243,7 @@ impl BalanceLayer {
             *ctx.last_attempt() = Some(LastAttempt {
                 endpoint: endpoint.clone(),
                 configured: is_balanced,
-                state: judge.running_state(),
+                state: classifier.running_state(),
             });
         }
         // An attempt is large, so the first one is constructed in place.
@@ -254,7 +254,7 @@ impl BalanceLayer {
                 .map(|metrics| metrics.in_flight.begin()),
             endpoint,
             has_alternatives,
-            judge,
+            classifier,
             request: None,
             stage: StageCell::default(),
             head: None,
@@ -344,9 +344,9 @@ impl BalanceLayer {
         let ctx = &call.ctx;
         // Dropped last, when a streaming body or a tunnel has taken over the count.
         let _waiting = attempt.waiting.take();
-        let status = status_of(response, call.is_grpc);
+        let status = effective_status(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
-        record_end(ctx, &attempt.judge, time, None);
+        record_end(ctx, &attempt.classifier, time, None);
         ctx.response_source().begin(response.status());
         if let Some(timing) = attempt.timing.take() {
             span::end_with_response(timing, attempt, response);
@@ -373,7 +373,7 @@ impl BalanceLayer {
             if attempt.has_alternatives {
                 attempt.endpoint.reachability.note_response_time(time);
             }
-            let outcome = attempt.judge.response(call, response, time);
+            let outcome = attempt.classifier.response(call, response, time);
             if let Some(admission) = &mut attempt.admission {
                 load = admission.note_head(&outcome);
             }
@@ -462,7 +462,7 @@ impl BalanceLayer {
         // A long response must not keep the lookups and checks of a replaced service running.
         let endpoints = Arc::downgrade(&self.endpoints);
         attempt
-            .judge
+            .classifier
             .follow(call, at_head, response, move |outcome| {
                 let recorder = Recorder {
                     metrics: streaming.as_ref().map(StreamingGuard::metrics),
@@ -500,7 +500,7 @@ impl BalanceLayer {
         {
             error = stage.connect_timeout(&error);
         }
-        let outcome = attempt.judge.error(call, &mut error);
+        let outcome = attempt.classifier.error(call, &mut error);
         record_failure(call, attempt, &error);
         if error.unsent() {
             if attempt.is_pending && client::is_endpoint_fault(&error) {
@@ -533,13 +533,18 @@ fn is_logged(ctx: &Exchange) -> bool {
 
 /// Records the end of an attempt for the access log.
 #[inline]
-fn record_end(ctx: &Exchange, judge: &Judge, time: Instant, failure: Option<AttemptFailure>) {
+fn record_end(
+    ctx: &Exchange,
+    classifier: &OutcomeClassifier,
+    time: Instant,
+    failure: Option<AttemptFailure>,
+) {
     if is_logged(ctx)
         && let Some(last) = &mut *ctx.last_attempt()
     {
         last.state = AttemptState::Ended {
-            upstream_micros: judge.waited_until(time).as_micros() as u64,
-            upload_micros: judge.client_wait_micros(),
+            upstream_micros: classifier.waited_until(time).as_micros() as u64,
+            upload_micros: classifier.client_wait_micros(),
             failure: failure.map(Box::new),
         };
     }
@@ -550,7 +555,7 @@ fn record_end(ctx: &Exchange, judge: &Judge, time: Instant, failure: Option<Atte
 fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
     record_end(
         &call.ctx,
-        &attempt.judge,
+        &attempt.classifier,
         Instant::now(),
         Some(attempt.failure()),
     );
@@ -571,7 +576,12 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
         .as_ref()
         .is_some_and(|last| matches!(last.state, AttemptState::Running { .. }));
     if is_running {
-        record_end(ctx, &attempt.judge, Instant::now(), Some(attempt.failure()));
+        record_end(
+            ctx,
+            &attempt.classifier,
+            Instant::now(),
+            Some(attempt.failure()),
+        );
     }
 }
 

@@ -21,11 +21,11 @@ impl Recorder<'_> {
             let waited = outcome.waited;
             match (outcome.ending, outcome.blame) {
                 (Ending::Response(status), Blame::Nobody | Blame::Request | Blame::Upstream) => {
-                    metrics.answered(status, waited);
+                    metrics.record_response(status, waited);
                 }
-                (_, Blame::Upstream) => metrics.failed(waited),
-                (Ending::BrokenResponse(status), _) => metrics.answered(status, waited),
-                _ => metrics.inconclusive(waited),
+                (_, Blame::Upstream) => metrics.record_failure(waited),
+                (Ending::BrokenResponse(status), _) => metrics.record_response(status, waited),
+                _ => metrics.record_inconclusive(waited),
             }
         }
         if let Some(admission) = self.admission {
@@ -44,9 +44,9 @@ impl Recorder<'_> {
             // Early client disconnects are common and are not counted, because an alert would mistake them for an unresponsive endpoint.
             let has_left_early = outcome.ending == Ending::Abandoned && !is_unanswered;
             if outcome.is_failure() {
-                metrics.failed(outcome.waited);
+                metrics.record_failure(outcome.waited);
             } else if outcome.blame != Blame::Gateway && !has_left_early {
-                metrics.inconclusive(outcome.waited);
+                metrics.record_inconclusive(outcome.waited);
             }
             if outcome.is_failure() || is_unanswered {
                 let may_be_slow = matches!(

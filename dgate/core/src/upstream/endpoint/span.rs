@@ -7,7 +7,7 @@ use crate::layer::trace::access::MIN_UPLOAD_MICROS;
 use crate::pipeline::step::Call;
 use crate::target::Target;
 use crate::timeline::live::{Phase, Reply};
-use crate::timeline::{Kind, Timeline, Timing};
+use crate::timeline::{Kind, SpanGuard, Timeline};
 
 /// Starts the span. `is_configured` is false if a hook selected the target.
 #[cold]
@@ -16,7 +16,7 @@ pub(super) fn begin(
     call: &Call,
     target: &Target,
     is_configured: bool,
-) -> Option<Timing> {
+) -> Option<SpanGuard> {
     let method = &call.head.method;
     let number = call.attempts();
     let origin = target.origin();
@@ -61,7 +61,7 @@ pub(super) fn begin(
 }
 
 #[cold]
-pub(super) fn end_with_response(mut timing: Timing, attempt: &Attempt, response: &Response) {
+pub(super) fn end_with_response(mut timing: SpanGuard, attempt: &Attempt, response: &Response) {
     describe_transfer(&timing, attempt, None);
     if let Some(step) = timing.step() {
         step.pass_reply(Reply::from_response(response));
@@ -72,15 +72,15 @@ pub(super) fn end_with_response(mut timing: Timing, attempt: &Attempt, response:
 }
 
 #[cold]
-pub(super) fn end_with_error(mut timing: Timing, attempt: &Attempt, error: &Error) {
+pub(super) fn end_with_error(mut timing: SpanGuard, attempt: &Attempt, error: &Error) {
     describe_transfer(&timing, attempt, attempt.failure().phase);
     timing.fail(error.kind(), error);
     timing.end();
 }
 
-pub(super) fn describe_transfer(timing: &Timing, attempt: &Attempt, failed_in: Option<&str>) {
+pub(super) fn describe_transfer(timing: &SpanGuard, attempt: &Attempt, failed_in: Option<&str>) {
     let Some(step) = timing.step() else { return };
-    let upload = attempt.judge.client_wait_micros();
+    let upload = attempt.classifier.client_wait_micros();
     step.update(|step| {
         step.shown.connection = attempt.stage.get().connection().map(str::to_owned);
         step.shown.failed_in = failed_in.map(str::to_owned);

@@ -8,7 +8,7 @@ use super::health::{Health, HealthConfig, Probe};
 use super::warmup::Warmup;
 use crate::exchange::Exchange;
 use crate::layer::breaker::{Breaker, BreakerConfig, BreakerState, Permit};
-use crate::metrics::{Names, Seen, SrvSeen, Watched};
+use crate::metrics::{Names, Seen, SrvStatus, Watched};
 use crate::pipeline::outcome::{Blame, Outcome};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) struct StateConfig {
 #[derive(Debug)]
 pub(super) struct EndpointRole {
     /// The endpoint's SRV record, reported in statistics.
-    pub(super) record: Option<SrvSeen>,
+    pub(super) record: Option<SrvStatus>,
     pub(super) is_backup: bool,
 }
 

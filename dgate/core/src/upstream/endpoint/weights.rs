@@ -1,7 +1,7 @@
 //! Expands a service's URLs into weighted targets by dividing each URL's weight among its IP addresses or SRV records.
 
 use super::lookup_results::{LookupResults, MAX_ENDPOINTS, SrvInstance};
-use crate::metrics::SrvSeen;
+use crate::metrics::SrvStatus;
 use crate::target::Target;
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -39,7 +39,7 @@ pub(super) struct WeightedTarget<'a> {
     /// 0 for the first priority of an SRV name and for other URLs, 1 for the second priority, and so on. Backups
     /// count from [`BACKUP_TIER`].
     pub(super) tier: usize,
-    pub(super) record: Option<SrvSeen>,
+    pub(super) record: Option<SrvStatus>,
 }
 
 impl WeightedTarget<'_> {
@@ -121,7 +121,7 @@ fn distribute_among_records<'a>(
                 0 => (1, peers.len() as u64),
                 _ => (u64::from(instance.weight), sum),
             };
-            let targets = pinned(&url.of_srv_record(instance.port), &instance.addresses);
+            let targets = pinned(&url.for_srv_record(instance.port), &instance.addresses);
             let weight = fraction(weight, numerator, sum * targets.len() as u64);
             let room = MAX_ENDPOINTS - shares.len();
             shares.extend(targets.into_iter().take(room).map(|target| WeightedTarget {
@@ -130,7 +130,7 @@ fn distribute_among_records<'a>(
                 weight,
                 tier,
                 declared_weight: instance.weight.into(),
-                record: Some(SrvSeen {
+                record: Some(SrvStatus {
                     name: url.host().into(),
                     priority: instance.priority,
                     weight: instance.weight,

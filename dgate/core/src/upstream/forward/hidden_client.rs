@@ -1,7 +1,7 @@
 //! Implements `hide_client`, which removes request headers that identify the client or reveal intermediate proxies.
 
 use crate::authenticate::{claims_identity, drop_all, retain_values};
-use crate::exchange::{Exchange, carries_trace, is_origin_header, is_spelling_of};
+use crate::exchange::{Exchange, carries_trace, is_origin_header, is_variant_of};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// Headers to remove in addition to the client IP, consumer and trace headers.
@@ -114,7 +114,7 @@ pub(super) fn describes_client(name: &HeaderName) -> bool {
     is_origin_header(name)
         || claims_identity(name)
         || carries_trace(name)
-        || HIDDEN_NAMES.iter().any(|known| is_spelling_of(name, known))
+        || HIDDEN_NAMES.iter().any(|known| is_variant_of(name, known))
         || HIDDEN_PREFIXES
             .iter()
             .any(|start| name.as_str().starts_with(start))

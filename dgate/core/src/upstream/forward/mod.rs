@@ -70,7 +70,7 @@ impl ForwardLayer {
             request.headers.insert(HOST, attempt.endpoint.host.clone());
         }
         if let Some(deadline) = call.deadline() {
-            deadline.pass_on(&mut request.headers);
+            deadline.propagate(&mut request.headers);
         }
         if let Some(service) = &self.hide_client_from {
             ClientHeaders::remove(&call.ctx, service, &mut request.headers, |_| true);

@@ -37,7 +37,7 @@ pub(super) fn path(
     let rest = call
         .ctx
         .forwarded_path(uri.path(), call.stripped_bytes, base);
-    join_target(uri, rest, base, target.last_slash(), rules.keep_query)
+    join_target(uri, rest, base, target.trailing_slash(), rules.keep_query)
         .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error.to_string()))
 }
 

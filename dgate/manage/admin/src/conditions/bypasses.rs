@@ -5,7 +5,7 @@
 use super::{Components, format_count};
 use crate::auth::Caller;
 use dgate_core::condition::Condition;
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_snapshot::Snapshot;
 
 /// Maximum number of bypasses listed in the condition's detail.
@@ -19,7 +19,7 @@ pub(crate) const INCOMPLETE_AUDIT_WARNING: &str =
 pub(crate) fn visible_bypasses<'a>(
     snapshot: &'a Snapshot,
     caller: &'a Caller,
-) -> impl Iterator<Item = &'a Opening> {
+) -> impl Iterator<Item = &'a AccessFinding> {
     snapshot.side_doors().all.iter().filter(|bypass| {
         let other = bypass.other_namespace();
         caller.can_read(&bypass.warning.key)
@@ -41,7 +41,7 @@ pub(super) fn check(node: &Components, caller: &Caller) -> Option<Condition> {
         None => "the search for authentication bypasses is incomplete".to_owned(),
     };
     let mut lines = Vec::new();
-    for Opening { warning, .. } in bypasses.iter().take(MAX_DESCRIBED) {
+    for AccessFinding { warning, .. } in bypasses.iter().take(MAX_DESCRIBED) {
         let mut detail = warning.detail.clone();
         caller.hide_other_namespaces(&mut detail);
         lines.push(format!("{}: {detail}", warning.key));
@@ -53,7 +53,7 @@ pub(super) fn check(node: &Components, caller: &Caller) -> Option<Condition> {
     if !is_complete {
         lines.push(INCOMPLETE_AUDIT_WARNING.to_owned());
     }
-    let condition = Condition::warning(Opening::SIDE_DOOR, summary);
+    let condition = Condition::warning(AccessFinding::AUTH_BYPASS, summary);
     Some(
         condition
             .with_subject("configuration")

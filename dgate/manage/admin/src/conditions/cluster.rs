@@ -10,7 +10,7 @@ fn check_cluster(node: &Components) -> Option<Condition> {
     let cluster = node.status.cluster()?;
     let condition = if let Some(cause) = cluster.why_not_ready() {
         Condition::error("node_not_ready", "this node is not ready").with_detail(cause)
-    } else if let Some(cause) = cluster.why_no_changes() {
+    } else if let Some(cause) = cluster.why_read_only() {
         Condition::error("cluster_read_only", "the cluster accepts no changes").with_detail(cause)
     } else if let Some(cause) = cluster.warning() {
         Condition::warning("node_degraded", "this node is degraded").with_detail(cause)

@@ -11,7 +11,7 @@ use crate::problem::ApiError;
 use dgate_api::WARNING_HEADER;
 use dgate_api::messages::{AccessItem, AccessQuery, page_size};
 use dgate_control::PAGE_BYTES;
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::{Key, Kind};
 use dgate_snapshot::Snapshot;
 use http::HeaderValue;
@@ -93,7 +93,7 @@ pub(super) fn visible_item(snapshot: &Snapshot, caller: &Caller, key: &Key) -> O
 }
 
 /// Whether the finding bypasses this route's authentication.
-pub(super) fn bypasses_route(bypass: &Opening, route: &Key) -> bool {
+pub(super) fn bypasses_route(bypass: &AccessFinding, route: &Key) -> bool {
     match bypass.other_namespace() {
         Some(_) => bypass.around == route.path(),
         None => bypass.warning.key.namespace == route.namespace && bypass.around == route.name,

@@ -92,7 +92,7 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
     match redacted(caller, apply()) {
         Ok(applied) => {
             let warnings = applied.warnings.iter().map(|one| Finding {
-                code: applied.opening_of(one).map(|opening| opening.code),
+                code: applied.access_finding_for(one).map(|opening| opening.code),
                 ..warning(one, &key)
             });
             checked.warnings = warnings.collect();

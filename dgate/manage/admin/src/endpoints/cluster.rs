@@ -6,7 +6,7 @@ use crate::problem::ApiError;
 use axum::Json;
 use axum::response::IntoResponse;
 use dgate_api::messages::{ClusterNode, NoQuery};
-use dgate_cluster::{MembersError, MembershipChange};
+use dgate_cluster::{MembershipChange, MembershipError};
 
 fn no_cluster() -> ApiError {
     ApiError::not_found(
@@ -51,9 +51,9 @@ pub(super) async fn change(call: Call<NoQuery, ClusterNode>) -> ApiResult {
         .change_members(change)
         .await
         .map_err(|error| match error {
-            MembersError::Unconfirmed => ApiError::unavailable("unconfirmed", error.to_string()),
-            MembersError::Refused(reason) => ApiError::conflict("conflict", reason),
-            MembersError::NoQuorum => ApiError::unavailable("no_quorum", error.to_string()),
+            MembershipError::Unconfirmed => ApiError::unavailable("unconfirmed", error.to_string()),
+            MembershipError::Refused(reason) => ApiError::conflict("conflict", reason),
+            MembershipError::NoQuorum => ApiError::unavailable("no_quorum", error.to_string()),
         })?;
     Ok(Json(cluster.status().await).into_response())
 }

@@ -9,7 +9,7 @@ use crate::problem::ApiError;
 use axum::response::IntoResponse;
 use dgate_api::messages::{Incremented, WriteQuery};
 use dgate_control::Options;
-use dgate_model::resource::{Increment, id_problem};
+use dgate_model::resource::{Increment, document_id_error};
 use http::header;
 
 /// Returns the document, and the new value of the counter as `value`. The body is optional.
@@ -18,7 +18,7 @@ pub(super) async fn increment(call: Call<WriteQuery>) -> ApiResult {
     let collection = call.parameter("collection");
     let id = call.parameter("id");
     let key = document_key(namespace, collection, id)?;
-    if let Some(detail) = id_problem(key.place().1) {
+    if let Some(detail) = document_id_error(key.place().1) {
         return Err(ApiError::invalid_at("/id", detail));
     }
     let increment = if call.bytes.is_empty() {

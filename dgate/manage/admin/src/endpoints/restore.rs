@@ -5,7 +5,7 @@ use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
 use dgate_api::messages::{ApplyQuery, ChangeWarning};
 use dgate_control::{Ledger, LedgerError, has_own_writes};
-use dgate_ledger::inventory::is_throwaway;
+use dgate_ledger::inventory::is_excluded_from_backups;
 use dgate_ledger::{Entry, is_in_use};
 use dgate_model::config::{Format, Node, parse};
 use dgate_model::resource::{Bundle, Identity, Key, Kind, Spec, State, is_sealed_record};
@@ -80,7 +80,7 @@ impl Restore {
         is_admin: bool,
     ) -> Result<(Self, Bundle), LedgerError> {
         // Backups from earlier releases include temporary records.
-        bundle.retain(|(spec, _)| !is_throwaway(&spec.key()));
+        bundle.retain(|(spec, _)| !is_excluded_from_backups(&spec.key()));
         let has_resources = bundle
             .iter()
             .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
@@ -108,7 +108,7 @@ impl Restore {
                 if let Some(detail) = target.root_warning(ledger, &bundle)? {
                     restore.warn("local root", detail);
                 }
-                bundle = target.without_kept_records(ledger, bundle)?;
+                bundle = target.remove_protected_records(ledger, bundle)?;
             }
         }
         if let Some(identity) = identity {
@@ -124,9 +124,10 @@ impl Restore {
 
     /// Accepts the parts of the identity that the caller may set and that all nodes support.
     fn accept_identity(&mut self, ledger: &Ledger, mut identity: Identity, is_admin: bool) {
-        let all_know = |kind| ledger.log().is_none_or(|log| log.all_know(kind));
+        let all_members_support =
+            |kind| ledger.log().is_none_or(|log| log.all_members_support(kind));
         // Anyone who sets the key can forge login sessions in every namespace.
-        if !is_admin || !all_know(Entry::RESTORE) {
+        if !is_admin || !all_members_support(Entry::RESTORE) {
             let reason = if is_admin {
                 "a node has an earlier release: to get the owners, upgrade all nodes and restore the backup again"
             } else {
@@ -138,7 +139,7 @@ impl Restore {
             );
             return;
         }
-        if !identity.is_basic() && !all_know(Entry::FULL_RESTORE) {
+        if !identity.is_basic() && !all_members_support(Entry::FULL_RESTORE) {
             identity.make_basic();
             self.warn(
                 "authors and rollouts",

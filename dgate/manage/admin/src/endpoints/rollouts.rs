@@ -13,7 +13,7 @@ use dgate_api::messages::{
     RolloutsQuery, StepQuery, WriteQuery, page_size,
 };
 use dgate_control::pipeline::{Files, Outcome};
-use dgate_control::{AllFigures, ChangeSet, Control, Op, Options, Rejection};
+use dgate_control::{ChangeSet, Control, Op, Options, Rejection, RolloutStatsMap};
 use dgate_ledger::rollouts::Action;
 use dgate_model::config::{Diagnostic, Node, Span, Value, typed};
 use dgate_model::resource::rollout::{Rollout, Settings};
@@ -58,7 +58,7 @@ pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
     }
     let started = applied.state.rollouts().last_key_value();
     let (id, rollout) = started.ok_or(Rejection::Unconfirmed)?;
-    let mut json = AllFigures::default().report(rollout);
+    let mut json = RolloutStatsMap::default().report(rollout);
     applied.add_warnings(&mut json);
     let location = [(header::LOCATION, format!("/api/v1/rollout/{id}"))];
     Ok((StatusCode::CREATED, location, Json(json)).into_response())
@@ -122,7 +122,7 @@ fn applied_message(applied: &dgate_control::Applied) -> Applied {
         reverts: Vec::new(),
     });
     let warnings = applied.warnings.iter().map(|warning| {
-        let opening = applied.opening_of(warning);
+        let opening = applied.access_finding_for(warning);
         opening.map_or_else(|| ChangeWarning::from(warning), ChangeWarning::from)
     });
     Applied {

@@ -115,7 +115,7 @@ impl HostEnvironment for SandboxLog {
         if self.network {
             return SocketRule::Permissions;
         }
-        SocketRule::Refused("a test run has no permission for sockets: enable `network`".to_owned())
+        SocketRule::Denied("a test run has no permission for sockets: enable `network`".to_owned())
     }
 
     fn log(&self, record: LogRecord) {

@@ -21,7 +21,7 @@ use dgate_api::messages::{Plugins, ServerSettings};
 #[cfg(feature = "js")]
 use dgate_model::config::joined::split_position;
 use dgate_model::config::joined::{
-    BundleReader, JoinedBundle, Mask, OnUnsetVariable, PackedDocument, with_folders,
+    BundleReader, JoinedBundle, Mask, OnUnsetVariable, PackedDocument, expand_folders,
 };
 use dgate_model::config::{self, ConfigError, Diagnostic, Environment, Files, Node, Span};
 use dgate_model::resource::{Identity, Key};
@@ -87,13 +87,13 @@ pub(super) fn name(path: &Path) -> String {
 pub(super) fn read(path: &Path) -> Result<Node, ConfigError> {
     let bytes = bytes_of(path)?;
     reject_module_file(path)?;
-    config::tree_of(&source(path), &bytes)
+    config::parse_file(&source(path), &bytes)
 }
 
 /// Reads a file, or stdin for `-`. Call this only once per input, because it may be a pipe.
 fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
     if path != Path::new("-") {
-        return config::bytes_of(path);
+        return config::read_file(path);
     }
     let mut bytes = Vec::new();
     let read = io::stdin().read_to_end(&mut bytes);
@@ -148,8 +148,8 @@ impl FileArgs {
         purpose: Purpose,
     ) -> Result<MergedBundle, Failure> {
         let failed = |error| read_failure(operation, &[error]);
-        let overlays = with_folders(&self.overlays, &[]).map_err(failed)?;
-        let paths = with_folders(&self.files, &overlays).map_err(failed)?;
+        let overlays = expand_folders(&self.overlays, &[]).map_err(failed)?;
+        let paths = expand_folders(&self.files, &overlays).map_err(failed)?;
         let is_stdin = |path: &&PathBuf| *path == Path::new("-");
         if overlays.iter().chain(&paths).filter(is_stdin).count() > 1 {
             let hint = "separate the bundles of one stream with `---`";
@@ -198,12 +198,12 @@ impl FileArgs {
             }
         }
         let (unset, hides) = match purpose {
-            Purpose::Apply | Purpose::Restore => (OnUnsetVariable::Refuse, false),
+            Purpose::Apply | Purpose::Restore => (OnUnsetVariable::Reject, false),
             Purpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
         };
         let gateway = GatewayLookup::new(program, connection, operation);
         let mut joined = gateway.finish(reader.hiding(hides), unset)?;
-        joined.stand_in_for_omitted(|key| gateway.stored(key))?;
+        joined.stub_omitted_secrets(|key| gateway.stored(key))?;
         #[cfg(feature = "js")]
         super::sources::StoredModules::new(connection, operation)
             .bundle_all(&mut joined.bundle, &mut joined.files)?;
@@ -376,7 +376,7 @@ impl MergedBundle {
         let mut read = || {
             let bytes = bytes_of(path)?;
             reject_module_file(path)?;
-            let tree = config::tree_of(&source(path), &bytes)?;
+            let tree = config::parse_file(&source(path), &bytes)?;
             mask.learn_from(hide_variables.then(|| tree.clone()), &environment);
             let global_plugins = tree.at("/proxy/plugins").cloned();
             let loaded = config::check(path, tree, &environment)?;
@@ -393,7 +393,7 @@ impl MergedBundle {
         config
             .variables
             .convert_plugin_values(&mut settings, &|name| schemas.get(name));
-        let joined = gateway.finish(reader, OnUnsetVariable::Refuse)?;
+        let joined = gateway.finish(reader, OnUnsetVariable::Reject)?;
         let mut merged = Self::new(joined, hide_variables);
         merged.json[ServerSettings::FIELD] = settings.to_json();
         // The gateway's errors and warnings can quote the configuration of a global plugin.
@@ -414,7 +414,7 @@ impl MergedBundle {
         let environment = Environment::of_process();
         let mut reader = BundleReader::new(&environment);
         reader.backup(folder, bundle);
-        let mut joined = gateway.finish(reader, OnUnsetVariable::Refuse)?;
+        let mut joined = gateway.finish(reader, OnUnsetVariable::Reject)?;
         super::sources::StoredModules::new(gateway.connection, gateway.operation)
             .bundle_all(&mut joined.bundle, &mut joined.files)?;
         joined
@@ -466,7 +466,7 @@ impl MergedBundle {
 
     /// Whether the input consists only of the output of one `dgate get`.
     pub(super) fn is_one_printed_resource(&self) -> bool {
-        self.joined.has_printed_resource && self.joined.count() == 1
+        self.joined.has_get_output && self.joined.count() == 1
     }
 
     /// Whether one of the files is a backup.

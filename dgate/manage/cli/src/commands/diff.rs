@@ -21,7 +21,7 @@ use super::write_response::{metadata, warn};
 use super::{Client, access, changes, parts};
 use dgate_api::messages::{ApplyQuery, Change, SettingChange};
 use dgate_model::config::Node;
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::is_sealed_record;
 use dgate_model::resource::{Key, Kind, Spec, is_read_only};
 
@@ -163,7 +163,7 @@ fn has_exposure_warning(response: &Value) -> bool {
     let mut codes = warnings
         .iter()
         .filter_map(|warning| warning.code.as_deref());
-    codes.any(|code| [Opening::SIDE_DOOR, Opening::OPENED].contains(&code))
+    codes.any(|code| [AccessFinding::AUTH_BYPASS, AccessFinding::OPENED].contains(&code))
 }
 
 /// Fills in a change's `before` and `after` values, which older gateways omit.

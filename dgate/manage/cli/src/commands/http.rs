@@ -18,7 +18,7 @@ use super::progress::ProgressReader;
 use super::received::WithRawJson;
 use super::support_probe::SupportProbe;
 use super::unreachable::unreachable;
-use crate::words::Words;
+use crate::free_text::FreeText;
 use dgate_api::API;
 use dgate_api::endpoints::{BACKUP, EXPLAIN, EXPORT};
 use dgate_api::line::RequestLine;
@@ -71,7 +71,7 @@ pub struct Connection {
         value_name = "USER:PASSWORD",
         hide_env_values = true,
         allow_hyphen_values = true,
-        value_parser = Words
+        value_parser = FreeText
     )]
     pub(super) auth: Option<String>,
     /// Key or token for the Admin API
@@ -81,7 +81,7 @@ pub struct Connection {
         value_name = "KEY",
         hide_env_values = true,
         allow_hyphen_values = true,
-        value_parser = Words
+        value_parser = FreeText
     )]
     key: Option<String>,
     /// Trust the certificates in this PEM file instead of the system's

@@ -12,7 +12,7 @@ use super::site::resolve_key;
 use super::target::{KindParser, Listable, ListableParser, Target};
 use super::write_response::show_dry_run;
 use super::{Client, WriteOptions, access, columns, kinds, plugins};
-use crate::words::Words;
+use crate::free_text::FreeText;
 use dgate_api::endpoints::{DELETE_RESOURCE, LIST_RESOURCES};
 use dgate_api::messages::{Applied, DeleteQuery, ListQuery};
 use dgate_model::config;
@@ -31,7 +31,7 @@ pub struct List {
     #[arg(long, value_name = "NAME")]
     collection: Option<String>,
     /// Filter by tag
-    #[arg(long, value_name = "TAG", allow_hyphen_values = true, value_parser = Words)]
+    #[arg(long, value_name = "TAG", allow_hyphen_values = true, value_parser = FreeText)]
     tag: Option<String>,
     /// Filter by owner; `none` selects resources without an owner
     #[arg(long, value_name = "NAME")]

@@ -106,8 +106,8 @@ pub(super) fn identity_of_part<'a>(
             continue;
         };
         let key = Key::document(&head.namespace, &head.collection, &head.id);
-        let holder = head.owner.or_else(|| identity.holder(&key).cloned());
-        part.set_holder(&key, holder.unwrap_or_default());
+        let holder = head.owner.or_else(|| identity.ownership(&key).cloned());
+        part.set_ownership(&key, holder.unwrap_or_default());
         let listed = identity.authorship(&key).cloned();
         if let Some(authorship) = listed.or_else(|| serde_json::from_str::<Authorship>(json).ok()) {
             part.set_authorship(&key, authorship);

@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 use serde::Serialize;
 
 use super::failure::Failure;
-use crate::words::invalid_value;
+use crate::free_text::invalid_value;
 use dgate_api::Endpoint;
 use dgate_api::endpoints::GET_RESOURCE;
 use dgate_api::line::RequestLine;

@@ -23,7 +23,7 @@ use super::{Client, WriteOptions, apply, bundle, credentials, fields, next_steps
 use dgate_api::Endpoint;
 use dgate_api::endpoints::{APPLY, PATCH_RESOURCE, PUT_RESOURCE};
 use dgate_api::messages::{Applied, ApplyQuery, WriteQuery};
-use dgate_model::config::joined::is_printed;
+use dgate_model::config::joined::is_get_output;
 use dgate_model::config::{self, Diagnostic, Environment, Files, Node};
 use dgate_model::input::DiagnosticKind;
 use dgate_model::resource::{Kind, is_read_only};
@@ -84,7 +84,7 @@ impl Write {
             config::Value::List(items) => items.as_slice(),
             _ => std::slice::from_ref(list),
         };
-        if !items.iter().all(is_printed) {
+        if !items.iter().all(is_get_output) {
             let cause = format!(
                 "KEY is missing, and {name} is not the output of `dgate get` or `dgate list`"
             );
@@ -467,7 +467,7 @@ fn read_resource_file(
         only.cloned().unwrap_or(Node::new(config::Value::Null))
     };
     let declared = only(&tree);
-    if !references_files && is_printed(&declared) {
+    if !references_files && is_get_output(&declared) {
         if !environment.substitute(&mut tree).is_empty() || only(&tree) != declared {
             let line = format!(
                 "{} was printed by `dgate get`, so `${{NAME}}` in it stays as it is; without the field updated_at it \

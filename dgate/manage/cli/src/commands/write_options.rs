@@ -1,6 +1,6 @@
 //! The `--dry-run` and `--message` options shared by commands that modify a gateway.
 
-use crate::words::Words;
+use crate::free_text::FreeText;
 use dgate_api::line::RequestLine;
 
 /// The options shared by commands that make changes.
@@ -10,7 +10,7 @@ pub(crate) struct WriteOptions {
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Comment for the revision
-    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = FreeText)]
     pub(super) message: Option<String>,
 }
 

@@ -7,7 +7,7 @@ use super::hold::{Hold, StoredResource};
 use crate::resource::{DesiredResource, ResourceKey, fingerprint};
 use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Kind;
 use std::collections::HashSet;
 
@@ -182,7 +182,7 @@ impl Plan {
             return;
         };
         // The warning that a route became public describes a one-time event, so it is logged instead of stored with the resource.
-        let became_public = warning.code.as_deref() == Some(Opening::OPENED);
+        let became_public = warning.code.as_deref() == Some(AccessFinding::OPENED);
         if became_public || !self.stored.contains_key(&key) {
             return tracing::warn!(
                 "the gateway warns about the {} `{}`: {}",

@@ -123,7 +123,7 @@ impl Declaration {
             .flatten()
         {
             let name = entry["name"].as_str().unwrap_or_default();
-            if let Some(file) = plugin_files::named_by(name, &entry["config"]).first() {
+            if let Some(file) = plugin_files::referenced_by(name, &entry["config"]).first() {
                 return Err(format!(
                     "labels cannot name a file of the gateway: remove {}",
                     file.field

@@ -47,7 +47,7 @@ pub(super) fn translate(file: &Path, bytes: &[u8]) -> Result<Draft, String> {
         &crate::literals::without_markers(&text),
         &mut draft.warnings,
     );
-    let tree = config::tree_of(file, text.as_bytes()).map_err(|error| error.to_string())?;
+    let tree = config::parse_file(file, text.as_bytes()).map_err(|error| error.to_string())?;
     let declared = KongConfig::read(&Entity::root(&name, tree)?, &mut draft.warnings)?;
 
     // Use Kong's default port. Kong is built on nginx, so it rejects the same malformed requests.

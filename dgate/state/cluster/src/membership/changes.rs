@@ -26,7 +26,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error returned when a membership change fails.
 #[derive(Debug, thiserror::Error)]
-pub enum MembersError {
+pub enum MembershipError {
     #[error("{0}")]
     Refused(String),
     #[error("too few nodes of the cluster can be reached: nothing was changed")]
@@ -82,7 +82,7 @@ impl Drop for StepDownGuard<'_> {
 
 impl Cluster {
     /// Applies a membership change, forwarding it to the leader if necessary.
-    pub async fn change_members(&self, change: MembershipChange) -> Result<(), MembersError> {
+    pub async fn change_members(&self, change: MembershipChange) -> Result<(), MembershipError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT + self.leader_timeout();
         while Instant::now() < deadline {
             let changed = match self.leader() {
@@ -97,13 +97,13 @@ impl Cluster {
             };
             match changed {
                 MembershipOutcome::Done { .. } => return Ok(()),
-                MembershipOutcome::Refused(reason) => return Err(MembersError::Refused(reason)),
-                MembershipOutcome::NoQuorum => return Err(MembersError::NoQuorum),
-                MembershipOutcome::Unconfirmed => return Err(MembersError::Unconfirmed),
+                MembershipOutcome::Refused(reason) => return Err(MembershipError::Refused(reason)),
+                MembershipOutcome::NoQuorum => return Err(MembershipError::NoQuorum),
+                MembershipOutcome::Unconfirmed => return Err(MembershipError::Unconfirmed),
                 MembershipOutcome::NotLeader { .. } => sleep(Duration::from_millis(50)).await,
             }
         }
-        Err(MembersError::NoQuorum)
+        Err(MembershipError::NoQuorum)
     }
 
     pub(crate) async fn request_membership_change(

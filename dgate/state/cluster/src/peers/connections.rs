@@ -3,7 +3,7 @@
 use crate::address;
 use crate::tls::{PeerCredentials, server_name};
 use crate::wire::Body;
-use dgate_core::internal::frames::{RESET_MEMORY, RESET_STREAMS};
+use dgate_core::internal::frames::{MAX_RESET_STREAMS, RESET_STREAM_DURATION};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use hyper::client::conn::http2::{self, SendRequest};
@@ -172,8 +172,8 @@ where
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         // A slow peer sends many responses on streams that were already cancelled.
-        .reset_stream_duration(RESET_MEMORY)
-        .max_concurrent_reset_streams(RESET_STREAMS)
+        .reset_stream_duration(RESET_STREAM_DURATION)
+        .max_concurrent_reset_streams(MAX_RESET_STREAMS)
         .max_local_error_reset_streams(MAX_ERROR_RESET_STREAMS)
         .handshake(TokioIo::new(stream));
     let (sender, connection) = handshake.await.map_err(io::Error::other)?;

@@ -5,7 +5,7 @@ mod sizes;
 pub(super) use sizes::EntrySizes;
 
 use crate::types::{EntryHead, LogEntry, LogPosition};
-use dgate_ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as encryption_context};
+use dgate_ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_context as encryption_context};
 use openraft::{EntryPayload, LogId};
 use std::io;
 

@@ -209,7 +209,7 @@ fn reset_voters_name_a_learner_that_has_newer_changes_and_elect_nobody() {
         world.heal();
         sleep(Duration::from_secs(10)).await;
         assert_eq!(world::leader(), None);
-        let reason = network::node(voters[0]).unwrap().why_no_changes().unwrap();
+        let reason = network::node(voters[0]).unwrap().why_read_only().unwrap();
         assert!(reason.contains(&hint), "{reason}");
     });
 }

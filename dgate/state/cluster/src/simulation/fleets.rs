@@ -5,7 +5,7 @@ use super::membership::{for_each_seed, form_cluster, learner, voters, wait_until
 use super::network;
 use super::scheduler::{self, delay, now, random_below};
 use super::world::{self, World, until, within};
-use crate::{AdminAccess, MembersError, MembershipChange, wire};
+use crate::{AdminAccess, MembershipChange, MembershipError, wire};
 use dgate_model::resource::Kind;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ async fn accepts_changes(clients: &Clients, id: u64) {
     .await;
 }
 
-async fn change(id: u64, change: MembershipChange) -> Result<(), MembersError> {
+async fn change(id: u64, change: MembershipChange) -> Result<(), MembershipError> {
     let node = network::node(id).unwrap();
     scheduler::spawn_on(id, async move { node.change_members(change).await })
         .await

@@ -189,8 +189,8 @@ impl World {
             .await
             {
                 Ok(node) => {
-                    node.cluster().file_is_done();
-                    node.after_restart(move || network::node(id).unwrap().file_is_done());
+                    node.cluster().mark_file_processed();
+                    node.after_restart(move || network::node(id).unwrap().mark_file_processed());
                     let vote = node
                         .cluster()
                         .raft

@@ -10,7 +10,7 @@ use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::rollouts::Action;
 use dgate_ledger::{Command, Entry, RolloutCommand, Scope};
 use dgate_model::problem::Warning;
-use dgate_model::resource::rollout::{Rollout, Settings, has_versions};
+use dgate_model::resource::rollout::{Rollout, Settings, supports_rollout};
 use dgate_model::resource::{Bundle, Key, Kind, Spec, State};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,7 +181,7 @@ impl Attempt<'_> {
             let serves_streams = current.serves_streams(key) || new_for_streams.contains(key);
             // A new namespace has no live version.
             let is_live = current.get(&Key::namespace(&key.namespace)).is_some();
-            has_versions(key.kind) && is_live && !serves_streams
+            supports_rollout(key.kind) && is_live && !serves_streams
         };
         let changed: BTreeSet<_> = dry_run.changes.iter().map(|change| &change.key).collect();
         let mut direct = Vec::new();
@@ -314,11 +314,11 @@ impl Attempt<'_> {
         let id = older.id;
         let namespace = &older.settings.namespace;
         if let Some(scope) = &files.scope
-            && older.keys().any(|key| scope.may_name(&key).is_err())
+            && older.keys().any(|key| scope.may_access(&key).is_err())
         {
             return Ok(());
         }
-        if older.first_among(&named, files.prune).is_none() {
+        if older.first_affected_key(&named, files.prune).is_none() {
             if named.iter().any(|key| key.namespace == *namespace) {
                 let detail = format!(
                     "rollout {id} goes on, because the files name none of its resources: `dgate rollout abort {id}` ends it"

@@ -8,9 +8,9 @@ mod supervisor;
 use super::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_ledger::rollouts::Action;
 use dgate_ledger::{Entry, Op, RolloutCommand};
-use dgate_model::figures::Figures;
 use dgate_model::resource::rollout::{Rollout, Settings, Status};
 use dgate_model::resource::{Key, State};
+use dgate_model::rollout_stats::RolloutStats;
 use dgate_snapshot::CandidateError;
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -26,10 +26,10 @@ pub(super) struct OnDemandThread {
 
 /// The statistics of active rollouts, keyed by rollout ID and round.
 #[derive(Default)]
-pub struct AllFigures(BTreeMap<(u64, u64), Figures>);
+pub struct RolloutStatsMap(BTreeMap<(u64, u64), RolloutStats>);
 
-impl AllFigures {
-    pub fn for_rollout(&self, rollout: &Rollout) -> Figures {
+impl RolloutStatsMap {
+    pub fn for_rollout(&self, rollout: &Rollout) -> RolloutStats {
         let found = self.0.get(&(rollout.id, rollout.round));
         found.cloned().unwrap_or_default()
     }
@@ -72,7 +72,7 @@ impl Control {
         id: u64,
         action: Action,
         author: &str,
-        figures: &Figures,
+        figures: &RolloutStats,
     ) -> Result<Applied, Rejection> {
         let change = ChangeSet {
             author: author.to_owned(),
@@ -87,7 +87,7 @@ impl Control {
         id: u64,
         mut action: Action,
         change: ChangeSet,
-        figures: &Figures,
+        figures: &RolloutStats,
         options: Options,
     ) -> Result<Applied, Rejection> {
         if let Action::Advance { baseline, .. } | Action::Next { baseline, .. } = &mut action
@@ -118,11 +118,13 @@ impl Control {
 
     /// Returns whether all nodes support the rollout commands added after the first release with rollouts.
     fn all_support_new_rollout_commands(&self) -> bool {
-        self.ledger.log().is_none_or(|log| log.all_know('o'))
+        self.ledger
+            .log()
+            .is_none_or(|log| log.all_members_support('o'))
     }
 
     /// Returns this node's rollout statistics, keyed by rollout ID and round.
-    pub fn own_figures(&self) -> Vec<((u64, u64), Figures)> {
+    pub fn own_figures(&self) -> Vec<((u64, u64), RolloutStats)> {
         let snapshot = self.snapshot.load();
         let splits = snapshot.splits();
         splits
@@ -136,16 +138,16 @@ impl Control {
     }
 
     /// Returns the rollout statistics aggregated over all reachable nodes. Blocks the thread.
-    pub fn figures(&self) -> AllFigures {
+    pub fn figures(&self) -> RolloutStatsMap {
         let mut all: BTreeMap<_, _> = self.own_figures().into_iter().collect();
         if !all.is_empty()
             && let Some(log) = self.ledger.log()
         {
-            for (round, figures) in log.figures() {
+            for (round, figures) in log.rollout_stats() {
                 all.entry(round).or_default().add(&figures);
             }
         }
-        AllFigures(all)
+        RolloutStatsMap(all)
     }
 }
 
@@ -163,7 +165,7 @@ pub(super) fn rejection(error: CandidateError, located: &BTreeMap<Key, String>) 
 pub(super) fn log(before: &State, after: &State) {
     for (rollout, current) in after.rollouts() {
         match before.rollouts().get(rollout) {
-            Some(old) if old.has_state_of(current) || !old.is_active() => continue,
+            Some(old) if old.has_same_state(current) || !old.is_active() => continue,
             None if !current.is_active() => continue,
             _ => {}
         }

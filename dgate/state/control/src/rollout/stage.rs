@@ -1,8 +1,8 @@
 //! Converts between a stored rollout and the input of the [`guard`].
 
 use super::guard::{self, Baseline, StepContext, StepEnding};
-use dgate_model::figures::Figures;
 use dgate_model::resource::rollout::{Rollout, Status, Step};
+use dgate_model::rollout_stats::RolloutStats;
 use std::sync::Arc;
 
 /// Describes the rollout's current step for the guard.
@@ -43,7 +43,7 @@ pub(super) fn baseline(rollout: &Rollout) -> Baseline {
 }
 
 /// The value of [`Rollout::baseline`] after the current step.
-pub(super) fn next_baseline(rollout: &Rollout, stats: &Figures) -> Option<Arc<str>> {
+pub(super) fn next_baseline(rollout: &Rollout, stats: &RolloutStats) -> Option<Arc<str>> {
     let next = guard::next_baseline(stats, &baseline(rollout));
     serde_json::to_string(&next).ok().map(Arc::from)
 }

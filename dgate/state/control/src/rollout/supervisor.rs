@@ -7,8 +7,8 @@ use super::stage;
 use crate::{Control, Rejection};
 use dgate_ledger::rollouts::Action;
 use dgate_model::config::shortened;
-use dgate_model::figures::Figures;
 use dgate_model::resource::rollout::{OnFailure, Rollout};
+use dgate_model::rollout_stats::RolloutStats;
 use dgate_snapshot::split::Split;
 use dgate_snapshot::{CandidateError, Snapshot};
 use std::collections::BTreeMap;
@@ -109,7 +109,7 @@ impl Supervisor {
             }
         }
         let mut delay = TICK;
-        let mut store_decision = |rollout, action, stats: &Figures| {
+        let mut store_decision = |rollout, action, stats: &RolloutStats| {
             match control.steer_rollout(rollout, action, "dgate", stats) {
                 // These errors mean that a concurrent action took effect first.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::RolloutEnded(_)) => true,
@@ -122,7 +122,7 @@ impl Supervisor {
         };
         for (id, error) in &snapshot.candidate_errors {
             let reason = outdated_reason(error, snapshot.revision());
-            store_decision(*id, Action::Outdate { reason }, &Figures::default());
+            store_decision(*id, Action::Outdate { reason }, &RolloutStats::default());
         }
         let all = control.figures();
         for split in snapshot.splits() {
@@ -206,7 +206,7 @@ impl Supervisor {
 }
 
 impl RoundMonitor {
-    fn judge(&mut self, split: &Split, stats: &Figures) -> Verdict {
+    fn judge(&mut self, split: &Split, stats: &RolloutStats) -> Verdict {
         let stage = StepContext {
             observed: split.counters.age(),
             questioned: &self.questioned,
@@ -215,7 +215,7 @@ impl RoundMonitor {
         self.analysis.judge(&stage, stats)
     }
 
-    fn decide(&mut self, split: &Split, stats: &Figures) -> Option<Action> {
+    fn decide(&mut self, split: &Split, stats: &RolloutStats) -> Option<Action> {
         let rollout = &split.rollout;
         let round = split.rollout.round;
         let verdict = self.judge(split, stats);

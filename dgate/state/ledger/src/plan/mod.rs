@@ -17,7 +17,7 @@ use super::referrers::referrers;
 use super::rejection::OwnershipConflict;
 use super::{Entry, LedgerError, Rejection};
 use dgate_model::config::{Diagnostic, Span};
-use dgate_model::problem::{Opening, Warning};
+use dgate_model::problem::{AccessFinding, Warning};
 use dgate_model::resource::{Assets, Document, Key, Kind, Ownership, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub struct Planned {
     /// Warnings from the planner and the compiler.
     pub warnings: Vec<Warning>,
     /// Details of the access audit warnings.
-    pub openings: Vec<Opening>,
+    pub openings: Vec<AccessFinding>,
     /// Resources that are no longer declared but still needed, with the reason.
     pub(super) still_needed: Vec<Warning>,
     /// How the entry interacts with manual changes.
@@ -70,13 +70,13 @@ impl Planned {
     }
 
     /// Returns whether the author may access resources in `namespace`.
-    pub fn may_name(&self, namespace: &str) -> bool {
+    pub fn may_access(&self, namespace: &str) -> bool {
         let scope = self.entry.options.scope.as_ref();
-        scope.is_none_or(|scope| scope.may_name(&Key::namespace(namespace)).is_ok())
+        scope.is_none_or(|scope| scope.may_access(&Key::namespace(namespace)).is_ok())
     }
 
     /// Returns whether the author is restricted to specific namespaces, including this one.
-    pub fn is_by_team_in(&self, namespace: &str) -> bool {
+    pub fn is_author_restricted_to(&self, namespace: &str) -> bool {
         let scope = self.entry.options.scope.as_ref();
         scope.is_some_and(|scope| scope.is_restricted_to(namespace))
     }
@@ -186,8 +186,8 @@ pub(super) fn plan(
                 }
             },
             Op::Restore(spec) => {
-                let holder = options.findings.holders.get(&spec.key().to_string());
-                plan.put_resource(*spec, String::new(), holder.cloned())?;
+                let ownership = options.findings.holders.get(&spec.key().to_string());
+                plan.put_resource(*spec, String::new(), ownership.cloned())?;
             }
             Op::Write(document) => plan.put_document(document, String::new(), WriteMode::Always),
             Op::Delete(key) if options.part == Some(Part::Changes) => withdrawn.push(key),
@@ -209,7 +209,7 @@ pub(super) fn plan(
     if !plan.errors.is_empty() {
         return Err(Rejection::Invalid(plan.errors));
     }
-    let drift = match entry.running_owner() {
+    let drift = match entry.applying_owner() {
         Some(owner) => plan.resolve_manual_changes(owner),
         None => plan.record_manual_changes(&entry.change.author),
     };
@@ -290,23 +290,23 @@ impl Plan<'_> {
             self.input_pointers.insert(key, pointer);
             return Ok(());
         }
-        let holder = self.claim(&key, &mut spec, &pointer);
-        let holder = holder.or_else(|| self.restored_ownership(&key));
+        let ownership = self.claim(&key, &mut spec, &pointer);
+        let ownership = ownership.or_else(|| self.restored_ownership(&key));
         if let Some(identity) = &self.options.identity {
             identity.restore_creation_times(&mut spec);
         }
         if let Some(stored) = self.next.get(&key) {
             spec.keep_sensitive(&stored.spec);
         }
-        self.put_resource(spec, pointer, holder)
+        self.put_resource(spec, pointer, ownership)
     }
 
-    /// Writes a resource. If `holder` is `None`, its ownership is unchanged.
+    /// Writes a resource. If `ownership` is `None`, its ownership is unchanged.
     fn put_resource(
         &mut self,
         spec: Spec,
         pointer: String,
-        holder: Option<Ownership>,
+        ownership: Option<Ownership>,
     ) -> Result<(), Rejection> {
         let key = spec.key();
         let missing_field = spec
@@ -327,7 +327,7 @@ impl Plan<'_> {
         self.input_pointers.insert(key.clone(), pointer);
         let exists = self.current.get(&key).is_some_and(|s| s.revision > 0);
         let is_edited = self.next.put(spec, self.now);
-        let owner_changed = holder.is_some_and(|holder| self.set_ownership(&key, holder));
+        let owner_changed = ownership.is_some_and(|ownership| self.set_ownership(&key, ownership));
         if is_edited || owner_changed {
             self.changes.push(Change {
                 op: if exists { "update" } else { "create" },

@@ -49,23 +49,23 @@ impl Plan<'_> {
     pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec, pointer: &str) -> Option<Ownership> {
         let options = self.options;
         let name = options.owner.as_deref()?;
-        let holder = self.current.get(key).map(|stored| stored.holder());
-        let holder = holder.unwrap_or_default();
-        if let Some(other) = holder.name()
+        let ownership = self.current.get(key).map(|stored| stored.ownership());
+        let ownership = ownership.unwrap_or_default();
+        if let Some(other) = ownership.name()
             && other != name
             && !options.take
         {
             self.ownership_conflicts
                 .push(OwnershipConflict::new(key, other, pointer));
         }
-        let last = holder.declared(key.kind);
+        let last = ownership.declared(key.kind);
         let declared = options
             .findings
             .declared
             .get(&key.to_string())
             .map(|digest| &**digest);
         if declared.is_some() && declared == last {
-            spec.leave_out_credentials();
+            spec.omit_credentials();
         }
         Some(Ownership::Pipeline(Owner {
             name: name.into(),
@@ -74,16 +74,16 @@ impl Plan<'_> {
     }
 
     /// Sets a resource's ownership. Returns whether the owner's name changed.
-    pub(super) fn set_ownership(&mut self, key: &Key, holder: Ownership) -> bool {
+    pub(super) fn set_ownership(&mut self, key: &Key, ownership: Ownership) -> bool {
         if self
             .next
             .get(key)
-            .is_none_or(|stored| stored.holder() == holder)
+            .is_none_or(|stored| stored.ownership() == ownership)
         {
             return false;
         }
         self.redeclared.push(key.clone());
-        self.next.set_ownership(key, holder, self.now)
+        self.next.set_ownership(key, ownership, self.now)
     }
 
     /// Checks that the author may change all of the owner's resources.

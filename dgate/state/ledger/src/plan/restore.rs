@@ -41,7 +41,7 @@ pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Ident
     };
     let keys = state.all().map(|(key, _)| key);
     let mut declared = keys.filter(|key| key.kind != Kind::Namespace).peekable();
-    let was_in_file = |key| matches!(identity.holder(key), Some(Ownership::File(_)));
+    let was_in_file = |key| matches!(identity.ownership(key), Some(Ownership::File(_)));
     declared.peek().is_some() && !declared.any(was_in_file)
 }
 
@@ -168,7 +168,7 @@ impl Plan<'_> {
     /// Returns the ownership that a restore assigns to a resource.
     pub(super) fn restored_ownership(&self, key: &Key) -> Option<Ownership> {
         let identity = self.options.identity.as_ref()?;
-        let present = self.current.get(key).map(|stored| stored.holder());
+        let present = self.current.get(key).map(|stored| stored.ownership());
         identity.restored_ownership(key, &present.unwrap_or_default())
     }
 }

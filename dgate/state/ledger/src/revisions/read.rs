@@ -104,9 +104,9 @@ impl Ledger {
 
     fn changed(&self, record: ChangeRecord) -> Result<Changed, LedgerError> {
         let key = &record.change.key;
-        let holder = |record: &Option<Record>| record.as_ref().map(Record::holder);
-        let before = holder(&record.before);
-        let after = holder(&record.after);
+        let ownership = |record: &Option<Record>| record.as_ref().map(Record::ownership);
+        let before = ownership(&record.before);
+        let after = ownership(&record.after);
         let spec = |record: Option<Record>| record.map(|r| self.spec(key, r)).transpose();
         Ok(Changed {
             holders: (before.unwrap_or_default(), after.unwrap_or_default()),
@@ -243,11 +243,11 @@ impl Ledger {
         })?;
         let mut resources = BTreeMap::new();
         for (key, record) in earlier_records {
-            let holder = record.as_ref().map(Record::holder);
+            let ownership = record.as_ref().map(Record::ownership);
             let spec = record
                 .map(|record| self.spec_with_assets(&key, record))
                 .transpose()?;
-            resources.insert(key, spec.zip(holder));
+            resources.insert(key, spec.zip(ownership));
         }
         Ok(EarlierResources { resources, revoked })
     }

@@ -10,7 +10,9 @@ use super::notifications;
 use super::plan::{self, Deletions, DocumentOp, HasDocuments};
 use super::{Change, Entry, Op, Planned, Rejection, to_bytes};
 use dgate_model::config::{Diagnostic, Span};
-use dgate_model::resource::rollout::{OnFailure, Rollout, Settings, Specs, Status, has_versions};
+use dgate_model::resource::rollout::{
+    OnFailure, Rollout, Settings, Specs, Status, supports_rollout,
+};
 use dgate_model::resource::{Key, State};
 use serde_json::Value as Json;
 use std::sync::Arc;
@@ -179,7 +181,7 @@ fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> V
 
 /// Why a resource cannot be part of a rollout in this namespace.
 fn why_unsupported(key: &Key, namespace: &str) -> Option<String> {
-    if !has_versions(key.kind) {
+    if !supports_rollout(key.kind) {
         let kind = key.kind;
         return Some(format!(
             "{key}: a {kind} cannot have two versions at once: apply it before the rollout"

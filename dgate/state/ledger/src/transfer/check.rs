@@ -64,7 +64,7 @@ impl Ledger {
     /// Returns a function that validates each snapshot line after the log position, and returns `true` for the last one. [`Self::replace`] accepts any snapshot that passes.
     // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
-    pub fn check_copy() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
+    pub fn snapshot_validator() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
         let mut parser = LineParser::default();
         move |text: &str| {
             match parser.read(text)? {

@@ -34,8 +34,8 @@ impl Writes<'_> {
     ) -> Option<Claim> {
         let options = &self.entry.options;
         let name = options.owner.as_deref()?;
-        let holder = existing.map(DocumentHead::holder).unwrap_or_default();
-        if let Some(other) = holder.name()
+        let ownership = existing.map(DocumentHead::ownership).unwrap_or_default();
+        if let Some(other) = ownership.name()
             && other != name
             && !options.take
         {
@@ -43,7 +43,7 @@ impl Writes<'_> {
                 .push(OwnershipConflict::new(key, other, pointer));
         }
         let mut json = json!(document);
-        let last = holder.declared(Kind::Document);
+        let last = ownership.declared(Kind::Document);
         let declared = self.state.declaration(&json, last);
         // The configuration file's digest covers the document as written, which may omit the default namespace.
         let mut without_namespace = || {
@@ -83,14 +83,14 @@ impl Writes<'_> {
     /// Restores a document's ownership from the backup.
     pub(super) fn restore_ownership(&mut self, key: Key) -> Result<(), Rejection> {
         let identity = self.entry.options.identity.as_ref();
-        let Some(identity) = identity.filter(|identity| identity.holder(&key).is_some()) else {
+        let Some(identity) = identity.filter(|identity| identity.ownership(&key).is_some()) else {
             return Ok(());
         };
         let versions = self.versions(&key)?;
         let Some(existing) = &versions.current else {
             return Ok(());
         };
-        let Some(holder) = identity.restored_ownership(&key, &existing.head.holder()) else {
+        let Some(ownership) = identity.restored_ownership(&key, &existing.head.ownership()) else {
             return Ok(());
         };
         let written = self.written.documents.get_mut(&key);
@@ -102,7 +102,7 @@ impl Writes<'_> {
                 self.store(key, versions, data, expires_at)
             }
         };
-        (head.owner, head.file) = match holder {
+        (head.owner, head.file) = match ownership {
             Ownership::Nobody => (None, None),
             Ownership::File(digest) => (None, Some(digest)),
             Ownership::Pipeline(owner) => (Some(owner), None),
@@ -123,7 +123,7 @@ impl Writes<'_> {
         let mut released = 0;
         for key in self.undeclared(name, ops)? {
             let versions = self.versions(&key)?;
-            let is_own = |head: &DocumentHead| head.holder().name() == Some(name);
+            let is_own = |head: &DocumentHead| head.ownership().name() == Some(name);
             let Some(existing) = versions
                 .current
                 .as_ref()

@@ -173,7 +173,7 @@ impl StreamConnection {
             RelayEnd::ClientReset => CloseReason::ClientReset,
             RelayEnd::UpstreamReset => CloseReason::UpstreamReset,
             RelayEnd::Idle => CloseReason::Idle,
-            RelayEnd::Cut => close_reason,
+            RelayEnd::Aborted => close_reason,
         };
         if relayed.end == RelayEnd::UpstreamReset {
             tokio::select! {

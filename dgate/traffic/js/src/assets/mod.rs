@@ -15,7 +15,7 @@ use http::header::{ALLOW, CACHE_CONTROL, HeaderMap, HeaderValue, LOCATION, VARY}
 use http::{Method, StatusCode};
 use pages::{Lookup, Page, Pages};
 use pattern::Pattern;
-pub use redirects::Detour;
+pub use redirects::AssetAlias;
 use redirects::{Redirects, Target};
 
 const FETCH_MODE: &str = "sec-fetch-mode";
@@ -116,22 +116,22 @@ impl Site {
     }
 
     /// Returns the alternative paths that serve the files under `prefix`, for the access audit.
-    pub(crate) fn detours(&self, prefix: &str) -> Vec<Detour> {
-        let mut detours = Vec::new();
+    pub(crate) fn aliases(&self, prefix: &str) -> Vec<AssetAlias> {
+        let mut aliases = Vec::new();
         for Page {
             name,
             canonical_path,
         } in self.pages.with_prefix(prefix)
         {
             if self.has_rewrites() {
-                detours.extend(self.redirects.rewrites_to(&canonical_path));
+                aliases.extend(self.redirects.rewrites_to(&canonical_path));
             }
             let without_slash = canonical_path
                 .strip_suffix('/')
                 .filter(|path| !path.is_empty());
             for variant in [Some(name.as_str()), without_slash].into_iter().flatten() {
                 if variant != canonical_path {
-                    detours.push(Detour {
+                    aliases.push(AssetAlias {
                         rule: None,
                         path: canonical_path.clone(),
                         target: variant.to_owned(),
@@ -139,11 +139,11 @@ impl Site {
                 }
             }
         }
-        detours
+        aliases
     }
 
     /// Returns the alternative paths that bypass the module even though `run_worker_first` covers their targets.
-    pub(crate) fn detours_around_module(&self) -> Vec<Detour> {
+    pub(crate) fn aliases_bypassing_module(&self) -> Vec<AssetAlias> {
         let HandlerOrder::ByPath {
             for_module,
             for_assets,
@@ -156,13 +156,13 @@ impl Site {
             for_module.iter().any(matches) && !for_assets.iter().any(matches)
         };
         let is_excluded = |path: &str| for_assets.iter().any(|pattern| pattern.is_match(path));
-        let mut detours = self.detours("");
-        detours.retain(|detour| {
+        let mut aliases = self.aliases("");
+        aliases.retain(|alias| {
             // With `["/*", "!/"]`, the canonical path of `/index.html` is intentionally public.
-            let is_intended = detour.rule.is_none() && is_excluded(&detour.path);
-            is_for_module(&detour.target) && !is_for_module(&detour.path) && !is_intended
+            let is_intended = alias.rule.is_none() && is_excluded(&alias.path);
+            is_for_module(&alias.target) && !is_for_module(&alias.path) && !is_intended
         });
-        detours
+        aliases
     }
 
     fn apply_headers(&self, request: &AssetRequest<'_>, response: &mut Response) {

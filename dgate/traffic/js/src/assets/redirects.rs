@@ -37,7 +37,7 @@ struct RuleSource {
 }
 
 /// A request path that serves another path's file, and so may bypass that path's access control.
-pub struct Detour {
+pub struct AssetAlias {
     /// The `_redirects` rule as written. `None` if `path` is the canonical path of an HTML file.
     pub rule: Option<String>,
     /// The path of the request.
@@ -134,12 +134,12 @@ impl Redirects {
     }
 
     /// Returns an example request for each rule that rewrites to this canonical path. Placeholders that do not occur in the target are left unexpanded.
-    pub(super) fn rewrites_to(&self, url: &str) -> Vec<Detour> {
+    pub(super) fn rewrites_to(&self, url: &str) -> Vec<AssetAlias> {
         let mut rewrites = Vec::new();
         let mut add = |source: &RuleSource, path: String| {
             // An earlier rule may match the request first.
             if matches!(self.target(&path, None), Some(Target::Rewrite(to)) if to == url) {
-                rewrites.push(Detour {
+                rewrites.push(AssetAlias {
                     rule: Some(source.line.clone()),
                     path,
                     target: url.to_owned(),
@@ -193,7 +193,7 @@ impl Rule {
             from.ends_with("/*") || from.ends_with('/') && html != HtmlHandling::None;
         if is_to_index && matches_its_folder {
             return Err(
-                "it would redirect without end; for a single-page application, set `not_found_handling`",
+                "it would cause a redirect loop; for a single-page application, set `not_found_handling`",
             );
         }
         Ok(())

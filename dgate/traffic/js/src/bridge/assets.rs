@@ -1,7 +1,7 @@
 //! The static assets binding: an object in `env` with a `fetch` method that serves the module's assets.
 
-use super::message::Received;
-use super::operation::{self, Answer};
+use super::message::ReceivedResponses;
+use super::operation::{self, FetchResponse};
 use super::request::{Outgoing, Redirect, Request};
 use crate::assets::{AssetRequest, Site};
 use crate::engine::call::Call;
@@ -54,8 +54,8 @@ fn fetch(call: &Call, site: &Site, mut sent: Outgoing<'_>) -> Outcome {
         });
         let is_followed = response.status().is_redirection() && sent.redirect != Redirect::Manual;
         let Some(location) = response.headers().get(LOCATION).filter(|_| is_followed) else {
-            Received::fetched(call, &response);
-            return Outcome::Object(Box::new(Answer {
+            ReceivedResponses::fetched(call, &response);
+            return Outcome::Object(Box::new(FetchResponse {
                 response,
                 url: sent.url.into(),
                 redirected: followed > 0,

@@ -2,12 +2,12 @@
 //!
 //! A native body is not copied into the JavaScript engine unless the module reads it. When a hook reads the body of a proxied request or response, the data is buffered and still forwarded, as in Envoy's Lua filter and OpenResty.
 
+use super::body_buffer::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
 use super::budget::BufferBudget;
 use super::coding::Coding;
 use super::json::{self, from_json};
 use super::read_to_end::{ReadAs, collect, outcome, read_error};
 use super::streams::{self, Sink, StreamSource, start_read};
-use super::tape::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
 use crate::engine::channel::Channel;
 use crate::engine::glue::Glue;
 use crate::engine::operation::{OperationError, Outcome};

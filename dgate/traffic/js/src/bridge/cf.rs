@@ -2,7 +2,7 @@
 
 use dgate_core::Exchange;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::placeholder::Locate;
+use dgate_core::internal::placeholder::GeoLocator;
 use http::{HeaderName, Version};
 use rquickjs::{Ctx, Object, Result};
 use std::net::IpAddr;
@@ -14,7 +14,10 @@ pub(crate) const CONNECTING_IP: HeaderName = HeaderName::from_static("cf-connect
 pub(super) fn object<'js>(ctx: &Ctx<'js>, exchange: &Exchange) -> Result<Object<'js>> {
     let object = Object::new(ctx.clone())?;
     let client = exchange.client();
-    let locator = exchange.request_locals().get::<Arc<dyn Locate>>().cloned();
+    let locator = exchange
+        .request_locals()
+        .get::<Arc<dyn GeoLocator>>()
+        .cloned();
     if let Some(locator) = locator
         && let Some(ip) = client.ip
     {

@@ -160,7 +160,7 @@ impl<'js> Context<'js> {
     }
 
     /// Sends a request through the rest of the route.
-    pub(crate) fn pass_on(
+    pub(crate) fn forward(
         this: &Class<'js, Self>,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
@@ -508,7 +508,7 @@ impl<'js> Context<'js> {
                     .into_js(&ctx)?,
             };
             let request = Request::construct(&ctx, input, init.0)?;
-            Self::pass_on(&this.0, &ctx, &vm, request, service)
+            Self::forward(&this.0, &ctx, &vm, request, service)
         };
         begin().or_else(|error| rejected(&ctx, error))
     }

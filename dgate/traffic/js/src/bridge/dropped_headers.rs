@@ -5,7 +5,7 @@
 
 use super::framing::is_framing;
 use crate::engine::call::Call;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::vm::Vm;
 use dgate_core::Exchange;
 use dgate_core::internal::upstream::{AssignedHeader, HeaderAuthor};

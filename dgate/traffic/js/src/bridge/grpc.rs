@@ -2,7 +2,7 @@
 //!
 //! The trailers of other protocols are not copied, because they may be checksums of the old body.
 
-use super::tape::BodySource;
+use super::body_buffer::BodySource;
 use crate::engine::call::Call;
 use crate::engine::grpc_trailers::GrpcTrailers;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The client's request in its native form, before `request.rs` converts it to a JavaScript object on first access.
 
-use super::tape::BodyCursor;
+use super::body_buffer::BodyCursor;
 use dgate_core::Body;
 use http::header::{HOST, HeaderMap, HeaderName};
 use http::{Method, Uri};

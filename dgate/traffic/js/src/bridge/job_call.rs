@@ -3,7 +3,7 @@
 
 use super::framing::set_header;
 use super::next::service_name;
-use super::operation::{self, Answer};
+use super::operation::{self, FetchResponse};
 use super::request::Request;
 use crate::engine::call::Call;
 use crate::engine::links::JobServices;
@@ -98,7 +98,7 @@ async fn send(
         call.module.log(&call.exchange(), "warn", &message);
         problem(&error, exchange.id())
     });
-    Outcome::Object(Box::new(Answer {
+    Outcome::Object(Box::new(FetchResponse {
         response,
         url,
         redirected: false,

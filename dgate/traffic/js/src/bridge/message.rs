@@ -3,16 +3,16 @@
 //! Modules copy headers between messages, so these headers often describe a different body.
 
 use super::body::OutgoingBody;
+use super::body_buffer::BodySource;
 use super::coding::{Coding, is_marked, set_mark};
 use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
-use super::tape::BodySource;
 use super::validators::{Validators, lists};
 use crate::engine::call::Call;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::vm::Vm;
 use dgate_core::internal::ExchangeInternals;
-use dgate_core::internal::hook::ask_for_whole_response;
+use dgate_core::internal::hook::request_full_response;
 use dgate_core::{Exchange, Response};
 use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG,
@@ -90,7 +90,7 @@ impl Negotiation {
         if !validators.is_empty() {
             self.original_validators = Some(Box::new(validators));
         }
-        Received::status(exchange, module, status, headers);
+        ReceivedResponses::status(exchange, module, status, headers);
         self
     }
 
@@ -99,7 +99,7 @@ impl Negotiation {
         if !self.is_get_or_head || Validators::from_headers(headers).is_empty() {
             return false;
         }
-        let fetched = Received::with(vm, |received| Some(received.validators.clone()));
+        let fetched = ReceivedResponses::with(vm, |received| Some(received.validators.clone()));
         let mut renewed = false;
         let original = self.original_validators.as_deref();
         for validators in original.into_iter().chain(fetched.iter().flatten()) {
@@ -112,13 +112,13 @@ impl Negotiation {
     }
 }
 
-/// The [`Received`] values of a call, keyed by `ModuleInfo` pointer.
+/// The [`ReceivedResponses`] values of a call, keyed by `ModuleInfo` pointer.
 #[derive(Clone, Default)]
-struct ReceivedByModule(Vec<(usize, Received)>);
+struct ReceivedByModule(Vec<(usize, ReceivedResponses)>);
 
 /// Metadata of the responses that a module received during one call, and may copy to a new response.
 #[derive(Clone, Default)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedResponses {
     /// The validators of `fetch` responses.
     validators: Vec<Validators>,
     /// The most recent status code that forbids a body.
@@ -141,7 +141,7 @@ struct EncodedResponse {
     lines: Vec<HeaderValue>,
 }
 
-impl Received {
+impl ReceivedResponses {
     /// Records a response to `ctx.next`, whose request had this `Accept-Encoding`.
     pub(super) fn record_forwarded(
         call: &Call,
@@ -205,7 +205,7 @@ impl Received {
             Some(!received.ranges.is_empty())
         });
         if received_partial == Some(true) {
-            ask_for_whole_response(exchange);
+            request_full_response(exchange);
         }
     }
 
@@ -357,7 +357,7 @@ fn restore_coding(
             if coding.is_none() || headers.contains_key(CONTENT_ENCODING) {
                 return;
             }
-            let lines = Received::negotiated_by_client(vm, negotiation, |response| {
+            let lines = ReceivedResponses::negotiated_by_client(vm, negotiation, |response| {
                 response.coding == coding
             });
             for line in lines.unwrap_or_default() {
@@ -365,7 +365,7 @@ fn restore_coding(
             }
         }
         OutgoingBody::Empty if is_marked(headers) => {
-            let lines = Received::negotiated_by_client(vm, negotiation, |response| {
+            let lines = ReceivedResponses::negotiated_by_client(vm, negotiation, |response| {
                 response.status == status
             });
             set_mark(headers, lines.is_none());
@@ -453,7 +453,7 @@ pub(super) fn response<'js>(
         body = OutgoingBody::Empty;
     }
     if status == StatusCode::SWITCHING_PROTOCOLS {
-        let protocol = Received::with(vm, |received| received.protocol.clone());
+        let protocol = ReceivedResponses::with(vm, |received| received.protocol.clone());
         upgrade(
             &mut headers,
             protocol.ok_or_else(|| {
@@ -466,13 +466,13 @@ pub(super) fn response<'js>(
         coding.is_accepted(negotiation.accept_encoding.as_ref())
     });
     let is_modified_range =
-        |received: &Received| Some(received.is_modified_range(status, &headers, &body));
+        |received: &ReceivedResponses| Some(received.is_modified_range(status, &headers, &body));
     if !negotiation.is_head
         && source_status != Some(StatusCode::OK)
-        && Received::with(vm, is_modified_range) == Some(true)
+        && ReceivedResponses::with(vm, is_modified_range) == Some(true)
         && let Some(call) = &*vm.current.borrow()
     {
-        ask_for_whole_response(&call.exchange());
+        request_full_response(&call.exchange());
     }
     let mut response = Response::new(body.into_body(ctx, vm)?);
     *response.status_mut() = status;

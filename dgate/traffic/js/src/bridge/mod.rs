@@ -4,6 +4,7 @@
 
 mod assets;
 pub(super) mod body;
+pub(super) mod body_buffer;
 mod budget;
 pub(super) mod cf;
 pub(super) mod class;
@@ -34,7 +35,6 @@ mod signal;
 mod sized;
 mod state;
 mod streams;
-pub(super) mod tape;
 pub(super) mod upload;
 pub(super) mod validators;
 

@@ -4,13 +4,13 @@
 
 use super::cf::CONNECTING_IP;
 use super::coding::{narrow_accept_encoding, offers_unsupported};
-use super::message::Received;
-use super::operation::{self, Answer, ServiceResponse};
+use super::message::ReceivedResponses;
+use super::operation::{self, FetchResponse, ServiceResponse};
 use super::request::{ReplacementRequest, Request};
 use super::validators::restore_if_match;
 use crate::engine::call::{Call, Wait};
 use crate::engine::forwarding::{CallResult, Forwarding};
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{Outcome, throw_dom};
 use crate::engine::text::Text;
 use crate::engine::vm::Vm;
@@ -178,7 +178,7 @@ fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
 }
 
 /// Returns the `ctx` of the `fetch` handler that should forward this request, or `None` for an ordinary outbound request.
-pub(crate) fn handler_of<'js>(
+pub(crate) fn forwarding_handler<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
     request: &Request<'js>,
@@ -334,7 +334,7 @@ async fn run(
             (problem(&error, exchange.id()), Err(error))
         }
     };
-    Received::record_forwarded(&call, accept_encoding, &response);
+    ReceivedResponses::record_forwarded(&call, accept_encoding, &response);
     let result = CallResult {
         number,
         status: response.status(),
@@ -348,7 +348,7 @@ async fn run(
         }
         progress.results.push(result);
     }
-    let fetched = Answer {
+    let fetched = FetchResponse {
         response,
         url,
         redirected: false,

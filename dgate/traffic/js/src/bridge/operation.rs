@@ -1,8 +1,8 @@
 //! Shared support for `fetch` and `ctx.next`: abortable asynchronous operations that resolve to a `Response`.
 
+use super::body_buffer::BodySource;
 use super::class::instance;
 use super::response::Response;
-use super::tape::BodySource;
 use crate::engine::call::Call;
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::vm::{Vm, vm};
@@ -10,7 +10,7 @@ use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
 use std::sync::Arc;
 
 /// The response to a `fetch`.
-pub(crate) struct Answer {
+pub(crate) struct FetchResponse {
     pub(crate) response: dgate_core::Response,
     pub(crate) url: String,
     pub(crate) redirected: bool,
@@ -18,21 +18,21 @@ pub(crate) struct Answer {
 
 /// The response to `ctx.next`. The service's timeouts already apply to its body.
 pub(super) struct ServiceResponse {
-    pub(super) fetched: Answer,
+    pub(super) fetched: FetchResponse,
     pub(super) call_number: u32,
 }
 
 /// A response to `node:http` that keeps its `Content-Encoding`.
 pub(crate) struct UndecodedResponse(pub(crate) dgate_core::Response);
 
-impl Answer {
+impl FetchResponse {
     fn into_value<'js>(self, ctx: &Ctx<'js>, source: BodySource) -> Result<Value<'js>> {
         let response = Response::fetched(self.response, self.url, self.redirected, source);
         instance(&*vm(ctx)?, |glue| &glue.response, response).map(Class::into_value)
     }
 }
 
-impl IntoObject for Answer {
+impl IntoObject for FetchResponse {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         self.into_value(ctx, BodySource::Fetched)
     }

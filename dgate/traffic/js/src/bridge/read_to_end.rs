@@ -1,8 +1,8 @@
 //! Reads a whole native body for `text()`, `json()`, `arrayBuffer()` and `bytes()`.
 
+use super::body_buffer::BodyCursor;
 use super::budget::BufferBudget;
 use super::grpc::record_trailers;
-use super::tape::BodyCursor;
 use crate::engine::call::Call;
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::text::decoded;

@@ -688,7 +688,7 @@ fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
 
 /// Returns the error message for an invalid absolute URL. It omits the URL, because messages are logged and a webhook URL may be secret.
 pub(super) fn invalid_url_message(error: url::ParseError) -> String {
-    format!("the URL is not an absolute one: {error}")
+    format!("the URL is not absolute: {error}")
 }
 
 /// Parses an absolute URL and rejects embedded credentials.

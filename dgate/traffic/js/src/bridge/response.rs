@@ -1,17 +1,17 @@
 //! The `Response` class (WHATWG Fetch §5.5), and its conversion to and from Rust responses.
 
 use super::body::{BodyCell, OutgoingBody};
+use super::body_buffer::{BodyCursor, BodySource};
 use super::class::{Init, RequireNew, downcast, instance};
 use super::coding::Coding;
 use super::framing::remove_framing;
 use super::headers::{HeadersCell, to_header_map};
 use super::json::to_json;
-use super::message::{self, Negotiation, Received, is_bodiless};
+use super::message::{self, Negotiation, ReceivedResponses, is_bodiless};
 use super::prototype::Prototype;
 use super::read_to_end::ReadAs;
 use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
-use super::tape::{BodyCursor, BodySource};
 use super::{dropped_headers, grpc};
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, Returned};
@@ -67,7 +67,7 @@ enum ResponseKind {
 impl<'js> Response<'js> {
     /// Wraps the proxied response for `ctx.response`.
     #[inline]
-    pub(crate) fn given(
+    pub(crate) fn original(
         status: StatusCode,
         mut headers: HeaderMap,
         body: Option<BodyCursor>,
@@ -227,7 +227,7 @@ impl<'js> Response<'js> {
             if let Some(kind) = kind {
                 self.headers.set_if_absent(CONTENT_TYPE, kind);
             }
-        } else if !body.is_empty() && !Received::has_status(&*vm(ctx)?, self.status) {
+        } else if !body.is_empty() && !ReceivedResponses::has_status(&*vm(ctx)?, self.status) {
             let message = format!("a response with status {} has no body", self.status);
             return Err(Exception::throw_type(ctx, &message));
         }
@@ -270,7 +270,8 @@ impl<'js> Response<'js> {
 
 fn status<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<u16> {
     let number = Coerced::<f64>::from_js(ctx, value.clone())?.0.trunc();
-    if (200.0..=599.0).contains(&number) || number == 101.0 && Received::has_status(&*vm(ctx)?, 101)
+    if (200.0..=599.0).contains(&number)
+        || number == 101.0 && ReceivedResponses::has_status(&*vm(ctx)?, 101)
     {
         return Ok(number as u16);
     }

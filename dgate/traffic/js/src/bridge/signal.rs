@@ -1,6 +1,6 @@
 //! `request.signal`, which aborts when the client disconnects.
 
-use crate::engine::call::Timeout;
+use crate::engine::call::UnsharedOperation;
 use crate::engine::operation::Outcome;
 use crate::engine::vm::vm;
 use dgate_core::Exchange;
@@ -19,7 +19,7 @@ pub(super) fn for_client<'js>(ctx: &Ctx<'js>, exchange: Option<Exchange>) -> Res
         && !call.closed.load(Relaxed)
     {
         // As with `AbortSignal.timeout`, this operation must not keep the invocation alive.
-        let running = Timeout::start(&call);
+        let running = UnsharedOperation::start(&call);
         let work = async move {
             drop(client_left.wait_for(|client_left| *client_left).await);
             drop(running);

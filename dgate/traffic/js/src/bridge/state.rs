@@ -5,7 +5,7 @@
 use super::json::{from_json, to_json, to_plain_json};
 use crate::engine::call::Call;
 use crate::engine::code::Hook;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::states::RetainedState;
 use crate::engine::text::{replace_lone_escapes, text};
 use crate::engine::vm::Vm;

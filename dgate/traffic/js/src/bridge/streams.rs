@@ -1,9 +1,9 @@
 //! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a JavaScript stream.
 
+use super::body_buffer::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
 use super::budget::BufferBudget;
 use super::grpc::record_trailers;
 use super::read_to_end::read_error;
-use super::tape::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
 use crate::engine::call::{Call, Wait};
 use crate::engine::channel::Channel;
 use crate::engine::operation::Outcome;
@@ -163,7 +163,7 @@ impl<'js> StreamSource<'js> {
                     && !data.is_empty()
                 {
                     if renews_limits {
-                        owner.chunk_passed();
+                        owner.record_chunk();
                     }
                     *rest.body.lock() = Some(body);
                     return Outcome::Bytes(data);
@@ -196,7 +196,7 @@ pub struct Sink {
 /// Resets the time limits of the stream's owner. `current` is the ID of the invocation that pushed the chunk.
 fn reset_owner_limits(owner: &Weak<Call>, current: Option<u64>) {
     if let Some(owner) = owner.upgrade() {
-        owner.chunk_passed();
+        owner.record_chunk();
         if current != Some(owner.id) {
             owner.waker.wake();
         }

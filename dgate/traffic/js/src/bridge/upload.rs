@@ -5,9 +5,9 @@
 //! proceeds at its reader's pace. Streamed responses are never delayed, because the client may wait
 //! for them before it sends more.
 
+use super::body_buffer::{ArrivingBody, BodyStart};
 use super::budget::BufferBudget;
 use super::response::as_response;
-use super::tape::{ArrivingBody, BodyStart};
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;
 use dgate_core::internal::hook::Modification;

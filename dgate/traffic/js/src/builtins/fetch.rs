@@ -7,14 +7,14 @@ use super::socket::Connecting;
 use crate::bridge::coding::narrow_accept_encoding;
 use crate::bridge::context::Context;
 use crate::bridge::headers::is_address_header;
-use crate::bridge::message::Received;
-use crate::bridge::operation::{self, Answer, UndecodedResponse};
+use crate::bridge::message::ReceivedResponses;
+use crate::bridge::operation::{self, FetchResponse, UndecodedResponse};
 use crate::bridge::request::{Redirect, Request};
 use crate::bridge::response::Response;
 use crate::bridge::validators::restore_if_match;
 use crate::bridge::{dropped_headers, framing, next};
 use crate::engine::call::Call;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome, rejected};
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::vm::{Vm, vm};
@@ -61,9 +61,9 @@ fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
 
 /// Starts a `fetch`. JavaScript has no access to the request, except to its signal.
 fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result<Promise<'js>> {
-    if let Some(context) = next::handler_of(ctx, vm, &request)? {
+    if let Some(context) = next::forwarding_handler(ctx, vm, &request)? {
         let context = context.as_class().ok_or(rquickjs::Error::Unknown)?;
-        return Context::pass_on(context, ctx, vm, request, None);
+        return Context::forward(context, ctx, vm, request, None);
     }
     operation::begin(ctx, vm, request.signal_if_any(), || {
         let (call, work) = prepare_fetch(ctx, vm, &mut request, Mode::Standard)?;
@@ -227,7 +227,7 @@ impl RunningFetch {
             if response.status() == StatusCode::SWITCHING_PROTOCOLS
                 && let Some(socket) = self.socket.take()
             {
-                let answer = Answer {
+                let answer = FetchResponse {
                     response,
                     url: self.url.into(),
                     redirected: redirects > 0,
@@ -240,11 +240,11 @@ impl RunningFetch {
             };
             let location = match (location, self.redirect) {
                 (None, _) | (_, Redirect::Manual) => {
-                    Received::fetched(&self.owner, &response);
+                    ReceivedResponses::fetched(&self.owner, &response);
                     if self.skips_decoding(&response) {
                         return Outcome::Object(Box::new(UndecodedResponse(response)));
                     }
-                    return Outcome::Object(Box::new(Answer {
+                    return Outcome::Object(Box::new(FetchResponse {
                         response,
                         url: self.url.into(),
                         redirected: redirects > 0,
@@ -452,7 +452,7 @@ fn fetch_data_url(url: &Url, method: &Method) -> Option<Outcome> {
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, content_type);
-    Some(Outcome::Object(Box::new(Answer {
+    Some(Outcome::Object(Box::new(FetchResponse {
         response,
         url: url.to_owned(),
         redirected: false,

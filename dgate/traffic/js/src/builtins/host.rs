@@ -1,7 +1,7 @@
 //! Native functions for `dgate:runtime` and related modules: timers, promise completion callbacks and logging.
 
 use crate::bridge::request::Request;
-use crate::engine::call::Timeout;
+use crate::engine::call::UnsharedOperation;
 use crate::engine::exception::thrown;
 use crate::engine::host_environment::log_while_loading;
 use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
@@ -20,7 +20,7 @@ const MAX_TIMER_MILLIS: f64 = i32::MAX as f64;
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     let vm = vm(ctx)?;
     vm.install_labels(ctx, native)?;
-    native.set("hasSockets", vm.lasting.lifetimes.has_sockets())?;
+    native.set("hasSockets", vm.resources.lifetimes.has_sockets())?;
     native.set("sleep", Func::from(sleep))?;
     native.set("timer", Func::from(timer))?;
     native.set("timeout", Func::from(timeout))?;
@@ -42,7 +42,7 @@ async fn elapse(milliseconds: f64) -> Outcome {
     }
     // As in other runtimes, a zero delay waits for at least one event loop iteration. NaN is treated as 0.
     tokio::task::yield_now().await;
-    Outcome::Turn
+    Outcome::Immediate
 }
 
 /// Returns a promise that is fulfilled after the delay, or rejected if the request ends first.
@@ -69,7 +69,7 @@ fn timer(
 fn timeout(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
-    let running = Timeout::start(&call);
+    let running = UnsharedOperation::start(&call);
     let work = async move {
         let elapsed = elapse(milliseconds).await;
         drop(running);

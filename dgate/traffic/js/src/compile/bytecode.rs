@@ -7,7 +7,7 @@ use crate::engine::exception::thrown;
 use crate::engine::failure::{Failure, Limit, Thrown};
 use crate::engine::imports;
 use crate::engine::raw::{self, Bytecode, Script};
-use crate::engine::trace::{File, SourceMaps};
+use crate::engine::source_maps::{File, SourceMaps};
 use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Runtime};
 use std::collections::BTreeMap;
@@ -145,7 +145,7 @@ fn fault_from_exception(
         Some((File::Module(module), position)) => Fault::new(module, Some(position), detail),
         Some((File::Bundled(file), (line, column))) => {
             let detail = format!("{file}:{line}:{column}: {detail}");
-            match maps.bundle_of(&thrown.stack) {
+            match maps.bundle_for_stack(&thrown.stack) {
                 Some(module) => Fault::new(module, None, detail),
                 None => fault_in_first(members, detail),
             }
@@ -175,7 +175,7 @@ pub(super) fn loading_failed(
             "the module exceeded the limit `{}` while loading",
             limit.as_str()
         )),
-        Failure::Broken(cause) => {
+        Failure::Internal(cause) => {
             without_position(format!("the module could not be loaded: {cause}"))
         }
     }

@@ -4,7 +4,7 @@ use super::imports::{PreparedModules, V1_HINT, find_module, specifiers};
 use super::usage::is_access;
 use super::{Fault, Modules, PreparedModule};
 use crate::builtins::v1::{DECLARED, lowercase_sibling};
-use crate::engine::code::{HOOKS, Hook, OldCode};
+use crate::engine::code::{HOOKS, Hook, LegacyUsage};
 use dgate_model::resource::ModuleApi;
 use dgate_typescript::usage::{Action, Use};
 use dgate_typescript::{DefaultExport, Transpiled};
@@ -47,7 +47,10 @@ pub(super) fn rewrite(transpiled: &mut Transpiled) {
 }
 
 /// Detects which legacy features a module uses. The whole group is inspected, because a hook can pass `ctx` to any member.
-pub(super) fn detect_usage(prepared: &PreparedModule, members: &[Arc<PreparedModule>]) -> OldCode {
+pub(super) fn detect_usage(
+    prepared: &PreparedModule,
+    members: &[Arc<PreparedModule>],
+) -> LegacyUsage {
     let group_accesses = |name: &'static str| members.iter().any(|member| member.accesses(name));
     let group_uses = |name: &'static str, is_match: fn(&Use) -> bool| {
         members.iter().any(|member| member.uses(name).any(is_match))
@@ -59,7 +62,7 @@ pub(super) fn detect_usage(prepared: &PreparedModule, members: &[Arc<PreparedMod
     let mut functions = prepared.transpiled.functions.iter();
     let modifier = functions.find(|function| function.name == Hook::ResponseModifier.name());
     let used_properties = modifier.and_then(|modifier| modifier.second.as_ref());
-    OldCode {
+    LegacyUsage {
         // A destructured method is called as a variable.
         has_version_1_calls: V1_CONTEXT_METHODS.into_iter().any(|name| {
             group_accesses(name) && group_uses(name, |found| found.action == Action::Call(0))

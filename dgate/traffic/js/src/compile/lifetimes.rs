@@ -3,20 +3,20 @@
 use super::PreparedModule;
 use super::imports::specifiers;
 use crate::engine::env::Binding;
-use crate::engine::lasting::Lifetimes;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
+use crate::engine::resources::Lifetimes;
 use crate::hooks::{Inner, JsModule};
 use dgate_core::hook::HookSet;
 use std::sync::Arc;
 
 pub(super) fn lifetimes(members: &[Arc<PreparedModule>]) -> Lifetimes {
     if !members.iter().any(|member| imports_sockets(member)) {
-        return Lifetimes::Plain;
+        return Lifetimes::NoSockets;
     }
     if members.iter().any(|member| has_hyperdrive(member)) {
         return Lifetimes::PerRequest;
     }
-    Lifetimes::Lasting
+    Lifetimes::PerEngine
 }
 
 pub(super) fn imports_sockets(member: &PreparedModule) -> bool {

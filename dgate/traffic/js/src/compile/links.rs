@@ -3,7 +3,7 @@
 //! When any reachable module changes, the linked module gets a new `Arc` but keeps its engines. Routes, caches and rollouts compare modules by pointer, so they treat this as a change to the module itself.
 
 use crate::engine::links::Links;
-use crate::hooks::{JsModule, Reachable};
+use crate::hooks::{JsModule, ReachableModules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ type ModulesByName = BTreeMap<String, Arc<JsModule>>;
 #[derive(Clone)]
 pub(super) struct Linked {
     pub(super) module: Arc<JsModule>,
-    reachable: Arc<Reachable>,
+    reachable: Arc<ReachableModules>,
 }
 
 /// Links the modules that have service bindings, reusing unchanged entries from `previous`.
@@ -33,7 +33,7 @@ pub(super) fn link(
             linked.insert(name.clone(), known.clone());
             continue;
         }
-        let reachable = Arc::new(Reachable(reachable));
+        let reachable = Arc::new(ReachableModules(reachable));
         let links = Links {
             callees: Some(reachable.clone()),
             caller: None,

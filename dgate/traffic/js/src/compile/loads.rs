@@ -3,7 +3,7 @@
 //! Before taking the write lock, a change loads its modules with [`Engine::preloading`]. While it holds the [`Preloaded`] handle, every compilation reuses those groups without running code. CPU timeouts are cached for longer, because the search for a working revision compiles stored modules repeatedly.
 
 use super::{Engine, Failed, PreparedModule};
-use crate::engine::sockets::Lease;
+use crate::engine::websockets::Lease;
 use crate::invocation::group::Group;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;

@@ -26,12 +26,12 @@ use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::env::{Env, Secrets};
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::links::Links;
-use crate::engine::meta::{Limits, ModuleInfo, Permissions};
 use crate::engine::metrics::ModuleMetrics;
+use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
-use crate::engine::sockets::{Lease, Sockets};
+use crate::engine::source_maps::{SourceFile, SourceMaps};
 use crate::engine::store::{DocumentStore, SecretStore, StateStore};
-use crate::engine::trace::{SourceFile, SourceMaps};
+use crate::engine::websockets::{Lease, ModuleSockets};
 use crate::hooks::{Inner, JsModule};
 use crate::invocation::group::Group;
 use bytecode::{bytecode, is_script, loading_failed, script};
@@ -295,7 +295,7 @@ impl Engine {
         let mentions_socket = members.iter().any(|m| m.accesses("webSocket"));
         let sockets = members
             .iter()
-            .map(|_| Sockets::new(mentions_socket).lease());
+            .map(|_| ModuleSockets::new(mentions_socket).lease());
         Ok(LoadedGroup {
             group,
             sockets: sockets.collect(),
@@ -350,7 +350,7 @@ impl Engine {
                 cache: self.services.cache(cache_owner),
                 maps: group.maps().clone(),
                 metrics,
-                failures: ModuleInfo::rate_of_failures(),
+                failures: ModuleInfo::failure_rate_limit(),
                 warnings: Arc::default(),
                 read_secrets: Arc::default(),
                 own_names: own_names::for_module(member, members),

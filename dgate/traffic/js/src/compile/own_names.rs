@@ -7,7 +7,7 @@
 use super::imports::specifiers;
 use super::{PreparedModule, engine_name};
 use crate::engine::code::sibling;
-use crate::engine::meta::OwnNames;
+use crate::engine::module_info::OwnNames;
 use dgate_typescript::usage::{Action, Owner, Parameter};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use super::failure::{Failure, Limit};
 use super::forwarding::Forwarding;
 use super::grpc_trailers::GrpcTrailers;
 use super::hook::Hook;
-use super::meta::ModuleInfo;
 use super::metrics::CALLBACK;
+use super::module_info::ModuleInfo;
 use super::operation::StartedOperation;
 use super::waits::{WaitKind, Waits};
 use dgate_core::exchange::{Client, WeakExchange};
@@ -202,7 +202,7 @@ impl Call {
             );
         }
         let exchange = self.exchange();
-        if exchange.reports_its_end() && !exchange.has_ended() {
+        if exchange.is_tracked() && !exchange.has_ended() {
             return format!("the hook{which} has ended");
         }
         format!("the request{which} has ended")
@@ -267,11 +267,11 @@ impl Call {
     }
 
     /// Records that a stream chunk was sent or received.
-    pub(crate) fn chunk_passed(&self) {
+    pub(crate) fn record_chunk(&self) {
         self.streamed.store(true, Relaxed);
     }
 
-    /// Returns and clears the flag that `chunk_passed` sets.
+    /// Returns and clears the flag that `record_chunk` sets.
     pub(crate) fn has_streamed(&self) -> bool {
         self.streamed.load(Relaxed) && self.streamed.swap(false, Relaxed)
     }
@@ -355,8 +355,8 @@ impl Call {
     }
 
     /// Records an incoming WebSocket message. While serving a client's WebSocket, each message resets the `fetches` limit.
-    pub(crate) fn event_arrived(&self) {
-        self.chunk_passed();
+    pub(crate) fn record_socket_event(&self) {
+        self.record_chunk();
         if self.serves_socket() {
             self.fetches.store(0, Relaxed);
         }
@@ -405,7 +405,7 @@ impl Call {
             Failure::Thrown(thrown) => Error::new(ErrorKind::Module)
                 .with_private_detail(format!("module `{}` failed in {hook}", module.name))
                 .with_cause(module.exception(&self.exchange(), &thrown)),
-            Failure::Broken(what) => Error::new(ErrorKind::Internal).with_cause(what),
+            Failure::Internal(what) => Error::new(ErrorKind::Internal).with_cause(what),
         }
     }
 
@@ -453,16 +453,16 @@ impl Call {
 }
 
 /// Marks a pending operation, such as an `AbortSignal` timeout, as one that other invocations do not keep alive.
-pub(crate) struct Timeout(Arc<Call>);
+pub(crate) struct UnsharedOperation(Arc<Call>);
 
-impl Timeout {
+impl UnsharedOperation {
     pub(crate) fn start(call: &Arc<Call>) -> Self {
         call.unshared_operations.fetch_add(1, Relaxed);
         Self(call.clone())
     }
 }
 
-impl Drop for Timeout {
+impl Drop for UnsharedOperation {
     fn drop(&mut self) {
         self.0.unshared_operations.fetch_sub(1, Relaxed);
     }

@@ -4,9 +4,9 @@ use super::config_schema::ExportedSchema;
 use super::env::Env;
 pub(crate) use super::hook::{HOOKS, Hook};
 use super::host_environment::HostEnvironment;
-use super::lasting::{Lifetimes, OwnModules};
 use super::raw::{Bytecode, Script};
-use super::trace::SourceMaps;
+use super::resources::{Lifetimes, OwnModules};
+use super::source_maps::SourceMaps;
 use dgate_core::hook::HookSet;
 use parking_lot::Mutex;
 use rquickjs::{Ctx, Object};
@@ -58,14 +58,14 @@ pub(crate) struct TopLevel {
     /// Whether the global `WebAssembly` must not exist.
     pub(crate) hides_webassembly: bool,
     /// Set for `api: v1`.
-    pub(crate) old: Option<OldCode>,
+    pub(crate) old: Option<LegacyUsage>,
     /// The unsupported locales that have already caused a warning.
     pub(crate) missing_locales: Mutex<Vec<String>>,
 }
 
 /// Static analysis results for a module with `api: v1`, used by the compatibility adapter.
 #[derive(Clone, Copy)]
-pub(crate) struct OldCode {
+pub(crate) struct LegacyUsage {
     /// Whether the module calls DGate 1 APIs.
     pub(crate) has_version_1_calls: bool,
     /// Whether the module's modifiers may read the request body synchronously.

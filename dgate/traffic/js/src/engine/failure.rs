@@ -9,7 +9,7 @@ pub(crate) enum Failure {
     Limit(Limit),
     Thrown(Box<Thrown>),
     /// A bug in the gateway.
-    Broken(String),
+    Internal(String),
 }
 
 impl Failure {

@@ -46,7 +46,7 @@ pub enum SocketRule {
     /// These entries apply, in place of a missing `permissions.net`.
     Permitted(Vec<NetPermission>),
     /// Access is denied, with a message that explains how to allow it.
-    Refused(String),
+    Denied(String),
 }
 
 /// A log entry of a module.
@@ -65,7 +65,7 @@ pub struct LogRecord {
 
 impl LogRecord {
     /// Maps a `console` method to a log level.
-    pub(crate) fn level_of(method: &str) -> &'static str {
+    pub(crate) fn level_for_method(method: &str) -> &'static str {
         match method {
             "error" => "error",
             "warn" => "warn",
@@ -99,7 +99,7 @@ pub(crate) fn log_while_loading(
 ) {
     match isolated {
         Some(host_environment) => host_environment.log(LogRecord {
-            level: LogRecord::level_of(level),
+            level: LogRecord::level_for_method(level),
             module: String::new(),
             message: text,
             request_id: String::new(),

@@ -28,13 +28,13 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 thread_local! { static FREE_THREADS: Arc<Semaphore> = Arc::new(Semaphore::new(THREADS_PER_WORKER)); }
 
 /// Estimates the duration of one pass over `bytes` bytes.
-pub(crate) fn time_for(bytes: usize) -> Duration {
+pub(crate) fn estimate_for_bytes(bytes: usize) -> Duration {
     Duration::from_nanos(bytes as u64)
 }
 
 /// Estimates the duration of parsing or converting a string of `bytes` bytes.
-pub(crate) fn time_for_text(bytes: usize) -> Duration {
-    time_for(bytes.saturating_mul(2))
+pub(crate) fn estimate_for_text(bytes: usize) -> Duration {
+    estimate_for_bytes(bytes.saturating_mul(2))
 }
 
 /// Whether a call with this estimated duration should be offloaded.

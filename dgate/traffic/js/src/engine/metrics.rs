@@ -196,7 +196,7 @@ impl ModuleMetrics {
         self.count(exceeded(limit), 1);
     }
 
-    pub fn skipped_a_run(&self) {
+    pub fn record_skipped_run(&self) {
         self.count(SKIPPED, 1);
     }
 

@@ -3,7 +3,7 @@
 //! Such a member must stay `undefined`, because packages test for it before they choose a fallback. `watchMembers` in
 //! `runtime.js` therefore reports reads of a default export, and the compiler finds those through `import * as`.
 
-use super::trace::SourceMaps;
+use super::source_maps::SourceMaps;
 use std::cell::RefCell;
 
 /// Maximum number of members in a hint, from each of the two sources.

@@ -32,7 +32,7 @@ impl Future for StartedOperation {
 pub(crate) enum Outcome {
     Undefined,
     /// A zero-delay timer fired. These timers fire in ID order.
-    Turn,
+    Immediate,
     Null,
     Bytes(Bytes),
     Buffer(Bytes),
@@ -64,7 +64,7 @@ impl Outcome {
     pub(crate) fn value<'js>(self, ctx: &Ctx<'js>, parser: &Parser<'js>) -> Result<Value<'js>> {
         match self {
             Self::Fail(fail) => Err(ctx.throw(fail.value(ctx)?)),
-            Self::Undefined | Self::Turn => Ok(Value::new_undefined(ctx.clone())),
+            Self::Undefined | Self::Immediate => Ok(Value::new_undefined(ctx.clone())),
             Self::Null => Ok(Value::new_null(ctx.clone())),
             Self::Bool(bool) => Ok(Value::new_bool(ctx.clone(), bool)),
             Self::Bytes(bytes) => raw::bytes_array(ctx, &bytes).map(|a| a.into_value()),

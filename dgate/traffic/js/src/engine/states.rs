@@ -50,7 +50,7 @@ impl<'js> RetainedState<'js> {
         let Some(request) = self.request.upgrade() else {
             return true;
         };
-        if request.reports_its_end() {
+        if request.is_tracked() {
             return request.has_completed();
         }
         request.started().elapsed() > MAX_UNREPORTED_AGE

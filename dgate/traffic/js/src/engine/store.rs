@@ -5,7 +5,7 @@
 
 use async_trait::async_trait;
 use dgate_model::config::{Diagnostic, Node};
-use dgate_model::resource::{Increment, Key, id_problem};
+use dgate_model::resource::{Increment, Key, document_id_error};
 use parking_lot::RwLock;
 use serde_json::Value as Json;
 use std::collections::HashMap;
@@ -73,7 +73,7 @@ impl StoreError {
 
 /// Validates a document ID before a write.
 pub fn check_id(id: &str) -> Result<(), StoreError> {
-    match id_problem(id) {
+    match document_id_error(id) {
         Some(problem) => Err(StoreError::new("invalid", format!("the id {problem}"))),
         None => Ok(()),
     }

@@ -102,7 +102,7 @@ impl Threads {
                 }
             });
         });
-        let full = || Failure::Broken("too many invocations wait for a thread".to_owned());
+        let full = || Failure::Internal("too many invocations wait for a thread".to_owned());
         thread.load.queued.fetch_add(1, Relaxed);
         if thread.jobs.try_send(job).is_err() {
             thread.load.queued.fetch_sub(1, Relaxed);
@@ -113,7 +113,9 @@ impl Threads {
             match timeout_at(until, &mut receiver).await {
                 Ok(Ok(result)) => return result,
                 Ok(Err(_)) => {
-                    return Err(Failure::Broken("the module's thread has ended".to_owned()));
+                    return Err(Failure::Internal(
+                        "the module's thread has ended".to_owned(),
+                    ));
                 }
                 Err(_) if end() > until => {}
                 Err(_) => return Err(Failure::Limit(Limit::Wall)),

@@ -1,12 +1,12 @@
 //! Converts a hook's arguments to JavaScript values and calls the hook.
 
+use crate::bridge::body_buffer::BodyCursor;
 use crate::bridge::class::instance;
 use crate::bridge::context::Context;
 use crate::bridge::env;
 use crate::bridge::headers::headers_object;
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::response::Response;
-use crate::bridge::tape::BodyCursor;
 use crate::engine::code::Hook;
 use crate::engine::raw::native;
 use crate::engine::vm::Vm;
@@ -55,8 +55,9 @@ impl Arguments {
         let (response, second_argument) =
             match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
                 ExtraArgument::Nothing => (None, None),
-                ExtraArgument::Response(given) => {
-                    let response = Response::given(given.status, given.headers, given.body);
+                ExtraArgument::Response(original) => {
+                    let response =
+                        Response::original(original.status, original.headers, original.body);
                     (Some(instance(vm, |glue| &glue.response, response)?), None)
                 }
                 ExtraArgument::Error(error) => (None, Some(error.into_value(ctx)?)),

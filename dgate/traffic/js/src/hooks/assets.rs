@@ -1,7 +1,7 @@
 //! Serves a module's static assets before its request handler runs.
 
 use super::JsModule;
-use crate::assets::{AssetRequest, Detour, Site};
+use crate::assets::{AssetAlias, AssetRequest, Site};
 use dgate_core::hook::{Flow, HookSet};
 use dgate_core::{Exchange, Next, Request, Response};
 use futures_util::future::BoxFuture;
@@ -47,17 +47,17 @@ impl JsModule {
     }
 
     /// Returns the alternative paths that also serve the assets under `prefix`.
-    pub fn asset_detours(&self, prefix: &str) -> Vec<Detour> {
+    pub fn asset_detours(&self, prefix: &str) -> Vec<AssetAlias> {
         match &self.0.assets {
-            Some(assets) => assets.site.detours(prefix),
+            Some(assets) => assets.site.aliases(prefix),
             None => Vec::new(),
         }
     }
 
     /// Returns the paths that serve an asset while bypassing the handler that `run_worker_first` requires.
-    pub fn asset_detours_around_handler(&self) -> Vec<Detour> {
+    pub fn asset_detours_around_handler(&self) -> Vec<AssetAlias> {
         match &self.0.assets {
-            Some(assets) if assets.has_handler() => assets.site.detours_around_module(),
+            Some(assets) if assets.has_handler() => assets.site.aliases_bypassing_module(),
             _ => Vec::new(),
         }
     }

@@ -4,10 +4,10 @@
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
 use super::results::FinishedHook;
+use crate::bridge::body_buffer::{BodyBackup, BodySource};
 use crate::bridge::json::to_json;
 use crate::bridge::message::{Negotiation, NotableHeaders};
 use crate::bridge::response::as_response;
-use crate::bridge::tape::{BodyBackup, BodySource};
 use crate::engine::code::Hook;
 use crate::engine::raw::is_plain;
 use crate::engine::rejection::CHALLENGE;

@@ -4,7 +4,7 @@
 
 use super::{Inner, JsModule};
 use crate::engine::links::{Callees, Caller, Links};
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::rejection::is_rejection;
 use dgate_core::hook::{HookSet, Hooks, Interrupt};
 use dgate_core::reply::problem;
@@ -25,7 +25,7 @@ const MAX_NESTED_CALLS: u32 = 1000;
 struct NestedCalls(u32);
 
 /// The callable modules, by name. They are stored without their own links, so mutual bindings do not create reference cycles.
-pub(crate) struct Reachable(pub(crate) BTreeMap<String, Arc<JsModule>>);
+pub(crate) struct ReachableModules(pub(crate) BTreeMap<String, Arc<JsModule>>);
 
 impl JsModule {
     /// Returns a copy of the module with these service bindings.
@@ -39,7 +39,7 @@ impl JsModule {
     }
 }
 
-impl Callees for Reachable {
+impl Callees for ReachableModules {
     fn call(
         self: Arc<Self>,
         module: &str,

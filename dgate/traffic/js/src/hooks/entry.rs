@@ -4,7 +4,7 @@ use super::{Inner, JsModule};
 use crate::engine::code::Hook;
 use crate::engine::config_schema::ConfigSchema;
 use crate::engine::credentials;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::plugin_entry::PluginEntry;
 use dgate_core::internal::plugin::DeclaredCredential;
 use dgate_core::{FieldError, HookSet};

@@ -2,11 +2,11 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, https};
+use crate::bridge::body_buffer::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::cf::{CONNECTING_IP, format_ip};
 use crate::bridge::incoming::{Incoming, RequestHead};
-use crate::bridge::message::{Negotiation, NotableHeaders, Received};
+use crate::bridge::message::{Negotiation, NotableHeaders, ReceivedResponses};
 use crate::bridge::next::PassThrough;
-use crate::bridge::tape::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::upload::PendingUpload;
 use crate::engine::code::Hook;
 use crate::engine::forwarding::{Forwarding, ForwardingProgress};
@@ -90,7 +90,7 @@ impl JsModule {
         backup: BodyBackup,
         next: Option<Box<Next>>,
     ) -> Flow<Response> {
-        Received::after_failure(ctx, &self.0.meta);
+        ReceivedResponses::after_failure(ctx, &self.0.meta);
         let Some(next) = next else {
             return Err(error.into());
         };

@@ -13,7 +13,7 @@ use crate::engine::pausable::{self, Pausable};
 use crate::engine::raw::fiber::Progress;
 use crate::engine::vm::Vm;
 use crate::invocation::group::{EngineChoice, Group};
-use crate::invocation::slot::Slot;
+use crate::invocation::instance::EngineInstance;
 use crate::invocation::{Convert, FirstEntry, Invocation, exported};
 use dgate_core::exchange::Client;
 use dgate_core::hook::Flow;
@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 /// The engines that a request's hooks share under `isolation: request`, keyed by group pointer.
 #[derive(Clone, Default)]
-struct RequestEngines(Vec<(usize, Arc<Slot>)>);
+struct RequestEngines(Vec<(usize, Arc<EngineInstance>)>);
 
 /// The thread that runs all of a request's hooks under `isolation: thread`, so that they see the same globals.
 #[derive(Clone, Copy)]
@@ -56,17 +56,17 @@ pub(super) fn then<'a, T: Send + 'static>(
 
 impl JsModule {
     /// Selects the engine for this request. Returns `None` if a per-request engine must be created first.
-    fn slot(&self, ctx: &Exchange, hook: Hook) -> Option<EngineChoice> {
+    fn engine(&self, ctx: &Exchange, hook: Hook) -> Option<EngineChoice> {
         let group = self.0.group.for_request(ctx);
         if self.0.isolation != Isolation::Request {
             let is_already_pinned =
                 hook == Hook::ResponseModifier && self.has(Hook::RequestModifier);
-            return Some(group.slot_for((!is_already_pinned).then_some(ctx)));
+            return Some(group.engine_for((!is_already_pinned).then_some(ctx)));
         }
         let key = Arc::as_ptr(group) as usize;
-        let slots: RequestEngines = ctx.request_locals().get().cloned().unwrap_or_default();
-        let (_, slot) = slots.0.into_iter().find(|(k, _)| *k == key)?;
-        Some(EngineChoice::Ready(slot))
+        let engines: RequestEngines = ctx.request_locals().get().cloned().unwrap_or_default();
+        let (_, engine) = engines.0.into_iter().find(|(k, _)| *k == key)?;
+        Some(EngineChoice::Ready(engine))
     }
 
     /// Selects the thread for this request. All shadow requests share one thread, so they cannot occupy the others.
@@ -140,7 +140,7 @@ impl JsModule {
                 let reported_call = call.clone();
                 let work = move || {
                     run_when_ready(
-                        thread_group.slot_of_thread(thread),
+                        thread_group.engine_for_thread(thread),
                         Some(hook),
                         call,
                         started_at,
@@ -152,10 +152,11 @@ impl JsModule {
                 run.end(&reported_call, result, started_at.elapsed())
             }));
         }
-        let must_queue =
-            |slot: &Slot| slot.queue.is_busy() || run.is_shadow && slot.queue.needs_permit();
-        let slot = match self.slot(ctx, hook) {
-            Some(EngineChoice::Ready(slot)) if !must_queue(&slot) => slot,
+        let must_queue = |engine: &EngineInstance| {
+            engine.queue.is_busy() || run.is_shadow && engine.queue.needs_permit()
+        };
+        let engine = match self.engine(ctx, hook) {
+            Some(EngineChoice::Ready(engine)) if !must_queue(&engine) => engine,
             Some(choice) => {
                 let started_at = started_at.unwrap_or_else(Instant::now);
                 let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
@@ -198,10 +199,10 @@ impl JsModule {
             }
         };
         // Include any time spent waiting for another thread to leave the engine.
-        let started_at = started_at.or_else(|| slot.is_entered().then(Instant::now));
+        let started_at = started_at.or_else(|| engine.is_entered().then(Instant::now));
         // The closure is copied to the fiber's stack, so it captures as little as possible.
         let first_entry = move || {
-            let mut entry = FirstEntry::new(slot, call);
+            let mut entry = FirstEntry::new(engine, call);
             match entry.enter(|ctx, vm| arguments.call(ctx, vm), &convert) {
                 Ok(Some(value)) if entry.has_no_pending_work() => {
                     let took =
@@ -222,11 +223,13 @@ impl JsModule {
 
 /// Creates a per-request engine for `isolation: request`.
 fn new_request_engine(group: &Arc<Group>, ctx: &Exchange) -> Result<EngineChoice, Failure> {
-    let slot = group.new_slot()?;
+    let engine = group.new_engine()?;
     let mut locals = ctx.request_locals();
-    let slots = locals.get_or_insert_default::<RequestEngines>();
-    slots.0.push((Arc::as_ptr(group) as usize, slot.clone()));
-    Ok(EngineChoice::Ready(slot))
+    let engines = locals.get_or_insert_default::<RequestEngines>();
+    engines
+        .0
+        .push((Arc::as_ptr(group) as usize, engine.clone()));
+    Ok(EngineChoice::Ready(engine))
 }
 
 /// Records a hook's metrics and converts its failures to errors.
@@ -373,10 +376,10 @@ impl JsModule {
             let function = exported(&exports.ok_or_else(missing)?, name)?;
             function.ok_or_else(missing)?.call(arguments)
         });
-        let result = match self.0.group.new_slot() {
-            Ok(slot) => {
+        let result = match self.0.group.new_engine() {
+            Ok(engine) => {
                 run_when_ready(
-                    EngineChoice::Ready(slot),
+                    EngineChoice::Ready(engine),
                     None,
                     call,
                     Instant::now(),
@@ -400,8 +403,8 @@ async fn run_when_ready<T: Send + 'static>(
     begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>> + Send + 'static,
     convert: impl Convert<T>,
 ) -> Result<T, Failure> {
-    let (slot, permit) = choice.ready().await?;
-    let mut invocation = Invocation::new(slot, call, started_at);
+    let (engine, permit) = choice.ready().await?;
+    let mut invocation = Invocation::new(engine, call, started_at);
     if hook == Some(Hook::RequestComplete) {
         invocation = invocation.without_client();
     }

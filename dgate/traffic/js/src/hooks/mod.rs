@@ -13,20 +13,20 @@ mod layer;
 mod results;
 mod scheduled;
 
+use crate::bridge::body_buffer::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::dropped_headers::watch_request;
 use crate::bridge::headers::replace_map;
-use crate::bridge::message::{Negotiation, NotableHeaders, Received, reframe};
+use crate::bridge::message::{Negotiation, NotableHeaders, ReceivedResponses, reframe};
 use crate::bridge::response::as_response;
-use crate::bridge::tape::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::upload::{PendingUpload, delay_reply};
 use crate::bridge::validators::restore_if_match;
 use crate::engine::code::Hook;
 use crate::engine::env::{Env, Secrets};
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::rejection::is_rejection;
 use crate::invocation::group::Group;
 use arguments::{Arguments, ExtraArgument, GatewayError, OriginalResponse, incoming};
-pub(super) use callees::Reachable;
+pub(super) use callees::ReachableModules;
 use complete::CompletionGuard;
 use dgate_core::hook::{Completion, Flow, HookSet, Hooks};
 use dgate_core::internal::ExchangeInternals;
@@ -242,7 +242,7 @@ impl InPlaceModifiers for JsModule {
                     *res = *new;
                 }
                 Err(error) => {
-                    Received::after_failure(ctx, &self.0.meta);
+                    ReceivedResponses::after_failure(ctx, &self.0.meta);
                     if is_rejection(&error) {
                         return Err(error.into());
                     }

@@ -97,7 +97,7 @@ impl JsModule {
             function.call((event, env, context))
         });
         let mut invocation =
-            Invocation::new(self.0.group.new_slot()?, call, Instant::now()).without_client();
+            Invocation::new(self.0.group.new_engine()?, call, Instant::now()).without_client();
         let result = invocation.run(begin, as_convert_fn(|_, _, _| Ok(()))).await;
         result.and(invocation.complete().await)
     }

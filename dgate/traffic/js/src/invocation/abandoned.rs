@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 impl Invocation {
     /// Moves an unfinished hook to a background task. Returns false if the hook should end now instead.
     pub(super) fn continue_without_client(&mut self) -> bool {
-        let has_sockets = self.slot.lasting.lifetimes.has_sockets();
+        let has_sockets = self.engine.resources.lifetimes.has_sockets();
         if self.call.exceeded.get().is_some() || !has_sockets && !self.may_be_shared() {
             return false;
         }
@@ -92,7 +92,7 @@ impl Invocation {
             self.run_timers().await?;
             // The hook may have called `waitUntil`, and other hooks may have begun.
             is_needed = self.has_wait_until()
-                || self.may_be_shared() && self.slot.occupancy.awaited.load(Relaxed) > 0;
+                || self.may_be_shared() && self.engine.occupancy.awaited.load(Relaxed) > 0;
             if !is_needed {
                 return Ok(());
             }
@@ -101,7 +101,7 @@ impl Invocation {
 
     /// The body of the background task.
     async fn run_without_client(mut self, is_needed: bool) {
-        let ended = if self.slot.lasting.lifetimes.has_sockets() {
+        let ended = if self.engine.resources.lifetimes.has_sockets() {
             self.run_to_end().await
         } else {
             self.run_abandoned(is_needed).await

@@ -1,7 +1,7 @@
 //! Tracks which worker last used an engine with persistent sockets, so that the engine's I/O task can run on the same worker. Also detects when the engine's module version has been replaced.
 
 use crate::engine::call::Call;
-use crate::engine::sockets::Sockets;
+use crate::engine::websockets::ModuleSockets;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -13,7 +13,7 @@ pub(super) struct WorkerAffinity {
     runtime: Mutex<Option<Handle>>,
     /// Whether a request has used the engine since [`Self::take_was_used`].
     was_used: AtomicBool,
-    version: OnceLock<Arc<Sockets>>,
+    version: OnceLock<Arc<ModuleSockets>>,
 }
 
 impl WorkerAffinity {

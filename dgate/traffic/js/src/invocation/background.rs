@@ -4,15 +4,15 @@
 //!
 //! Cancelled work never looks complete: streams end with an error, and promises are rejected. If another invocation is active, it performs the rejections, so that rejection handlers can start new operations.
 
+use super::instance::EngineInstance;
 use super::operations::Operations;
-use super::slot::Slot;
 use super::{Invocation, Stage, close};
 use crate::engine::call::{Call, Role};
 use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
-use crate::engine::lasting::Lifetimes;
 use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
 use crate::engine::pausable::Pausable;
+use crate::engine::resources::Lifetimes;
 use dgate_core::internal::ExchangeInternals;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -48,7 +48,7 @@ impl Invocation {
             Some(Hook::Authenticate | Hook::RequestModifier | Hook::FetchUpstream) => {
                 self.operation_count() > 0 || self.call.reactions.load(Relaxed) > 0
             }
-            Some(_) => self.may_be_shared() && self.call.exchange().reports_its_end(),
+            Some(_) => self.may_be_shared() && self.call.exchange().is_tracked(),
         };
         has_work && !self.call.exchange().has_ended()
     }
@@ -67,12 +67,12 @@ impl Invocation {
             return true;
         }
         // The count includes this invocation.
-        self.may_be_shared() && self.slot.occupancy.awaited.load(Relaxed) > 1
+        self.may_be_shared() && self.engine.occupancy.awaited.load(Relaxed) > 1
     }
 
     /// Moves the remaining operations into a new invocation.
     pub(super) fn split_off_remaining(&mut self) -> Self {
-        self.slot.occupancy.in_background.fetch_add(1, SeqCst);
+        self.engine.occupancy.in_background.fetch_add(1, SeqCst);
         if self.call.background.load(Relaxed) > 0 || self.has_work_for_active_request() {
             self.shadow_work = self.call.exchange().shadow_background();
         }
@@ -81,8 +81,8 @@ impl Invocation {
 
     /// Continues until the remaining operations are no longer needed.
     pub(super) async fn run_remaining(&mut self) -> Result<(), Failure> {
-        let slot = self.slot.clone();
-        let occupancy = &slot.occupancy;
+        let engine = self.engine.clone();
+        let occupancy = &engine.occupancy;
         let mut none_awaited = pin!(occupancy.none_awaited.notified());
         let exchange = self.call.exchange().into_owned();
         let mut request_ended = pin!(exchange.ended());
@@ -164,7 +164,7 @@ impl Invocation {
         let is_needed = self.is_awaited
             || self.call.background.load(Relaxed) > 0
             || matches!(failure, Failure::Limit(Limit::Cpu | Limit::Memory));
-        if is_needed && !is_reported && !self.slot.lasting.discards_shadow_requests() {
+        if is_needed && !is_reported && !self.engine.resources.discards_shadow_requests() {
             let what = match self.call.open_streams() {
                 0 => WAIT_UNTIL,
                 _ => SENDING_STREAM,
@@ -176,15 +176,15 @@ impl Invocation {
     /// Removes this invocation from the engine's count of awaited invocations.
     pub(super) fn stop_awaiting(&mut self) {
         if std::mem::replace(&mut self.is_awaited, false) {
-            self.slot.remove_awaited();
+            self.engine.remove_awaited();
         }
     }
 
     /// Cancels all remaining operations.
     fn end(&mut self) {
         close(&self.call);
-        if self.slot.lasting.lifetimes == Lifetimes::PerRequest {
-            self.slot.lasting.close_sockets_opened_by(&self.call);
+        if self.engine.resources.lifetimes == Lifetimes::PerRequest {
+            self.engine.resources.close_sockets_opened_by(&self.call);
         }
         self.call.take_inherited(&mut self.started);
         if self.operation_count() == 0 && !self.call.registered.load(Relaxed) {
@@ -195,23 +195,23 @@ impl Invocation {
         self.started.clear();
         self.ended.clear();
         self.call.abort_streams();
-        if self.slot.queue.is_busy()
+        if self.engine.queue.is_busy()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let slot = self.slot.clone();
+            let engine = self.engine.clone();
             let call = self.call.clone();
             runtime.spawn(async move {
-                let _permit = slot.queue.acquire().await;
-                forget(&slot, &call, &operations);
+                let _permit = engine.queue.acquire().await;
+                forget(&engine, &call, &operations);
             });
         } else {
-            forget(&self.slot, &self.call, &operations);
+            forget(&self.engine, &self.call, &operations);
         }
     }
 }
 
 /// Removes an ended invocation and its unfinished operations from the engine.
-fn forget(slot: &Arc<Slot>, call: &Arc<Call>, operations: &[u64]) {
+fn forget(engine: &Arc<EngineInstance>, call: &Arc<Call>, operations: &[u64]) {
     // Leave a small CPU budget for rejection handlers, which run here if no other invocation is active.
     let spent = call
         .module
@@ -219,7 +219,7 @@ fn forget(slot: &Arc<Slot>, call: &Arc<Call>, operations: &[u64]) {
         .cpu
         .saturating_sub(Duration::from_millis(10));
     call.spent_nanos.store(spent.as_nanos() as u64, Relaxed);
-    let _ = slot.enter(call, &mut Vec::new(), |ctx, vm| {
+    let _ = engine.enter(call, &mut Vec::new(), |ctx, vm| {
         vm.forget(call.id);
         vm.abandon(call, operations);
         if !vm.has_orphans() {
@@ -239,19 +239,19 @@ impl Drop for Invocation {
             return;
         }
         self.call.take_inherited(&mut self.started);
-        let lasting = &self.slot.lasting;
-        if lasting.lifetimes == Lifetimes::Lasting
+        let resources = &self.engine.resources;
+        if resources.lifetimes == Lifetimes::PerEngine
             && self.is_awaited
             && self.call.exceeded.get().is_some()
-            && lasting.socket_count() > 0
+            && resources.socket_count() > 0
         {
             // The hook's `finally` blocks did not run, so a database connection may still hold locks.
-            lasting.retire();
+            resources.retire();
         }
         if self.stage == Stage::Background {
             self.stop_awaiting();
             self.end();
-            self.slot.occupancy.in_background.fetch_sub(1, Relaxed);
+            self.engine.occupancy.in_background.fetch_sub(1, Relaxed);
             return;
         }
         if self.stage == Stage::Running && self.continue_without_client() {

@@ -1,6 +1,6 @@
 //! The fast path for synchronous hooks. Most hooks finish during their first entry into the engine and start no asynchronous work, so they never need a full [`Invocation`].
 
-use super::slot::Slot;
+use super::instance::EngineInstance;
 use super::{Invocation, Stage, close, first_entry};
 use crate::engine::call::Call;
 use crate::engine::failure::Failure;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// A call that is counted as active in its engine. It must be consumed by [`Self::close`] or [`Self::into_invocation`].
 #[must_use]
 pub(crate) struct FirstEntry {
-    slot: Arc<Slot>,
+    engine: Arc<EngineInstance>,
     call: Arc<Call>,
     /// Keeps the exchange alive if the call holds only a weak reference.
     _exchange: Option<Exchange>,
@@ -25,13 +25,13 @@ pub(crate) struct FirstEntry {
 
 impl FirstEntry {
     #[inline]
-    pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>) -> Self {
-        slot.occupancy.awaited.fetch_add(1, Relaxed);
+    pub(crate) fn new(engine: Arc<EngineInstance>, call: Arc<Call>) -> Self {
+        engine.occupancy.awaited.fetch_add(1, Relaxed);
         if let Some(host_environment) = &call.module.services.host_environment {
             host_environment.began();
         }
         Self {
-            slot,
+            engine,
             _exchange: call.exchange_to_hold(),
             call,
             started: Vec::new(),
@@ -51,7 +51,7 @@ impl FirstEntry {
     ) -> Result<Option<T>, Failure> {
         let mut converted = None;
         first_entry(
-            &self.slot,
+            &self.engine,
             &self.call,
             &mut self.started,
             &mut begin,
@@ -80,7 +80,7 @@ impl FirstEntry {
     /// Ends a call that [has no pending work](Self::has_no_pending_work).
     #[inline]
     pub(crate) fn close(self) {
-        self.slot.remove_awaited();
+        self.engine.remove_awaited();
         close(&self.call);
     }
 
@@ -90,7 +90,8 @@ impl FirstEntry {
             let now = Instant::now();
             now.checked_sub(self.entry_time()).unwrap_or(now)
         });
-        let mut invocation = Invocation::at_stage(self.slot, self.call, Stage::Running, started_at);
+        let mut invocation =
+            Invocation::at_stage(self.engine, self.call, Stage::Running, started_at);
         invocation.is_awaited = true;
         invocation.started = self.started;
         invocation

@@ -2,15 +2,15 @@
 //!
 //! It holds only a weak reference to the engine and exits when the engine closes. If the engine moves to another worker, the task follows, so that two workers never contend for one engine.
 
+use super::instance::EngineInstance;
 use super::operations::Operations;
-use super::slot::Slot;
 use super::{Invocation, Stage};
 use crate::engine::call::Call;
 use crate::engine::failure::{Failure, Limit};
-use crate::engine::lasting::Lasting;
 use crate::engine::metrics::CALLBACK;
 use crate::engine::operation::{Outcome, StartedOperation};
 use crate::engine::pausable::Pausable;
+use crate::engine::resources::EngineResources;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,8 +30,8 @@ const SOCKET_CHECK_PERIOD: Duration = Duration::from_secs(1);
 const MAX_DRAIN_IN_WALLS: u32 = 10;
 
 struct EngineIoTask {
-    slot: Weak<Slot>,
-    lasting: Arc<Lasting>,
+    engine: Weak<EngineInstance>,
+    resources: Arc<EngineResources>,
     call: Arc<Call>,
     operations: Operations,
     started: Vec<StartedOperation>,
@@ -46,11 +46,11 @@ struct EngineIoTask {
 
 impl Invocation {
     /// Spawns a task that polls an engine-owned call's operations until the engine closes.
-    pub(super) fn spawn_io_task(slot: &Arc<Slot>, call: Arc<Call>) {
-        slot.lasting.add_call(call.clone());
+    pub(super) fn spawn_io_task(engine: &Arc<EngineInstance>, call: Arc<Call>) {
+        engine.resources.add_call(call.clone());
         let io_task = EngineIoTask {
-            slot: Arc::downgrade(slot),
-            lasting: slot.lasting.clone(),
+            engine: Arc::downgrade(engine),
+            resources: engine.resources.clone(),
             call,
             operations: Operations::default(),
             started: Vec::new(),
@@ -81,14 +81,18 @@ impl EngineIoTask {
                 self.poll_work(cx)
             });
             work.await;
-            let Some(slot) = self.slot.upgrade().filter(|_| !self.lasting.is_closed()) else {
+            let Some(engine) = self
+                .engine
+                .upgrade()
+                .filter(|_| !self.resources.is_closed())
+            else {
                 return;
             };
-            if let Some((runtime, worker)) = slot.affinity.migration_target(worker) {
+            if let Some((runtime, worker)) = engine.affinity.migration_target(worker) {
                 self.call.request_entry();
                 return self.spawn(&runtime, worker);
             }
-            if self.enter(slot).await.is_err() {
+            if self.enter(engine).await.is_err() {
                 return;
             }
             // A fast sender must not hold up the other tasks of the worker.
@@ -100,21 +104,21 @@ impl EngineIoTask {
     ///
     /// No hook waits longer than `wall` for a query, so a socket that is idle for that long is no longer needed. Heartbeats and reconnecting drivers defeat that check, so there is also an overall deadline.
     fn drain_if_retired(&mut self) {
-        let Some(slot) = self.slot.upgrade() else {
+        let Some(engine) = self.engine.upgrade() else {
             return;
         };
-        if !slot.is_retired() && !slot.affinity.is_outdated() {
+        if !engine.is_retired() && !engine.affinity.is_outdated() {
             return;
         }
         let module = &self.call.module;
-        self.lasting.close_idle_sockets(module.limits.wall);
+        self.resources.close_idle_sockets(module.limits.wall);
         let retired_at = *self.retired_at.get_or_insert_with(Instant::now);
         let max_drain = module.limits.wall.saturating_mul(MAX_DRAIN_IN_WALLS);
-        if retired_at.elapsed() < max_drain || self.lasting.socket_count() == 0 {
+        if retired_at.elapsed() < max_drain || self.resources.socket_count() == 0 {
             return;
         }
-        self.lasting.retire();
-        if self.lasting.close() {
+        self.resources.retire();
+        if self.resources.close() {
             let message = format!(
                 "a replaced engine is closed, because it still had open sockets after {max_drain:?}: raise `limits.wall` to give its responses more time"
             );
@@ -125,7 +129,7 @@ impl EngineIoTask {
     /// Ready when there is a reason to enter the engine, or when it has closed.
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.call.waker.register(cx.waker());
-        if self.lasting.is_closed() {
+        if self.resources.is_closed() {
             return Poll::Ready(());
         }
         self.call.take_inherited(&mut self.started);
@@ -138,10 +142,11 @@ impl EngineIoTask {
     }
 
     /// Runs one callback. Fails if the engine cannot be entered any more.
-    async fn enter(&mut self, slot: Arc<Slot>) -> Result<(), Failure> {
-        let is_idle = !slot.affinity.take_was_used() && slot.occupancy.awaited.load(Relaxed) == 0;
+    async fn enter(&mut self, engine: Arc<EngineInstance>) -> Result<(), Failure> {
+        let is_idle =
+            !engine.affinity.take_was_used() && engine.occupancy.awaited.load(Relaxed) == 0;
         let mut entry =
-            Invocation::at_stage(slot, self.call.clone(), Stage::Engine, self.idle_since);
+            Invocation::at_stage(engine, self.call.clone(), Stage::Engine, self.idle_since);
         entry.started = std::mem::take(&mut self.started);
         entry.ended = std::mem::take(&mut self.ended);
         let enter = |this: &mut Invocation| this.enter(|_, _, _| Ok(None::<()>));
@@ -153,9 +158,9 @@ impl EngineIoTask {
         self.started = std::mem::take(&mut entry.started);
         self.ended = std::mem::take(&mut entry.ended);
         self.count_idle_time(is_idle);
-        entry.slot.close_if_drained();
+        entry.engine.close_if_drained();
         // Keep running after an exceeded limit: it was already reported, and active requests still need the other sockets.
-        if let Err(failure @ Failure::Broken(_)) = result {
+        if let Err(failure @ Failure::Internal(_)) = result {
             self.call.report_failure(CALLBACK, &failure);
             return Err(failure);
         }
@@ -164,7 +169,7 @@ impl EngineIoTask {
 
     /// Retires the engine if it uses too much CPU time between requests.
     fn count_idle_time(&mut self, is_idle: bool) {
-        let spent = Duration::from_nanos(self.lasting.spent_nanos.swap(0, Relaxed));
+        let spent = Duration::from_nanos(self.resources.spent_nanos.swap(0, Relaxed));
         if !is_idle {
             self.spent_idle = Duration::ZERO;
             return;
@@ -174,7 +179,7 @@ impl EngineIoTask {
             self.spent_idle = Duration::ZERO;
         }
         self.spent_idle += spent;
-        if self.spent_idle > self.call.module.limits.cpu && self.lasting.retire() {
+        if self.spent_idle > self.call.module.limits.cpu && self.resources.retire() {
             self.call.exceed(Limit::Cpu);
         }
     }
@@ -186,8 +191,8 @@ impl Drop for EngineIoTask {
         self.call.close();
         // Drop unpolled operations too, because they may hold a reference to the call.
         self.call.take_inherited(&mut self.started);
-        if self.lasting.close() {
-            self.lasting.retire();
+        if self.resources.close() {
+            self.resources.retire();
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::engine::config_schema::ExportedSchema;
 use crate::engine::glue::Glue;
 use crate::engine::imports;
-use crate::engine::lasting::Lasting;
 use crate::engine::raw::{self, Memory};
+use crate::engine::resources::EngineResources;
 use crate::engine::vm::{HookFunctions, Vm, vm};
 use crate::{bridge, builtins};
 use rquickjs::module::Declared;
@@ -48,12 +48,12 @@ pub(super) fn load<'js>(
     code: &Arc<Code>,
     clock: &Arc<Clock>,
     memory: &Arc<Memory>,
-    lasting: &Arc<Lasting>,
+    resources: &Arc<EngineResources>,
 ) -> rquickjs::Result<()> {
     let data = Vm::new(
         clock.clone(),
         memory.clone(),
-        lasting.clone(),
+        resources.clone(),
         code.maps.clone(),
         code.top_level.clone(),
         code.isolated.clone(),
@@ -148,7 +148,7 @@ fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Resul
     if let Some(value) = promise.result::<Value>() {
         return value;
     }
-    let message = if vm.has_deferred() && vm.lasting.lifetimes.has_sockets() {
+    let message = if vm.has_deferred() && vm.resources.lifetimes.has_sockets() {
         "top-level await is not possible here, because connections and timers start with the first request: write `const ready = client.connect()`, and await `ready` in the handler"
     } else {
         "top-level await is not possible here: use await inside hooks"

@@ -12,11 +12,11 @@ mod affinity;
 mod background;
 mod fast_path;
 pub(super) mod group;
+pub(super) mod instance;
 mod io_task;
 mod loading;
 mod operations;
 mod queued;
-pub(super) mod slot;
 mod wall;
 
 use crate::bridge::response::as_response;
@@ -29,11 +29,11 @@ use crate::engine::vm::{Settled, Vm};
 use dgate_core::Exchange;
 use dgate_core::internal::exchange::Background;
 pub(super) use fast_path::FirstEntry;
+use instance::EngineInstance;
 pub(super) use loading::exported;
 use operations::Operations;
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};
-use slot::Slot;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::num::NonZeroU64;
@@ -71,7 +71,7 @@ type TakeResult<'a> =
 
 /// A running hook and its pending operations. Dropping it before [`Self::finish`] is treated as a client disconnect.
 pub(crate) struct Invocation {
-    slot: Arc<Slot>,
+    engine: Arc<EngineInstance>,
     call: Arc<Call>,
     /// Keeps the exchange alive if the call holds only a weak reference.
     _exchange: Option<Exchange>,
@@ -117,15 +117,20 @@ pub(crate) enum Start<T, C> {
 }
 
 impl Invocation {
-    pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>, started_at: Instant) -> Self {
-        FirstEntry::new(slot, call).into_invocation(Some(started_at))
+    pub(crate) fn new(engine: Arc<EngineInstance>, call: Arc<Call>, started_at: Instant) -> Self {
+        FirstEntry::new(engine, call).into_invocation(Some(started_at))
     }
 
     /// Creates an invocation that has no operations and is not awaited.
     #[inline]
-    fn at_stage(slot: Arc<Slot>, call: Arc<Call>, stage: Stage, started_at: Instant) -> Self {
+    fn at_stage(
+        engine: Arc<EngineInstance>,
+        call: Arc<Call>,
+        stage: Stage,
+        started_at: Instant,
+    ) -> Self {
         Self {
-            slot,
+            engine,
             _exchange: call.exchange_to_hold(),
             call,
             shadow_work: None,
@@ -143,10 +148,10 @@ impl Invocation {
     }
 
     /// Starts polling the operations of an engine-owned call.
-    fn continue_for_engine(slot: &Arc<Slot>, call: Arc<Call>) {
+    fn continue_for_engine(engine: &Arc<EngineInstance>, call: Arc<Call>) {
         match call.role {
-            Role::Engine => Self::spawn_io_task(slot, call),
-            _ => Self::new(slot.clone(), call, Instant::now()).finish(),
+            Role::Engine => Self::spawn_io_task(engine, call),
+            _ => Self::new(engine.clone(), call, Instant::now()).finish(),
         }
     }
 
@@ -191,7 +196,7 @@ impl Invocation {
         let mut convert = Some(convert);
         let mut converted = None;
         let entered = first_entry(
-            &self.slot,
+            &self.engine,
             &self.call,
             &mut self.started,
             &mut |ctx, vm| match begin.take() {
@@ -210,7 +215,7 @@ impl Invocation {
             (Ok(()), Some(converted), _) => Start::Ended(Ok(converted)),
             (Ok(()), None, Some(convert)) => Start::Pending(convert),
             (Ok(()), None, None) => {
-                Start::Ended(Err(Failure::Broken("the hook returned twice".to_owned())))
+                Start::Ended(Err(Failure::Internal("the hook returned twice".to_owned())))
             }
         }
     }
@@ -299,7 +304,7 @@ impl Invocation {
         &mut self,
         done: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, &Call) -> rquickjs::Result<Option<T>>,
     ) -> Result<Option<T>, Failure> {
-        let slot = &self.slot;
+        let engine = &self.engine;
         let call = &self.call;
         let ended = &mut self.ended;
         // Engine-owned callbacks run one at a time, because each has its own limits.
@@ -308,7 +313,7 @@ impl Invocation {
         } else {
             MAX_RESULTS_PER_ENTRY
         };
-        slot.enter(call, &mut self.started, |ctx, vm| {
+        engine.enter(call, &mut self.started, |ctx, vm| {
             if vm.has_orphans() {
                 vm.settle_orphans(ctx)?;
                 vm.run_jobs(ctx);
@@ -330,7 +335,7 @@ impl Invocation {
     /// Moves everything into a new invocation at this stage.
     fn take(&mut self, stage: Stage) -> Self {
         Self {
-            slot: self.slot.clone(),
+            engine: self.engine.clone(),
             call: self.call.clone(),
             _exchange: self.call.exchange_to_hold(),
             shadow_work: self.shadow_work.take(),
@@ -363,14 +368,14 @@ impl Invocation {
 
 /// Enters the engine and calls `begin`, followed by `end` if the result is available synchronously.
 fn first_entry(
-    slot: &Arc<Slot>,
+    engine: &Arc<EngineInstance>,
     call: &Arc<Call>,
     started: &mut Vec<StartedOperation>,
     begin: CallFunction<'_>,
     end: TakeResult<'_>,
 ) -> Result<(), Failure> {
     let id = call.id;
-    slot.enter_once(call, started, &mut |ctx, vm| {
+    engine.enter_once(call, started, &mut |ctx, vm| {
         let value = begin(ctx, vm)?;
         vm.run_jobs(ctx);
         if let Some(value) = settled_or_watch(vm, id, value)? {

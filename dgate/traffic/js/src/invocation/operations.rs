@@ -70,7 +70,7 @@ impl Operations {
 
 /// Sorts timers of 0 ms by the order in which they were set, because the runtime wakes the last one first.
 fn sort_immediate_timers(ended: &mut [(u64, Outcome)]) {
-    let is_immediate = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Turn);
+    let is_immediate = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Immediate);
     let mut ids: Vec<u64> = ended
         .iter_mut()
         .filter(is_immediate)

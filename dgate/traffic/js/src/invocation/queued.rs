@@ -31,13 +31,13 @@ impl Invocation {
         &mut self,
         entry: impl FnOnce(&mut Self) -> R + Send + 'static,
     ) -> Result<R, Failure> {
-        let permit = self.slot.queue.acquire().await;
+        let permit = self.engine.queue.acquire().await;
         self.with_permit(permit, entry).await
     }
 
     /// Whether the next entry has to go through [`Self::enter_queued`].
     pub(super) fn must_queue(&self) -> bool {
-        self.slot.queue.needs_permit() || self.has_large_results()
+        self.engine.queue.needs_permit() || self.has_large_results()
     }
 
     /// Whether the next entry should be offloaded because it processes a lot of data.
@@ -50,7 +50,7 @@ impl Invocation {
         permit: EnginePermit,
         entry: impl FnOnce(&mut Self) -> R + Send + 'static,
     ) -> Result<R, Failure> {
-        if !self.slot.queue.should_offload() && !self.has_large_results() {
+        if !self.engine.queue.should_offload() && !self.has_large_results() {
             return Ok(entry(self));
         }
         permit.mark_offloaded();
@@ -64,7 +64,7 @@ impl Invocation {
             let result = entry(&mut moved);
             (moved, result, permit)
         });
-        let (moved, result, _permit) = ended.await.map_err(|e| Failure::Broken(e.to_string()))?;
+        let (moved, result, _permit) = ended.await.map_err(|e| Failure::Internal(e.to_string()))?;
         *self = moved;
         Ok(result)
     }

@@ -46,9 +46,7 @@ impl Invocation {
         }
         let exchange = self.call.exchange();
         // A shadow request can be abandoned without reporting its end.
-        self.call.module.limits.is_default_wall
-            && exchange.reports_its_end()
-            && !exchange.is_shadow()
+        self.call.module.limits.is_default_wall && exchange.is_tracked() && !exchange.is_shadow()
     }
 
     /// Whether the invocation is waiting for I/O that has its own timeout and is still needed.

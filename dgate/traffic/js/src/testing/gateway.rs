@@ -7,7 +7,7 @@ use crate::engine::custom_metrics::{CustomSeries, Measurement};
 use crate::engine::env::{Binding, Env};
 use crate::engine::host_environment::{HostEnvironment, LogRecord, SocketRule};
 use crate::engine::memory_state::MemoryState;
-use crate::engine::meta::{is_allowed, permission_for};
+use crate::engine::module_info::{is_allowed, permission_for};
 use crate::engine::store::{
     DocumentPath, DocumentStore, MemorySecrets, Precondition, Query, RecordPage, SecretStore,
     StateFailure, StateRecord, StoreError,
@@ -179,7 +179,7 @@ impl HostEnvironment for TestEnvironment {
             return SocketRule::Permitted(entries);
         }
         let address = permission_for(host, port);
-        SocketRule::Refused(format!(
+        SocketRule::Denied(format!(
             "tests have no permission for sockets: add `--permit-net {address}` to `dgate module test`"
         ))
     }

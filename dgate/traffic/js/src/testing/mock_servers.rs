@@ -99,10 +99,10 @@ pub(super) async fn serve(
 ) -> Result<Response, String> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.map_err(|e| e.to_string())?.to_bytes();
-    let slot = file_context.slot.get().and_then(Weak::upgrade);
-    let slot = slot.ok_or("the test has ended")?;
+    let instance = file_context.instance.get().and_then(Weak::upgrade);
+    let instance = instance.ok_or("the test has ended")?;
     let call = file_context.call(TIMEOUT);
-    let mut invocation = Invocation::new(slot, call, tokio::time::Instant::now());
+    let mut invocation = Invocation::new(instance, call, tokio::time::Instant::now());
     let response = invocation
         .run(
             move |ctx, _| {
@@ -122,6 +122,6 @@ pub(super) async fn serve(
     response.map_err(|failure| match failure {
         Failure::Thrown(thrown) => thrown.message,
         Failure::Limit(limit) => format!("the handler exceeded the limit `{}`", limit.as_str()),
-        Failure::Broken(what) => what,
+        Failure::Internal(what) => what,
     })
 }

@@ -14,11 +14,11 @@ use crate::engine::env::Env;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::host_environment::LogRecord;
 use crate::engine::links::Links;
-use crate::engine::meta::{Limits, ModuleInfo, OwnNames, Permissions};
+use crate::engine::module_info::{Limits, ModuleInfo, OwnNames, Permissions};
 use crate::engine::services::Services;
-use crate::engine::trace::SourceMaps;
+use crate::engine::source_maps::SourceMaps;
 use crate::invocation::Invocation;
-use crate::invocation::slot::Slot;
+use crate::invocation::instance::EngineInstance;
 use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
 use dgate_model::resource::{Module, NetPermission, OnError};
@@ -68,7 +68,7 @@ pub type MakeGateway = Arc<dyn Fn(GatewayPlan) -> Result<BuiltGateway, String> +
 
 /// A loaded test file.
 pub struct TestFile {
-    slot: Arc<Slot>,
+    instance: Arc<EngineInstance>,
     file_context: Arc<FileContext>,
     test_list: TestList,
 }
@@ -143,12 +143,12 @@ impl TestFile {
         );
         let load_error =
             |failure: &Failure| TestLoadError::Failed(file_context.failed(failure, TIMEOUT));
-        let slot = Slot::new(&Arc::new(code)).map_err(|f| load_error(&f))?;
-        let slot = Arc::new(slot);
+        let instance = EngineInstance::new(&Arc::new(code)).map_err(|f| load_error(&f))?;
+        let instance = Arc::new(instance);
         // This cannot fail, because the cell is set only here.
-        let _ = file_context.slot.set(Arc::downgrade(&slot));
+        let _ = file_context.instance.set(Arc::downgrade(&instance));
         let call = file_context.call(TIMEOUT);
-        let mut invocation = Invocation::new(slot.clone(), call, tokio::time::Instant::now());
+        let mut invocation = Invocation::new(instance.clone(), call, tokio::time::Instant::now());
         let weak_context = Arc::downgrade(&file_context);
         let loaded = invocation.run(
             move |ctx, _| {
@@ -161,11 +161,11 @@ impl TestFile {
         drop(invocation);
         let test_list = match test_list {
             Some(json) => serde_json::from_str(&json)
-                .map_err(|e| load_error(&Failure::Broken(format!("the list of tests: {e}"))))?,
+                .map_err(|e| load_error(&Failure::Internal(format!("the list of tests: {e}"))))?,
             None => TestList::default(),
         };
         Ok(Self {
-            slot,
+            instance,
             file_context,
             test_list,
         })
@@ -193,7 +193,8 @@ impl TestFile {
         // The JavaScript runner enforces the timeout for the test and its setup and teardown hooks. These limits stop code that the runner cannot interrupt.
         let wall = timeout * 3 + Duration::from_secs(1);
         let call = self.file_context.call_with_limits(timeout, wall);
-        let mut invocation = Invocation::new(self.slot.clone(), call, tokio::time::Instant::now());
+        let mut invocation =
+            Invocation::new(self.instance.clone(), call, tokio::time::Instant::now());
         let result = invocation
             .run(move |ctx, _| runner::run(ctx, index), |_, _, _| Ok(()))
             .await;
@@ -216,7 +217,7 @@ struct FileContext {
     make: MakeGateway,
     secrets: Vec<(String, String)>,
     permit_net: Vec<NetPermission>,
-    slot: OnceLock<Weak<Slot>>,
+    instance: OnceLock<Weak<EngineInstance>>,
     fixtures: Mutex<Fixtures>,
     /// The time that gateways have taken to load their modules. It does not count against the timeout of a test.
     loading_time: Mutex<Duration>,
@@ -282,7 +283,7 @@ impl FileContext {
                 make,
                 secrets,
                 permit_net,
-                slot: OnceLock::new(),
+                instance: OnceLock::new(),
                 fixtures: Mutex::default(),
                 loading_time: Mutex::default(),
                 log,
@@ -318,7 +319,7 @@ impl FileContext {
             cache: Cache::new(),
             maps: self.maps.clone(),
             metrics: Arc::default(),
-            failures: ModuleInfo::rate_of_failures(),
+            failures: ModuleInfo::failure_rate_limit(),
             warnings: Arc::default(),
             read_secrets: Arc::default(),
             own_names: OwnNames::default(),
@@ -335,7 +336,7 @@ impl FileContext {
                 format!("Timeout: it took longer than {limit:?}")
             }
             Failure::Limit(limit) => format!("the test exceeded the limit `{}`", limit.as_str()),
-            Failure::Broken(what) => format!("bug in the test runner: {what}"),
+            Failure::Internal(what) => format!("bug in the test runner: {what}"),
         };
         TestFailure {
             message,

@@ -3,7 +3,7 @@
 use super::gateway::Gateway;
 use super::runner::{self, file_context};
 use super::{FileContext, mock_servers};
-use crate::bridge::operation::Answer;
+use crate::bridge::operation::FetchResponse;
 use crate::bridge::request::Request;
 use crate::builtins::state_request::{StateRequest, to_outcome};
 use crate::engine::operation::{OperationError, Outcome};
@@ -131,7 +131,7 @@ fn fetch<'js>(
         match loaded {
             Ok(serve) => {
                 let response = serve(http_request, ip).await;
-                Outcome::Object(Box::new(Answer {
+                Outcome::Object(Box::new(FetchResponse {
                     response,
                     url: url.into(),
                     redirected: false,

@@ -4,10 +4,10 @@
 
 use super::{call_handler, compiled, exchange, module, text};
 use crate::JsModule;
+use crate::bridge::body_buffer::{BodyBackup, BodySource};
 use crate::bridge::context::Context as JsContext;
 use crate::bridge::incoming::{Incoming, RequestHead};
 use crate::bridge::response::Response as JsResponse;
-use crate::bridge::tape::{BodyBackup, BodySource};
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::failure::{Failure, Limit};
 use crate::invocation::Invocation;
@@ -81,7 +81,7 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
         https: false,
     };
     let request = Incoming::new(head, body());
-    let response = JsResponse::given(http::StatusCode::OK, headers(), body());
+    let response = JsResponse::original(http::StatusCode::OK, headers(), body());
     let response = Class::instance(ctx.clone(), response)?;
     let context = JsContext::new(call, Some(request), Some(response));
     let roots = Object::new(ctx.clone())?;
@@ -113,8 +113,8 @@ async fn natives_and_classes_accept_random_calls() {
     let mut max_counts = (0, 0, 0);
     rounds(7, async |seed| {
         let call = Call::new(module.0.meta.clone(), ExchangeRef::Strong(exchange()));
-        let slot = module.0.group.first_slot().wait().await.unwrap();
-        let mut invocation = Invocation::new(slot, call.clone(), tokio::time::Instant::now());
+        let instance = module.0.group.first_engine().wait().await.unwrap();
+        let mut invocation = Invocation::new(instance, call.clone(), tokio::time::Instant::now());
         let finished_call = call.clone();
         let ended = invocation
             .run(
@@ -134,7 +134,7 @@ async fn natives_and_classes_accept_random_calls() {
             }
             Err(Failure::Limit(_)) => failed += 1,
             Err(Failure::Thrown(thrown)) => panic!("seed {seed}: {thrown:?}"),
-            Err(Failure::Broken(what)) => panic!("seed {seed}: {what}"),
+            Err(Failure::Internal(what)) => panic!("seed {seed}: {what}"),
         }
         // Simulate an exceeded limit, so that `waitUntil` work does not overlap with the next invocation.
         let _ = finished_call.exceeded.set(Limit::Wall);

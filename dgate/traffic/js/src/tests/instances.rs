@@ -12,23 +12,23 @@ const HELLO: &str = "export const requestHandler = () => 'fine';";
 async fn idle_instances_are_shared_and_surplus_ones_are_freed() {
     let module = compiled(&module(HELLO));
     let group = &module.0.group;
-    let slot = async |thread| group.slot_of_thread(thread).wait().await.unwrap();
-    let one = slot(0).await;
-    let two = slot(1).await;
+    let instance = async |thread| group.engine_for_thread(thread).wait().await.unwrap();
+    let one = instance(0).await;
+    let two = instance(1).await;
     assert!(!Arc::ptr_eq(&one, &two));
     group.sweep(Duration::from_secs(10));
-    assert_eq!(group.slots(), 2);
+    assert_eq!(group.engine_count(), 2);
     // The thread that creates an instance briefly holds a reference to it.
     while Arc::strong_count(&one) + Arc::strong_count(&two) > 4 {
         tokio::task::yield_now().await;
     }
     drop((one, two));
     for thread in [2, 3, 0] {
-        slot(thread).await;
+        instance(thread).await;
     }
-    assert!(group.slots() <= 2);
+    assert!(group.engine_count() <= 2);
     group.sweep(Duration::from_secs(10));
-    assert_eq!(group.slots(), 1);
+    assert_eq!(group.engine_count(), 1);
 }
 
 #[tokio::test]
@@ -38,30 +38,30 @@ async fn a_request_keeps_its_instance_between_hooks() {
     )));
     let group = &module.0.group;
     let request = exchange();
-    let first = Arc::downgrade(&group.slot_for(Some(&request)).wait().await.unwrap());
-    let _other = group.slot_of_thread(0).wait().await.unwrap();
+    let first = Arc::downgrade(&group.engine_for(Some(&request)).wait().await.unwrap());
+    let _other = group.engine_for_thread(0).wait().await.unwrap();
     group.sweep(Duration::from_secs(3600));
-    let second = group.slot_for(Some(&request)).wait().await.unwrap();
+    let second = group.engine_for(Some(&request)).wait().await.unwrap();
     assert_eq!(first.as_ptr(), Arc::as_ptr(&second));
 }
 
 #[tokio::test]
 async fn with_many_modules_only_used_ones_have_an_instance() {
     let _many: Vec<_> = (0..32)
-        .map(|_| compiled(&module(HELLO)).0.group.new_slot())
+        .map(|_| compiled(&module(HELLO)).0.group.new_engine())
         .collect();
     let engine = Engine::new();
     let module = &module(HELLO);
     let source = |revision| [Source { module, revision }];
     let old = engine.compile("default", &source(1), None).unwrap();
     let used = old.get("test").unwrap();
-    assert_eq!(used.0.group.slots(), 0);
+    assert_eq!(used.0.group.engine_count(), 0);
     assert_eq!(call_handler(&used).await.unwrap(), "fine");
     let new = engine.compile("default", &source(2), Some(&old)).unwrap();
     let changed = new.get("test").unwrap();
-    assert_eq!(changed.0.group.slots(), 1);
+    assert_eq!(changed.0.group.engine_count(), 1);
     changed.0.group.sweep(Duration::from_secs(60));
-    assert_eq!(changed.0.group.slots(), 0);
+    assert_eq!(changed.0.group.engine_count(), 0);
     assert_eq!(call_handler(&changed).await.unwrap(), "fine");
 }
 

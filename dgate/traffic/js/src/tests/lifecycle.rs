@@ -3,7 +3,7 @@
 use super::fuzz::{env_number, panics};
 use super::{call_handler, compiled, exchange, module, text};
 use crate::JsModule;
-use crate::invocation::slot::Slot;
+use crate::invocation::instance::EngineInstance;
 use dgate_core::hook::Hooks;
 use dgate_core::{Body, ErrorKind, Request};
 use http_body_util::BodyExt;
@@ -64,14 +64,14 @@ async fn arguments_may_use_the_called_object() {
 }
 
 /// Waits until the module's engine instance is idle, and returns it.
-async fn idle(module: &JsModule) -> Arc<Slot> {
-    let slot = module.0.group.first_slot().wait().await.unwrap();
+async fn idle(module: &JsModule) -> Arc<EngineInstance> {
+    let instance = module.0.group.first_engine().wait().await.unwrap();
     let begun = Instant::now();
-    while !slot.occupancy.is_empty() {
+    while !instance.occupancy.is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(10), "still running");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    slot
+    instance
 }
 
 #[tokio::test]
@@ -106,14 +106,14 @@ async fn unfinished_operations_continue_only_while_another_hook_may_wait() {
         return 'b';
     };";
     let module = compiled(&module(source));
-    let slot = module.0.group.first_slot().wait().await.unwrap();
+    let instance = module.0.group.first_engine().wait().await.unwrap();
     let send = async |n: usize| {
         let request = Request::new(Body::from("x".repeat(n)));
         text(module.request_handler(&exchange(), request).await).await
     };
     for n in [2, 3, 4] {
         assert_eq!(send(n).await.unwrap(), "b");
-        assert_eq!(slot.occupancy.background_count(), 0, "{n}");
+        assert_eq!(instance.occupancy.background_count(), 0, "{n}");
     }
     {
         let mut waiting = std::pin::pin!(send(1));
@@ -121,7 +121,7 @@ async fn unfinished_operations_continue_only_while_another_hook_may_wait() {
         assert!(waiting.as_mut().poll(&mut now).is_pending());
         for (n, left) in [(2, 0), (3, 1), (4, 2), (2, 2)] {
             assert_eq!(send(n).await.unwrap(), "b");
-            assert_eq!(slot.occupancy.background_count(), left, "{n}");
+            assert_eq!(instance.occupancy.background_count(), left, "{n}");
         }
     }
     idle(&module).await;
@@ -233,8 +233,8 @@ async fn aborted_invocations_do_not_disturb_others() {
     let completed = completed.load(Relaxed);
     let cancelled = cancelled.load(Relaxed);
     eprintln!("{completed} completed, {cancelled} cancelled");
-    let slot = idle(&module).await;
-    assert!(slot.memory() < 8 << 20, "{} bytes", slot.memory());
+    let instance = idle(&module).await;
+    assert!(instance.memory() < 8 << 20, "{} bytes", instance.memory());
 }
 
 /// Measures only the engine's allocations, excluding unused space in their pages.

@@ -58,9 +58,9 @@ async fn waiting_for_a_core_is_not_cpu_time() {
     module.limits.cpu = Some(Time::from_millis(200));
     let module = compiled(&module);
     let call = Call::new(module.0.meta.clone(), ExchangeRef::Strong(exchange()));
-    let slot = module.0.group.first_slot().wait().await.unwrap();
+    let instance = module.0.group.first_engine().wait().await.unwrap();
     for entry in 0..5 {
-        let entered = slot.enter(&call, &mut Vec::new(), |ctx, _| {
+        let entered = instance.enter(&call, &mut Vec::new(), |ctx, _| {
             std::thread::sleep(Duration::from_millis(100));
             // Long enough that the engine checks the time.
             ctx.eval::<(), _>("for (let i = 0; i < 30000; i++);")

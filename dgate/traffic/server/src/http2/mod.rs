@@ -31,7 +31,7 @@ use dgate_core::exchange::Link;
 use dgate_core::grpc::is_grpc;
 use dgate_core::internal::buffer::with_read_limit;
 use dgate_core::internal::exchange::EarlyHints;
-use dgate_core::internal::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
+use dgate_core::internal::frames::{MAX_RESET_STREAMS, RESET_STREAM_DURATION, TolerantStream};
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, EXPECT};
@@ -114,8 +114,8 @@ where
             .initial_connection_window_size(WINDOW_SIZES[0].connection)
             .max_header_list_size(u32::try_from(max_head).unwrap_or(u32::MAX))
             .max_send_buffer_size(SEND_BUFFER)
-            .reset_stream_duration(RESET_MEMORY)
-            .max_concurrent_reset_streams(RESET_STREAMS)
+            .reset_stream_duration(RESET_STREAM_DURATION)
+            .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             .max_pending_accept_reset_streams(max_pending_resets)
             .max_local_error_reset_streams(Some(MAX_LOCAL_RESETS));
         if max_head <= HEAD_WITH_LARGE_FRAMES {

@@ -9,7 +9,7 @@ use crate::CompiledRoute;
 use crate::destination::Destination;
 use crate::route_index::{Protection, RewriteQuery};
 use crate::table::Table;
-use dgate_js::{Detour, JsModule};
+use dgate_js::{AssetAlias, JsModule};
 use dgate_model::problem::Warning;
 use dgate_model::resource::Key;
 use http::Method;
@@ -20,11 +20,11 @@ pub(super) fn find_route_bypass(
     public: &RouteVersion<'_>,
     protected: &RouteVersion<'_>,
     overlap: &Overlap,
-) -> Option<(Probe, Detour)> {
+) -> Option<(Probe, AssetAlias)> {
     let table = public.version.table;
-    let is_protected = |probe: &Probe, detour: &Detour| {
+    let is_protected = |probe: &Probe, alias: &AssetAlias| {
         let direct = Probe {
-            path: detour.target.clone(),
+            path: alias.target.clone(),
             ..probe.clone()
         };
         let owner = direct.route_in(table, Some(protected.route));
@@ -35,12 +35,12 @@ pub(super) fn find_route_bypass(
     let shared = destinations.filter(|own| others.iter().any(|other| own.overlaps(other)));
     for module in shared.filter_map(Destination::assets) {
         let prefixes = protected.paths().iter().map(|path| path.literal_prefix());
-        for detour in prefixes.flat_map(|prefix| module.asset_detours(prefix)) {
-            let probe = find_get(overlap, &detour, |probe| {
-                public.admits(probe) && is_protected(probe, &detour)
+        for alias in prefixes.flat_map(|prefix| module.asset_detours(prefix)) {
+            let probe = find_get(overlap, &alias, |probe| {
+                public.admits(probe) && is_protected(probe, &alias)
             });
             if let Some(probe) = probe {
-                return Some((probe, detour));
+                return Some((probe, alias));
             }
         }
     }
@@ -51,9 +51,9 @@ pub(super) fn find_route_bypass(
 pub(super) fn find_handler_bypass(
     route: &RouteVersion<'_>,
     module: &Destination,
-) -> Option<(Probe, Detour)> {
-    let detours = module.assets()?.asset_detours_around_handler();
-    if detours.is_empty()
+) -> Option<(Probe, AssetAlias)> {
+    let aliases = module.assets()?.asset_detours_around_handler();
+    if aliases.is_empty()
         || !route.is_public_ignoring(&[
             module.name().to_owned(),
             format!("module/{}", module.name()),
@@ -62,25 +62,25 @@ pub(super) fn find_handler_bypass(
         return None;
     }
     let overlap = route.overlap(route);
-    detours.into_iter().find_map(|detour| {
-        let probe = find_get(&overlap, &detour, |probe| route.admits(probe))?;
-        Some((probe, detour))
+    aliases.into_iter().find_map(|alias| {
+        let probe = find_get(&overlap, &alias, |probe| route.admits(probe))?;
+        Some((probe, alias))
     })
 }
 
 /// Returns whether `path` is an alias for an HTML file, and therefore does not name a directory.
 pub(super) fn is_page(module: &Destination, path: &str) -> bool {
-    let is_alias = |detour: &Detour| detour.rule.is_none() && detour.path == path;
-    let detours = module.assets().map(|module| module.asset_detours(path));
-    !path.ends_with('/') && detours.iter().flatten().any(is_alias)
+    let is_alias = |alias: &AssetAlias| alias.rule.is_none() && alias.path == path;
+    let aliases = module.assets().map(|module| module.asset_detours(path));
+    !path.ends_with('/') && aliases.iter().flatten().any(is_alias)
 }
 
 fn find_get(
     overlap: &Overlap,
-    detour: &Detour,
+    alias: &AssetAlias,
     is_wanted: impl Fn(&Probe) -> bool,
 ) -> Option<Probe> {
-    let paths = std::slice::from_ref(&detour.path);
+    let paths = std::slice::from_ref(&alias.path);
     overlap.find(paths, |probe| {
         probe.method == Method::GET && is_wanted(probe)
     })
@@ -91,7 +91,7 @@ pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Ve
     if !module.has_asset_rewrites() {
         return Vec::new();
     }
-    let detours = module.asset_detours("");
+    let aliases = module.asset_detours("");
     let mut warnings = BTreeMap::new();
     for (host, port) in hosts_and_ports(table, &key.name) {
         let route_at = |path: &str| {
@@ -106,7 +106,7 @@ pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Ve
                 .route_in(table, None)
                 .filter(|route| route.spec().is_some())
         };
-        for Detour { rule, path, target } in &detours {
+        for AssetAlias { rule, path, target } in &aliases {
             if let Some(rule) = rule
                 && let Some(owner) = route_at(target)
                 && let Some(entry) = route_at(path).filter(|route| uses_module(route, &key.name))

@@ -21,7 +21,7 @@ use super::version::{NamespaceVersion, Probe};
 use crate::destination::Destination;
 use crate::route_index::{Protection, RewriteQuery};
 use crate::router::{Audience, Pattern};
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl AuthBypass {
         );
         let remedy = self.remedy + &to.require_auth_advice();
         findings.add(Finding {
-            code: Opening::SIDE_DOOR,
+            code: AccessFinding::AUTH_BYPASS,
             ..public.exposure_finding(bypassed.to_owned(), Some(&self.probe), problem, &remedy)
         });
     }
@@ -511,23 +511,23 @@ impl RoutePair<'_, '_> {
 
     #[cfg(feature = "js")]
     fn by_assets(&self) -> Option<AuthBypass> {
-        let (probe, detour) =
+        let (probe, alias) =
             assets::find_route_bypass(self.public, self.protected, self.overlap())?;
         let name = self.protected.name();
-        let (cause, remedy) = match &detour.rule {
+        let (cause, remedy) = match &alias.rule {
             Some(rule) => (
                 format!(
                     "because the rule `{rule}` of `_redirects` serves `{}` of the protected route `{name}` there",
-                    detour.target
+                    alias.target
                 ),
                 "use status 302, or give both routes the same authentication".to_owned(),
             ),
             None => (
                 format!(
                     "because that is the address of `{}`, which route `{name}` protects",
-                    detour.target
+                    alias.target
                 ),
-                format!("add `{}` to the paths of route `{name}`", detour.path),
+                format!("add `{}` to the paths of route `{name}`", alias.path),
             ),
         };
         Some(AuthBypass {
@@ -546,8 +546,8 @@ impl RoutePair<'_, '_> {
 /// Finds a request for which a public route directly serves an asset that `run_worker_first` reserves for the module.
 #[cfg(feature = "js")]
 fn find_module_bypass(route: &RouteVersion<'_>, module: &Destination) -> Option<AuthBypass> {
-    let (probe, detour) = assets::find_handler_bypass(route, module)?;
-    let how = match &detour.rule {
+    let (probe, alias) = assets::find_handler_bypass(route, module)?;
+    let how = match &alias.rule {
         Some(rule) => format!("the rule `{rule}` of `_redirects` serves"),
         None => "that is the address of".to_owned(),
     };
@@ -555,9 +555,9 @@ fn find_module_bypass(route: &RouteVersion<'_>, module: &Destination) -> Option<
         probe,
         cause: format!(
             "because {how} `{}`, for which the module's code must run first",
-            detour.target
+            alias.target
         ),
-        remedy: format!("add `{}` to `run_worker_first`", detour.path),
+        remedy: format!("add `{}` to `run_worker_first`", alias.path),
     })
 }
 

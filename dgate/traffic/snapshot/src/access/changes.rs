@@ -3,7 +3,7 @@
 //! Only the affected routes and their neighbours in the router are examined. A route is affected if it was recompiled, if the domain for one of its hosts changed, or if its access level depends on a changed domain or consumer.
 
 use super::bypasses;
-use super::findings::{Findings, Openings, is_suppressed, relative_name};
+use super::findings::{ExposureFindings, Findings, is_suppressed, relative_name};
 use super::hosts;
 use super::paths::{self, common_examples};
 use super::require_auth;
@@ -36,7 +36,7 @@ impl Snapshot {
     // Public only for `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
     #[doc(alias = "exposures_since")]
-    pub fn openings_since(&self, old: &Self) -> Openings {
+    pub fn openings_since(&self, old: &Self) -> ExposureFindings {
         let moved = ChangedHost::all(old, self);
         let changes = self.changes_since(old, &moved);
         let mut findings = Findings::default();

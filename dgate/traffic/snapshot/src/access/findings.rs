@@ -1,6 +1,6 @@
 //! Collects the access audit's findings: one warning for each pair of a public route or stream and the protection that it bypasses, unless an `opens:` tag suppresses the warning.
 
-use dgate_model::problem::{Opening, Warning};
+use dgate_model::problem::{AccessFinding, Warning};
 use dgate_model::resource::{Key, Kind};
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ const STREAM_SOURCES: [&str; 3] = ["TCPRoute", "TLSRoute", "Ingress"];
 
 /// The result of an access audit.
 #[derive(Default)]
-pub struct Openings {
+pub struct ExposureFindings {
     /// The findings, sorted by resource key.
-    pub all: Vec<Opening>,
+    pub all: Vec<AccessFinding>,
     /// `false` if the audit stopped at the maximum number of findings.
     pub is_complete: bool,
     /// Warnings without a confirmed bypass: a route that was not analyzed, or that cannot satisfy `require_auth`.
@@ -41,7 +41,7 @@ pub(super) struct Finding<'a> {
 
 #[derive(Default)]
 pub(super) struct Findings {
-    by_pair: BTreeMap<(Key, String), Opening>,
+    by_pair: BTreeMap<(Key, String), AccessFinding>,
     notes: Vec<Warning>,
 }
 
@@ -70,7 +70,7 @@ impl Findings {
                 key.kind, key.name
             ),
         };
-        let opening = Opening {
+        let opening = AccessFinding {
             warning: Warning {
                 key: key.clone(),
                 detail,
@@ -103,8 +103,8 @@ impl Findings {
         self.by_pair.len() >= MAX_FINDINGS
     }
 
-    pub(super) fn finish(self) -> Openings {
-        Openings {
+    pub(super) fn finish(self) -> ExposureFindings {
+        ExposureFindings {
             is_complete: !self.is_full(),
             all: self.by_pair.into_values().collect(),
             notes: self.notes,

@@ -40,7 +40,7 @@ mod version;
 
 #[cfg(feature = "js")]
 pub(crate) use assets::weaker_rewrites;
-pub use findings::Openings;
+pub use findings::ExposureFindings;
 pub(crate) use hosts::NamespaceHosts;
 pub(crate) use samples::ParsedPatterns;
 
@@ -53,7 +53,7 @@ impl Snapshot {
     // Public only for `dgate-admin`, `dgate-control` and `dgate-program`.
     #[doc(hidden)]
     #[doc(alias = "auth_bypasses")]
-    pub fn side_doors(&self) -> &Openings {
+    pub fn side_doors(&self) -> &ExposureFindings {
         self.bypasses.get_or_init(|| {
             let mut findings = Findings::default();
             for version in self.all_versions() {

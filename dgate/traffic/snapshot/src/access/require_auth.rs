@@ -8,7 +8,7 @@ use super::version::{NamespaceVersion, Probe};
 use crate::Snapshot;
 use crate::destination::{Address, Destination};
 use dgate_core::Upstream;
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -74,7 +74,7 @@ fn report_alias(
     );
     let remedy = format!("set `require_auth` on service `{}` too", alias.name());
     findings.add(Finding {
-        code: Opening::SIDE_DOOR,
+        code: AccessFinding::AUTH_BYPASS,
         ..route.exposure_finding(bypassed, Some(&probe), problem, &remedy)
     });
 }

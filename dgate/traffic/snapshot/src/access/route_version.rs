@@ -12,7 +12,7 @@ use crate::domain::DomainPattern;
 use crate::order::{AccessLevel, Check};
 use crate::route_index::WHOLE_PATH;
 use crate::router::Pattern;
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::{self, Key, Kind, Route};
 use dgate_pattern::host::Kind as HostKind;
 use dgate_pattern::path_regex::has_regex;
@@ -298,7 +298,7 @@ impl<'a> RouteVersion<'a> {
         Finding {
             key: self.key(),
             tags: &self.spec.tags,
-            code: Opening::OPENED,
+            code: AccessFinding::OPENED,
             bypassed,
             method: probe.map(|probe| probe.method.to_string()),
             url: probe.map(|probe| self.version.url_of(probe)),

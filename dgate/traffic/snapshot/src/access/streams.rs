@@ -7,7 +7,7 @@ use crate::Snapshot;
 use crate::destination::{Address, Destination};
 use crate::order::AccessLevel;
 use crate::streams::Stream;
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::{Key, Kind};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -147,7 +147,7 @@ fn report(
     findings.add(Finding {
         key: key_of(stream),
         tags: &stream.spec.tags,
-        code: Opening::SIDE_DOOR,
+        code: AccessFinding::AUTH_BYPASS,
         bypassed,
         method: None,
         problem: format!(
@@ -174,7 +174,7 @@ pub(super) fn find_newly_public(old: &Snapshot, new: &Snapshot, findings: &mut F
         findings.add(Finding {
             key: key_of(stream),
             tags: &stream.spec.tags,
-            code: Opening::OPENED,
+            code: AccessFinding::OPENED,
             bypassed: stream.name.to_string(),
             method: None,
             problem: format!(

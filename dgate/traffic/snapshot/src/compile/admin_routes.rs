@@ -15,7 +15,7 @@ const STATUS_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 pub struct AdminRoute {
     pub service: Key,
     /// Whether one of the route's modules may authenticate clients, or the stream sets `clients`.
-    pub may_have_login: bool,
+    pub may_authenticate: bool,
     pub warning: Warning,
 }
 
@@ -49,7 +49,7 @@ impl Snapshot {
 impl AdminRoute {
     /// Returns whether `other` is a version of the same route that is no more exposed than this one.
     pub fn covers(&self, other: &Self) -> bool {
-        self.warning.key == other.warning.key && (other.may_have_login || !self.may_have_login)
+        self.warning.key == other.warning.key && (other.may_authenticate || !self.may_authenticate)
     }
 }
 
@@ -91,7 +91,7 @@ impl Artifacts {
             let key = Key::new(Kind::Stream, &*stream.namespace, &*stream.name);
             Some(AdminRoute {
                 service: service.stored.spec.key(),
-                may_have_login: !stream.clients.is_empty(),
+                may_authenticate: !stream.clients.is_empty(),
                 warning: Warning { key, detail },
             })
         })
@@ -118,9 +118,9 @@ impl Artifacts {
             return None;
         }
         let mut destinations = artifact.route.destinations.iter();
-        let may_have_login =
+        let may_authenticate =
             checks.iter().any(Check::is_module) || destinations.any(Destination::has_assets);
-        let audience = if may_have_login {
+        let audience = if may_authenticate {
             "everybody who passes its modules"
         } else {
             "everybody"
@@ -133,7 +133,7 @@ impl Artifacts {
         let key = artifact.stored.spec.key();
         Some(AdminRoute {
             service,
-            may_have_login,
+            may_authenticate,
             warning: Warning { key, detail },
         })
     }

@@ -14,7 +14,7 @@ use super::{Artifacts, Compilation, CompiledRoute, Compiler, Matching, Warning};
 use dgate_core::HookSet;
 use dgate_core::exchange::{CacheScope, RouteInfo};
 use dgate_core::internal::pipeline::{DeferredHandler, WarnOnce};
-use dgate_core::internal::placeholder::Reads;
+use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::pipeline::Answer;
@@ -354,7 +354,7 @@ impl Compilation<'_> {
         );
         let mut outer = self.outer_layers(owners);
         if compares_credentials {
-            outer.reads = Reads::Headers;
+            outer.reads = RequestParts::Headers;
         }
         let pipeline = outer.around(with_plugins);
         let wants_consumers = order.authenticates() || entries().any(|entry| entry.consumers());

@@ -9,7 +9,7 @@ use crate::on_request::on_request;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::pipeline::{FoundService, ServiceFinder};
-use dgate_core::internal::placeholder::Reads;
+use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::{Pipeline, Upstream};
 use dgate_js::JsModule;
 use dgate_model::problem::Problem;
@@ -117,6 +117,6 @@ impl CallableServices {
             req.extensions_mut().insert(choice.clone());
         });
         // `require_auth` compares credentials with the headers that the job sent.
-        Ok(enter.layer(Reads::Headers.around(stack)))
+        Ok(enter.layer(RequestParts::Headers.around(stack)))
     }
 }

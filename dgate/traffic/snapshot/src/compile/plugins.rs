@@ -165,7 +165,11 @@ fn has_global_secret(declared: &Declarations) -> bool {
     texts.extend(declared.paths.iter().map(|(path, _)| path));
     texts.extend(declared.notices.iter().map(|notice| &notice.detail));
     let role = &declared.role;
-    texts.extend(role.warning_behind_login.iter().map(|(_, detail)| detail));
+    texts.extend(
+        role.warning_if_authenticated
+            .iter()
+            .map(|(_, detail)| detail),
+    );
     let inputs = role.inputs.iter().map(|input| &input.fact);
     for fact in inputs.chain(role.outputs.iter().map(|output| &output.fact)) {
         if let Fact::Header(name) | Fact::Query(name) = fact {

@@ -17,7 +17,7 @@ use super::services::UpstreamLease;
 use super::{Compilation, secrets};
 use dgate_core::exchange::RouteInfo;
 use dgate_core::hook::Handlers;
-use dgate_core::internal::placeholder::Reads;
+use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::plugin::{Behavior, Plugged, Setup};
 use dgate_core::{Hooks, Pipeline, Upstream};
@@ -601,7 +601,7 @@ impl Compilation<'_> {
         let mut outer = self.outer_layers(inputs.plugin_owners().map(|owner| owner.spec.key()));
         outer.add_upstream_path(upstream_path.as_ref());
         if compares_credentials {
-            outer.reads = Reads::Headers;
+            outer.reads = RequestParts::Headers;
         }
         outer.ping = ping_layer(spec, &reachable);
         let pipeline = outer.around(with_plugins);

@@ -309,7 +309,7 @@ impl UnauthenticatedClient {
         if let Some(rule) = &role.address_rule
             && passes(&barrier)
         {
-            barrier = Some(if rule.keeps_strangers_out {
+            barrier = Some(if rule.is_effective_allowlist {
                 Barrier::IpAllowlist
             } else {
                 Barrier::None

@@ -153,7 +153,7 @@ impl PluginOrder {
             let mut from_moved = listed.iter().skip_while(|member| member.listing != listing);
             let wrapper = from_moved
                 .next()
-                .and_then(|member| member.role.login_watch.clone());
+                .and_then(|member| member.role.auth_observer.clone());
             let later_auth_plugins = from_moved.filter(|member| member.auth.is_some());
             let earlier_position = |auth: &ChainMember<'_>| {
                 let mut earlier = members

@@ -93,7 +93,7 @@ pub(crate) fn find_plugin_problems(
         problems.extend(inputs.find_map(|input| input_without_provider(running, member, input)));
         let mut inputs = member.role.inputs.iter();
         problems.extend(inputs.find_map(|input| usage_without_provider(running, member, input)));
-        if let Some((pointer, detail)) = &member.role.warning_behind_login
+        if let Some((pointer, detail)) = &member.role.warning_if_authenticated
             && running.iter().any(ChainMember::requires_credential)
         {
             problems.push(PluginProblem {
@@ -188,7 +188,7 @@ fn hidden_input(
         .rfind(|other| other.hides(fact) || other.effect_on(fact).is_some())?;
     if !last.hides(fact)
         || !last.requires_credential()
-        || input.dependence == Dependence::ReadsShown
+        || input.dependence == Dependence::ReadsEvenIfHidden
     {
         return None;
     }

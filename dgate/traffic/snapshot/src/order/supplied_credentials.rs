@@ -12,7 +12,7 @@ use crate::on_request::on_request;
 use dgate_core::authenticate::{claims_identity, shown, shown_target};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::SuppliedCredential;
-use dgate_core::internal::placeholder::read_sent_head;
+use dgate_core::internal::placeholder::read_original_head;
 use dgate_core::plugin::{Behavior, Effect, Fact, LoginWatch, Recognition};
 use dgate_core::{Exchange, Request, cookie, query};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
@@ -107,7 +107,7 @@ pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginPro
     let verifies_every_request = |member: &ChainMember<'_>| {
         let rule = member.role.address_rule.as_ref();
         member.requires_credential() && !has_unknown_credential(member)
-            || rule.is_some_and(|rule| rule.keeps_strangers_out)
+            || rule.is_some_and(|rule| rule.is_effective_allowlist)
     };
     if members.iter().any(verifies_every_request) {
         return Vec::new();
@@ -188,7 +188,7 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
         .is_some_and(|auth| !auth.withholds_other_headers)
         && has_unknown_credential(member);
     let before = on_request(move |ctx, req| {
-        let sent = read_sent_head(ctx, sent_values).unwrap_or_default();
+        let sent = read_original_head(ctx, sent_values).unwrap_or_default();
         let is_own = |value: &str| {
             // The request ID and the client's address describe the request, and cannot be a default credential.
             sent.contains(value)

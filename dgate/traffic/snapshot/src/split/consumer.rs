@@ -13,7 +13,7 @@ use dgate_core::internal::ExchangeInternals;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::pipeline::Answer;
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, Request, Response};
-use dgate_model::figures::Version;
+use dgate_model::rollout_stats::Version;
 use dgate_pattern::path;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::stopwatch::Stopwatch;
 use dgate_core::exchange::CacheScope;
-use dgate_model::figures::{Event, Figures, MissSample, RouteKey, Status, Version};
+use dgate_model::rollout_stats::{Event, MissSample, RolloutStats, RouteKey, Status, Version};
 use http::HeaderValue;
 use parking_lot::Mutex;
 use slab::Slab;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 pub struct Counters {
     shards: Box<[Padded]>,
     /// The total drained from the shards. Workers never lock it.
-    sum: Mutex<Figures>,
+    sum: Mutex<RolloutStats>,
     created: Instant,
 }
 
@@ -25,7 +25,7 @@ struct Padded(Mutex<Shard>);
 
 #[derive(Default)]
 struct Shard {
-    stats: Figures,
+    stats: RolloutStats,
     waiting: Slab<Arc<CountedRequest>>,
     /// The live routes' caches. These are not drained.
     live_caches: BTreeMap<RouteKey, Weak<CacheScope>>,
@@ -165,10 +165,10 @@ impl Counters {
     }
 
     /// Drains the shards into the total. Returns the statistics for in-flight requests and the live version's recent cache misses.
-    pub fn collect(&self) -> Figures {
+    pub fn collect(&self) -> RolloutStats {
         let mut sum = self.sum.lock();
-        let mut done = Figures::default();
-        let mut in_flight = Figures::default();
+        let mut done = RolloutStats::default();
+        let mut in_flight = RolloutStats::default();
         in_flight.live_misses = self.live_misses();
         for shard in &self.shards {
             let mut shard = shard.0.lock();
@@ -188,7 +188,7 @@ impl Counters {
     }
 
     /// Returns the statistics for completed and in-flight requests.
-    pub fn read(&self) -> Figures {
+    pub fn read(&self) -> RolloutStats {
         let in_flight = self.collect();
         let mut all = self.sum.lock().clone();
         all.add(&in_flight);

@@ -2,14 +2,14 @@
 
 use dgate_core::grpc::is_grpc;
 use dgate_core::{Body, Response};
-use dgate_model::figures::{Fault, Status};
+use dgate_model::rollout_stats::{Fault, Status};
 use http::HeaderMap;
 use http_body::Body as _;
 use http_body_util::BodyExt;
 
 /// Returns the status and fault class if the headers or trailers report a failure.
 pub(super) fn failure(headers: &HeaderMap) -> Option<(Status, Fault)> {
-    Fault::of_grpc(headers).map(|(code, fault)| (Status::Grpc(code), fault))
+    Fault::from_grpc_status(headers).map(|(code, fault)| (Status::Grpc(code), fault))
 }
 
 /// Returns whether this is a gRPC response whose trailers have not arrived yet.

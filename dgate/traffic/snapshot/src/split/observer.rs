@@ -8,7 +8,7 @@ use dgate_core::internal::ExchangeInternals;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::shadow::Outcome;
 use dgate_core::{ErrorKind, Exchange, Request, Response};
-use dgate_model::figures::{ClientPoint, Event, Fault, RouteKey, Status, Version};
+use dgate_model::rollout_stats::{ClientPoint, Event, Fault, RouteKey, Status, Version};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

@@ -2,7 +2,7 @@
 
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
-use dgate_model::figures::{Fault, RouteKey};
+use dgate_model::rollout_stats::{Fault, RouteKey};
 use http::StatusCode;
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -12,10 +12,10 @@ use std::collections::VecDeque;
 use tracing::Level;
 
 /// A callback that resolves a stack trace to a source excerpt.
-pub type SourceLines = Box<dyn Fn(&str) -> Option<SourcePlace> + Send + Sync>;
+pub type SourceLines = Box<dyn Fn(&str) -> Option<SourceExcerpt> + Send + Sync>;
 
 /// A source location and the surrounding code.
-pub struct SourcePlace {
+pub struct SourceExcerpt {
     /// The file, line and column, such as `shop.ts:2:9`.
     pub position: String,
     /// The surrounding lines, formatted for a terminal.

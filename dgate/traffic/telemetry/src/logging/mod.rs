@@ -18,7 +18,7 @@ mod queue;
 mod record;
 
 use crate::ring::{LogLayer, LogRing};
-pub use brief::{SourceLines, SourcePlace};
+pub use brief::{SourceExcerpt, SourceLines};
 use dgate_core::layer::trace::access::divert;
 use dgate_core::layer::trace::policy;
 use dgate_model::StartError;

@@ -2,7 +2,7 @@
 
 use super::lenient;
 use super::settings::SettingChange;
-use dgate_model::problem::{Opening, Warning};
+use dgate_model::problem::{AccessFinding, Warning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -108,8 +108,8 @@ impl From<&Warning> for ChangeWarning {
     }
 }
 
-impl From<&Opening> for ChangeWarning {
-    fn from(opening: &Opening) -> Self {
+impl From<&AccessFinding> for ChangeWarning {
+    fn from(opening: &AccessFinding) -> Self {
         Self {
             code: Some(opening.code.to_owned()),
             around: Some(opening.around.clone()),

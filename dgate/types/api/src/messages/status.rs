@@ -1,7 +1,7 @@
 //! The response of `GET /api/v1/status`. States are strings, so that the CLI can print values added by later releases.
 
 use super::figures::{Shortened, WindowFigures};
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +106,7 @@ impl StatusProblem {
     pub fn is_advisory(&self) -> bool {
         matches!(
             self.code.as_deref(),
-            Some(Opening::SIDE_DOOR | Self::OPEN_ADMIN)
+            Some(AccessFinding::AUTH_BYPASS | Self::OPEN_ADMIN)
         )
     }
 }

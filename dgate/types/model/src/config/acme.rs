@@ -155,7 +155,7 @@ impl AcmeConfig {
     }
 
     /// Returns whether `url` is a known staging directory, whose certificates clients do not trust.
-    pub fn is_trial(url: &str) -> bool {
+    pub fn is_staging(url: &str) -> bool {
         url == DIRECTORIES[1].1
     }
 

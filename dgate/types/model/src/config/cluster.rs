@@ -124,8 +124,8 @@ impl ClusterConfig {
     /// A warning about a `node.id` that has no effect.
     // Internal API, used by `dgate-program`.
     #[doc(hidden)]
-    pub fn caution(&self, id: u64) -> Option<super::cautions::ConfigWarning> {
-        (self.expect.is_some() && id != 1).then_some(super::cautions::ConfigWarning {
+    pub fn warning(&self, id: u64) -> Option<super::warnings::ConfigWarning> {
+        (self.expect.is_some() && id != 1).then_some(super::warnings::ConfigWarning {
             pointer: "/node/id",
             detail: "`node.id` has no effect with `cluster.expect`, because the id is in the storage: remove it",
         })

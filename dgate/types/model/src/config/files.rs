@@ -182,7 +182,7 @@ pub fn read_source(path: &Path) -> io::Result<String> {
 /// Converts a position within a string value to a position in its file. `start` is where the value begins.
 ///
 /// This only works for strings without escapes: YAML block scalars, TOML multi-line strings, and single-line strings.
-pub fn place_in(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
+pub fn position_in_file(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let file_lines: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
     let (anchor, text) = value
@@ -259,7 +259,7 @@ mod tests {
         ] {
             let tree = parse(file, format).unwrap();
             let node = tree.at("/a/source").unwrap();
-            let placed = place_in(
+            let placed = position_in_file(
                 file,
                 node.span,
                 node.as_str().unwrap(),

@@ -3,10 +3,10 @@
 use crate::input::Node;
 
 /// The error message for a legacy configuration file.
-pub const OLD_FILE: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
+pub const LEGACY_FILE_ERROR: &str = "this file is for DGate 1 or 2: `dgate import FILE > NEW_FILE` translates it; files for this version have `version: 1`";
 
 /// Returns whether a parsed file is for DGate 1 or 2. Version 2 did not require a `version` field.
-pub fn is_old(tree: &Node) -> bool {
+pub fn is_legacy_config(tree: &Node) -> bool {
     let fields = ["/log_level", "/proxy/init_resources", "/proxy/port"];
     match tree.get("version") {
         Some(version) => version.as_str() == Some("v1"),
@@ -15,7 +15,7 @@ pub fn is_old(tree: &Node) -> bool {
 }
 
 /// Returns a warning if the working directory contains a file that DGate 1 or 2 would load.
-pub fn unread_old_file() -> Option<String> {
+pub fn legacy_file_warning() -> Option<String> {
     let names =
         ["yaml", "yml", "json", "toml"].map(|extension| format!("config.dgate.{extension}"));
     let name = names

@@ -18,7 +18,6 @@ mod acme;
 mod admin;
 mod assets;
 mod backups;
-mod cautions;
 mod checks;
 mod cluster;
 mod counters;
@@ -46,6 +45,7 @@ mod redact;
 pub mod schema;
 pub mod settings;
 mod telemetry;
+mod warnings;
 mod write_yaml;
 
 pub use crate::input::address::{
@@ -74,13 +74,13 @@ pub use dns_hook::{DnsHook, DnsProvider, DnsProviderConfig};
 pub use environment::Environment;
 pub use environment::escape_variables;
 pub use files::Files;
-pub use files::{place_in, read_source};
+pub use files::{position_in_file, read_source};
 pub use grants::{AdminGrant, AdminRole};
-pub use legacy::{OLD_FILE, is_old, unread_old_file};
+pub use legacy::{LEGACY_FILE_ERROR, is_legacy_config, legacy_file_warning};
 pub use load::KeyFileError;
 pub use load::load_environment;
 pub use load::load_with_defaults;
-pub use load::{BUNDLE_FILE, bytes_of, has_default_name, resolve, tree_of};
+pub use load::{BUNDLE_FILE, has_default_name, parse_file, read_file, resolve};
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,
 };
@@ -211,7 +211,7 @@ impl Config {
     /// Converts substituted variables to the numbers and booleans that plugin schemas expect, in both global plugins and `resources`.
     // Internal API, used by `dgate-program`.
     #[doc(hidden)]
-    pub fn type_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
+    pub fn coerce_plugin_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
         let variables = &self.variables;
         if variables.in_plugins.is_empty() {
             return;
@@ -246,7 +246,7 @@ impl Config {
     /// Logs the warnings from loading the file `source`, such as unrecognized variable syntax.
     // Internal API, used by `dgate-program`.
     #[doc(hidden)]
-    pub fn warn_of_variables(&self, source: Option<&Path>) {
+    pub fn log_variable_warnings(&self, source: Option<&Path>) {
         let name = source.map(|path| path.display().to_string());
         for warning in reportable(&self.variables.warnings) {
             tracing::warn!(

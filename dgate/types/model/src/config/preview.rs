@@ -1,7 +1,7 @@
 //! Reads individual settings on a best-effort basis, even if the configuration is invalid or its secrets are unavailable. `dgate healthcheck` uses this to find the Admin API's address, and `dgate serve` to choose the log format for a fatal error.
 
 use super::environment::Environment;
-use super::load::{ConfigError, bytes_of, find, tree_of};
+use super::load::{ConfigError, find, parse_file, read_file};
 use super::{LogFormat, misspelt, overrides};
 use crate::input::{Node, Value, text};
 use std::path::Path;
@@ -45,9 +45,9 @@ impl Preview {
         if is_pipe {
             return Ok(());
         }
-        let bytes = bytes_of(path)?;
+        let bytes = read_file(path)?;
         self.text = text::decode(&bytes).ok().map(Into::into);
-        self.tree = tree_of(path, &bytes)?;
+        self.tree = parse_file(path, &bytes)?;
         Ok(())
     }
 

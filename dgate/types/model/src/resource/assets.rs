@@ -242,7 +242,7 @@ impl Assets {
     }
 
     /// Removes the contents that the stored version already contains, so an update need not carry them.
-    pub fn leave_out_contents(&mut self, stored: &Self) {
+    pub fn omit_stored_contents(&mut self, stored: &Self) {
         self.contents
             .0
             .retain(|hash, _| stored.contents.get(hash).is_none());

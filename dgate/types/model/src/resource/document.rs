@@ -57,7 +57,7 @@ impl Document {
     }
 
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
-        id_problem(&self.id)
+        document_id_error(&self.id)
             .map(|detail| field_error(node, prefix, "id", detail))
             .into_iter()
             .collect()
@@ -71,7 +71,7 @@ fn utc<'de, D: Deserializer<'de>>(input: D) -> Result<Option<OffsetDateTime>, D:
 }
 
 /// Returns an error message if `id` is not a valid document ID.
-pub fn id_problem(id: &str) -> Option<String> {
+pub fn document_id_error(id: &str) -> Option<String> {
     if !(1..=MAX_ID).contains(&id.len()) {
         let length = id.len();
         return Some(format!("must have 1 to {MAX_ID} bytes, found {length}"));

@@ -155,19 +155,19 @@ impl Identity {
     }
 
     /// Records the ownership of a resource or document.
-    pub fn set_holder(&mut self, key: &Key, holder: Ownership) {
-        if holder == Ownership::Nobody {
+    pub fn set_ownership(&mut self, key: &Key, ownership: Ownership) {
+        if ownership == Ownership::Nobody {
             return;
         }
         let owners = match key.kind {
             Kind::Document => &mut self.documents,
             _ => &mut self.resources,
         };
-        owners.insert(key.to_string(), holder);
+        owners.insert(key.to_string(), ownership);
     }
 
     /// Returns the recorded ownership of a resource or document.
-    pub fn holder(&self, key: &Key) -> Option<&Ownership> {
+    pub fn ownership(&self, key: &Key) -> Option<&Ownership> {
         let owners = match key.kind {
             Kind::Document => &self.documents,
             _ => &self.resources,
@@ -179,9 +179,9 @@ impl Identity {
     ///
     /// The gateway's own configuration file is authoritative, so file ownership from a backup only applies to unowned resources.
     pub fn restored_ownership(&self, key: &Key, present: &Ownership) -> Option<Ownership> {
-        let holder = self.holder(key)?;
-        let wins = matches!(holder, Ownership::Pipeline(_)) || *present == Ownership::Nobody;
-        (wins && holder != present).then(|| holder.clone())
+        let ownership = self.ownership(key)?;
+        let wins = matches!(ownership, Ownership::Pipeline(_)) || *present == Ownership::Nobody;
+        (wins && ownership != present).then(|| ownership.clone())
     }
 
     /// Serializes a backup up to its first document. The caller appends the documents and `]}`.

@@ -48,7 +48,7 @@ pub use check::{method, protocol};
 pub use collection::{Collection, Visibility};
 pub use consumer::Consumer;
 pub use cron::Cron;
-pub use document::id_problem;
+pub use document::document_id_error;
 pub use document::{Document, MAX_ID};
 pub use domain::{Domain, Mtls};
 pub use env::Env;

@@ -12,7 +12,7 @@ pub struct PluginFile<'c> {
 }
 
 /// Returns the paths in the configuration of the named plugin.
-pub fn named_by<'c>(plugin: &str, config: &'c Json) -> Vec<PluginFile<'c>> {
+pub fn referenced_by<'c>(plugin: &str, config: &'c Json) -> Vec<PluginFile<'c>> {
     let (field, values): (_, Vec<&Json>) = match plugin {
         "files" => ("`root` of plugin `files`", vec![&config["root"]]),
         "basic-auth" => (

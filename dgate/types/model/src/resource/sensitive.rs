@@ -75,7 +75,7 @@ impl Spec {
     }
 
     /// Removes a consumer's `credentials` or a secret's `data`, so that the stored value is kept.
-    pub fn leave_out_credentials(&mut self) {
+    pub fn omit_credentials(&mut self) {
         match self {
             Self::Consumer(consumer) => consumer.credentials = None,
             Self::Secret(secret) => secret.data = None,
@@ -84,7 +84,7 @@ impl Spec {
     }
 
     /// Copies a consumer's `credentials` or a secret's `data` from another version.
-    pub fn take_credentials(&mut self, from: &Self) {
+    pub fn copy_credentials(&mut self, from: &Self) {
         match (self, from) {
             (Self::Consumer(to), Self::Consumer(from)) => {
                 to.keep_credentials(from);

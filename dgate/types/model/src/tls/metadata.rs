@@ -4,7 +4,7 @@ use time::OffsetDateTime;
 
 /// A certificate's issuer, serial number and validity period.
 #[derive(Clone, Debug)]
-pub struct CertificateFacts {
+pub struct CertificateInfo {
     pub issuer: String,
     /// The serial number as colon-separated hex.
     pub serial: String,
@@ -12,7 +12,7 @@ pub struct CertificateFacts {
     pub not_after: OffsetDateTime,
 }
 
-impl CertificateFacts {
+impl CertificateInfo {
     /// Parses a DER certificate chain, which expires with its earliest-expiring certificate. Roots are ignored, because clients use their own copies.
     pub fn from_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
         let (leaf, rest) = chain.split_first()?;

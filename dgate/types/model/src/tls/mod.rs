@@ -6,7 +6,7 @@ mod metadata;
 mod served;
 
 #[cfg(feature = "tls")]
-pub use metadata::CertificateFacts;
+pub use metadata::CertificateInfo;
 #[cfg(feature = "tls")]
 pub use served::{FixedCertificate, Handshake, PROVIDER, Served, TlsError, server_config};
 

@@ -1,7 +1,7 @@
 //! Loads server certificates and builds their rustls configurations. Every handshake configuration is created here, so all use the same settings.
 
 use super::ClientAuth;
-use super::metadata::CertificateFacts;
+use super::metadata::CertificateInfo;
 use dgate_core::pem;
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
@@ -43,7 +43,7 @@ pub struct Served {
     pub config: Arc<ServerConfig>,
     // Internal API, used by `dgate-acme` and other DGate crates.
     #[doc(hidden)]
-    pub facts: Option<Arc<CertificateFacts>>,
+    pub facts: Option<Arc<CertificateInfo>>,
 }
 
 impl Served {
@@ -70,7 +70,7 @@ impl Served {
                 TlsError::Certificate(format!("the first certificate is not valid: {e}"))
             })?;
         }
-        let facts = CertificateFacts::from_chain(&chain).map(Arc::new);
+        let facts = CertificateInfo::from_chain(&chain).map(Arc::new);
         let cert = CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| {
             TlsError::Key(match error {
                 rustls::Error::InconsistentKeys(_) => {
@@ -92,7 +92,7 @@ impl Served {
     pub fn is_current(&self) -> bool {
         self.facts
             .as_deref()
-            .is_none_or(CertificateFacts::is_current)
+            .is_none_or(CertificateInfo::is_current)
     }
 
     /// Returns whether the certificate is valid for a hostname. `*` matches one label (RFC 9525 §6.3).

@@ -317,7 +317,7 @@ async fn preflights_websockets_and_grpc_are_not_exempt_but_health_checks_are() {
             "content-type: application/grpc\r\nte: trailers\r\ncontent-length: 0",
         ),
     ] {
-        let reply = ask(
+        let reply = send_raw(
             fixture.gateway.addr(),
             format!("{method} /a/b HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n"),
         )
@@ -344,7 +344,7 @@ async fn preflights_websockets_and_grpc_are_not_exempt_but_health_checks_are() {
 #[tokio::test]
 async fn the_cache_does_not_serve_around_it() {
     let fixture = AccessFixture::new();
-    let upstream = RawUpstream::answering(
+    let upstream = RawUpstream::with_response(
         "HTTP/1.1 200 OK\r\ncache-control: public, max-age=600\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok",
     );
     let mut bundle = fixture.requiring(

@@ -41,8 +41,8 @@ fn check_joined(
     joined
         .variables
         .convert_plugin_values(&mut joined.bundle, &schema_of);
-    joined.stand_in_for_absent();
-    joined.stand_in_for_masks(plugins);
+    joined.stub_absent_secrets();
+    joined.stub_masked_secrets(plugins);
     let errors = apply(&gateway, &joined);
     if !errors.is_empty() {
         let problems = errors.iter().map(|error| joined.problem(error));

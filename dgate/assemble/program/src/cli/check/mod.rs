@@ -10,12 +10,12 @@ use dgate_cli::commands::ReportFormat;
 use dgate_gateway::Gateway;
 use dgate_model::StartError;
 use dgate_model::config::joined::{
-    BundleReader, has_bundle, has_resources, has_settings, key_of, with_folders,
+    BundleReader, expand_folders, has_bundle, has_resources, has_settings, key_of,
 };
 use dgate_model::config::{
     self, AdminAuth, AdminConfig, Diagnostic, Environment, Node, Span, Value,
 };
-use dgate_model::problem::Opening;
+use dgate_model::problem::AccessFinding;
 use dgate_model::resource::{Key, Kind};
 use dgate_store::seal::is_backup;
 #[cfg(feature = "js")]
@@ -185,13 +185,13 @@ fn read_together<'e>(
     environment: &'e Environment,
     report: &mut Report,
 ) -> Result<JoinedFiles<'e>, StartError> {
-    let overlays = with_folders(overlays, &[])?;
+    let overlays = expand_folders(overlays, &[])?;
     let mut bundles = BundleReader::new(environment);
     let mut configured = None;
     for file in &overlays {
         bundles.overlay(file, &read_file(file)?);
     }
-    for file in with_folders(named, &overlays)? {
+    for file in expand_folders(named, &overlays)? {
         let bytes = read_file(&file)?;
         if named.contains(&file) && has_settings(&file, &bytes) {
             let declares_resources = has_resources(&file, &bytes);
@@ -274,7 +274,7 @@ fn check_alone(builder: &Builder, file: &Path, environment: &Environment, report
 
 /// Reads a file, rejecting encrypted backups. Call this only once per file, because the file may be a pipe.
 fn read_file(file: &Path) -> Result<Vec<u8>, StartError> {
-    let bytes = config::bytes_of(file)?;
+    let bytes = config::read_file(file)?;
     if is_backup(&bytes) {
         let reason = "an encrypted backup: `dgate diff -f FILE` decrypts it and shows its changes";
         return Err(StartError::Io {
@@ -291,12 +291,12 @@ fn check_config(
     bytes: &[u8],
     environment: &Environment,
 ) -> Result<Findings, StartError> {
-    let tree = config::tree_of(file, bytes)?;
+    let tree = config::parse_file(file, bytes)?;
     let mut loaded = config::check(file, tree.clone(), environment)?;
     let plugins = builder.all_plugins();
     loaded
         .config
-        .type_variables(loaded.resources.as_mut(), &plugins);
+        .coerce_plugin_variables(loaded.resources.as_mut(), &plugins);
     let mut warnings = settings_warnings(&mut loaded, &tree);
     if let dgate_model::config::Limit::Of(address) = loaded.config.admin.listen {
         let config = loaded.config.admin.clone();
@@ -348,7 +348,7 @@ fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic
         .iter()
         .map(|item| warning(&item.pointer, &item.detail))
         .collect();
-    let config_warnings = loaded.config.cautions();
+    let config_warnings = loaded.config.warnings();
     warnings.extend(
         config_warnings
             .iter()
@@ -408,7 +408,10 @@ fn auth_bypasses(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
     let audit = snapshot.side_doors();
     let pointers = pointers(file);
     let mut diagnostics = Vec::new();
-    let bypasses = audit.all.iter().map(|Opening { warning, .. }| warning);
+    let bypasses = audit
+        .all
+        .iter()
+        .map(|AccessFinding { warning, .. }| warning);
     for warning in bypasses.chain(&audit.notes) {
         let text = format!("warning: {}: {}", warning.key, warning.detail);
         diagnostics.push(match pointers.get(&warning.key) {

@@ -24,7 +24,7 @@ use dgate_model::StartError;
 use dgate_model::config::{ConfigError, Limit, ListenAddr, Loaded};
 use dgate_model::resource::{Key, Kind, Spec, State};
 use dgate_server::{Inherited, Server};
-use dgate_telemetry::logging::{self, SourceLines, SourcePlace};
+use dgate_telemetry::logging::{self, SourceExcerpt, SourceLines};
 use dgate_telemetry::ring::LogRing;
 use folder::Folder;
 use std::path::PathBuf;
@@ -66,7 +66,7 @@ pub(super) struct Dev {
 fn source_lines(source_files: Arc<ArcSwap<SourceFiles>>) -> SourceLines {
     Box::new(move |trace| {
         let (position, lines) = source_files.load().locate(trace)?;
-        Some(SourcePlace { position, lines })
+        Some(SourceExcerpt { position, lines })
     })
 }
 

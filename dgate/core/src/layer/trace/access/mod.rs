@@ -249,7 +249,7 @@ impl AccessRecord {
 
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
-        let refusal = ctx.noted_refusal();
+        let refusal = ctx.denial_detail();
         let failed =
             || outcome.error.is_some() || outcome.status.as_u16() >= 400 || refusal.is_some();
         if !policy::should_log(failed) && !ctx.has_debug_token() {

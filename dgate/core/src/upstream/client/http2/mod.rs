@@ -16,7 +16,7 @@ use super::connect::{Stream, with_connect_timeout};
 use super::stage::{OpeningStage, StageCell};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
-use crate::frames::{RESET_MEMORY, RESET_STREAMS, TolerantStream};
+use crate::frames::{MAX_RESET_STREAMS, RESET_STREAM_DURATION, TolerantStream};
 use crate::upstream::config::MAX_HEAD;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
@@ -365,8 +365,8 @@ impl Connection {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size((max_head.max(MAX_HEAD) * HEAD_TOLERANCE) as u32)
             .max_send_buffer_size(SEND_BUFFER)
-            .reset_stream_duration(RESET_MEMORY)
-            .max_concurrent_reset_streams(RESET_STREAMS)
+            .reset_stream_duration(RESET_STREAM_DURATION)
+            .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             .max_local_error_reset_streams(Some(MAX_BROKEN_STREAMS))
             // Start at 0 so that a nonzero limit signals that `SETTINGS` has arrived.
             .initial_max_send_streams(0)

@@ -2,7 +2,7 @@
 //!
 //! An upstream never extends the flow control window of a refused stream, so at most the initial window is sent: 64 KiB for most servers and 1 MiB for some. The refusal arrives within a round trip, so a large buffer is needed only briefly.
 
-use crate::body::{Body, size_with};
+use crate::body::{Body, size_hint_with_prefix};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use std::collections::VecDeque;
@@ -107,6 +107,6 @@ impl http_body::Body for ReplayedBody {
     fn size_hint(&self) -> SizeHint {
         let sent = self.sent.iter().map(|data| data.len() as u64).sum();
         let rest = self.rest.as_ref().map(Body::size_hint);
-        size_with(sent, rest.unwrap_or(SizeHint::with_exact(0)))
+        size_hint_with_prefix(sent, rest.unwrap_or(SizeHint::with_exact(0)))
     }
 }

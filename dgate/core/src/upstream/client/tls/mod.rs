@@ -47,7 +47,7 @@ impl SocketTlsConnector {
         _: crate::wire::batch::BatchedStream,
         _: super::dial_types::SocketTls,
         _: crate::upstream::config::TlsFields,
-    ) -> Result<super::dial_types::Secured, super::dial_types::DialError> {
+    ) -> Result<super::dial_types::TlsConnection, super::dial_types::DialError> {
         let reason =
             "TLS requires the `tls` feature of dgate-core, which is disabled in this build";
         Err(super::dial_types::DialError::InvalidTls(reason.to_owned()))

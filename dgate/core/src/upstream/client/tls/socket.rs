@@ -2,7 +2,7 @@
 //!
 //! Certificate errors are reported to the caller even with `skip_verify`. Session resumption is disabled so that the server presents its certificate on every connection.
 
-use super::super::dial_types::{CertificateFault, DialError, Secured, SocketTls};
+use super::super::dial_types::{CertificateFault, DialError, SocketTls, TlsConnection};
 use super::failure::TlsErrorExplainer;
 use super::handshake::{build_with_verifier, roots};
 use super::stream::SecureStream;
@@ -31,7 +31,7 @@ impl SocketTlsConnector {
         tcp: BatchedStream,
         tls: SocketTls,
         fields: TlsFields,
-    ) -> Result<Secured, DialError> {
+    ) -> Result<TlsConnection, DialError> {
         let settings = &tls.config;
         let explainer = TlsErrorExplainer::new(settings, fields);
         let name = settings.server_name.as_deref().unwrap_or_default();
@@ -78,7 +78,7 @@ impl SocketTlsConnector {
         let chain = certificates.iter().map(|der| der.to_vec()).collect();
         let is_tls13 = session.protocol_version() == Some(ProtocolVersion::TLSv1_3);
         let protocol = session.alpn_protocol().map(<[u8]>::to_vec);
-        Ok(Secured {
+        Ok(TlsConnection {
             stream: Box::new(SecureStream::new(stream, explainer)),
             chain,
             fault,

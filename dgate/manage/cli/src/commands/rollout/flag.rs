@@ -20,7 +20,7 @@ use dgate_api::endpoints::ABORT_ROLLOUT;
 use dgate_api::merge_patch::merge;
 use dgate_api::messages::{Change, Rollout};
 use dgate_model::resource::Kind;
-use dgate_model::resource::rollout::has_versions;
+use dgate_model::resource::rollout::supports_rollout;
 
 /// `--rollout`, with the settings of the rollout.
 #[derive(clap::Args)]
@@ -56,7 +56,7 @@ impl RolloutFlag {
             self.settings.require_none(operation)?;
             return Ok(None);
         }
-        if !has_versions(kind) {
+        if !supports_rollout(kind) {
             let cause = format!(
                 "a rollout changes routes, services and modules, and a {kind} cannot have two versions at the same time"
             );

@@ -205,7 +205,7 @@ async fn basicauth_forwards_credentials_and_sets_the_user_header() {
 #[tokio::test]
 async fn forwardauth_runs_before_proxying() {
     let mut fixture = Fixture::new();
-    let auth = dgate_tests::upstream::RawUpstream::answering(
+    let auth = dgate_tests::upstream::RawUpstream::with_response(
         "HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
     let options = format!(

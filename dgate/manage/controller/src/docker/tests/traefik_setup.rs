@@ -2,7 +2,7 @@
 
 use super::Fixture;
 use crate::docker::traefik::{EntryPoints, Files};
-use dgate_tests::process::Reserved;
+use dgate_tests::process::ReservedPort;
 use serde_json::json;
 use std::fs;
 
@@ -12,8 +12,8 @@ const ROUTER: &str = "routers.web.rule=Host(`app.test`)\nrouters.web";
 
 #[tokio::test]
 async fn the_listener_selects_the_router_and_http_redirects_to_https() {
-    let ports = [Reserved::any(), Reserved::any()];
-    let [public, internal] = ports.each_ref().map(Reserved::addr);
+    let ports = [ReservedPort::any(), ReservedPort::any()];
+    let [public, internal] = ports.each_ref().map(ReservedPort::addr);
     let mut fixture =
         Fixture::with_proxy(json!({"tls": {"listen": [public, internal], "self_signed": true}}));
     let gateway_status = fixture.applier.admin.gateway_status().await.unwrap();
@@ -55,7 +55,7 @@ async fn the_listener_selects_the_router_and_http_redirects_to_https() {
 
 #[tokio::test]
 async fn the_redirect_of_the_entry_point_comes_before_its_routers() {
-    let port = Reserved::any();
+    let port = ReservedPort::any();
     let mut fixture =
         Fixture::with_proxy(json!({"tls": {"listen": [port.addr()], "self_signed": true}}));
     let gateway_status = fixture.applier.admin.gateway_status().await.unwrap();

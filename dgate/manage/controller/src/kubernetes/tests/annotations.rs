@@ -280,7 +280,7 @@ async fn two_ingresses_give_one_user_different_passwords() {
 #[tokio::test]
 async fn the_sign_in_redirect_uses_the_request_host_and_includes_cors_headers() {
     let mut fixture = Fixture::new().await;
-    let auth = RawUpstream::answering(
+    let auth = RawUpstream::with_response(
         "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
     let annotations = format!(

@@ -113,7 +113,7 @@ async fn a_full_resync_restores_a_manually_deleted_route() {
     let done = fixture
         .gateway
         .process
-        .place()
+        .dir()
         .run(&["delete", "route", name, "--admin", &admin]);
     assert_eq!(done.code, Some(0), "{done:?}");
     fixture.expect(&[("/", "404")]).await;

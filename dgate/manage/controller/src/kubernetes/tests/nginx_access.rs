@@ -42,7 +42,7 @@ async fn satisfy_any_accepts_an_allowed_ip_or_either_authentication_method() {
     let mut fixture = Fixture::new().await;
     fixture.secret("users", &[("auth", FIRST_LINE)]);
     let accepting = TestUpstream::echo();
-    let rejecting = RawUpstream::answering(
+    let rejecting = RawUpstream::with_response(
         "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
     for (more, without_password) in [
@@ -102,7 +102,7 @@ async fn only_the_listed_networks_are_exempt_from_a_limit() {
 #[tokio::test]
 async fn the_authentication_service_gets_the_method_and_the_headers_of_a_snippet() {
     let mut fixture = Fixture::new().await;
-    let service = RawUpstream::answering(
+    let service = RawUpstream::with_response(
         "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     );
     let annotations = format!(

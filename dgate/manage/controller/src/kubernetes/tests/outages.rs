@@ -4,7 +4,7 @@ use super::fixture::{Fixture, key};
 use crate::apply::Applier;
 use crate::kubernetes::objects::ApiObject;
 use crate::kubernetes::translate::Translator;
-use dgate_tests::client::ask;
+use dgate_tests::client::send_raw;
 
 const USERS: &str = "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=";
 const PROTECTED: &str = "{auth-type: basic, auth-secret: users}";
@@ -25,7 +25,7 @@ fn restart_controller(fixture: &mut Fixture) {
 
 async fn count(fixture: &Fixture, kind: &str) -> usize {
     let request = format!("GET /api/v1/{kind} HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    let page = ask(fixture.gateway.process.admin_addr(), request)
+    let page = send_raw(fixture.gateway.process.admin_addr(), request)
         .await
         .json();
     page["items"].as_array().unwrap().len()

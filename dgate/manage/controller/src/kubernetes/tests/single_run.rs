@@ -139,7 +139,7 @@ async fn honors_retry_after() {
 
 #[tokio::test]
 async fn connects_through_the_proxy_in_the_kubeconfig() {
-    let proxy = RawUpstream::answering("HTTP/1.1 403 Forbidden\r\n\r\n");
+    let proxy = RawUpstream::with_response("HTTP/1.1 403 Forbidden\r\n\r\n");
     let cluster = json!({"server": "http://api.test:6443", "proxy-url": proxy.addr().to_string()});
     assert!(print_with(cluster).await.is_err());
     assert!(

@@ -74,7 +74,7 @@ impl FilterTranslator<'_> {
                 "a Filter cannot have the plugin `{name}`: use `backendRefs` or `RequestMirror` of an HTTPRoute"
             ));
         }
-        if let Some(file) = plugin_files::named_by(name, &entry["config"]).first() {
+        if let Some(file) = plugin_files::referenced_by(name, &entry["config"]).first() {
             return Err(format!(
                 "a Filter cannot name a file of the gateway: remove {}",
                 file.field

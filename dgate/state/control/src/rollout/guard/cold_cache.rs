@@ -2,7 +2,7 @@
 //!
 //! Comparing only cache misses would not work, because a warm cache has almost none, or misses only on a broken page.
 
-use dgate_model::figures::{Counts, Latencies, MissSample};
+use dgate_model::rollout_stats::{Counts, Latencies, MissSample};
 use std::time::Duration;
 
 /// Estimates the live version's statistics at the candidate's miss rate. Returns `None` if the live miss rate is at least as high, or if no misses were sampled.

@@ -1,8 +1,8 @@
 //! Tests the rollout guard on a cached route, including in a cluster whose older nodes do not count misses.
 
 use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict};
-use dgate_model::figures::{Event, Fault, Figures, RouteKey, Status, Version};
 use dgate_model::resource::rollout::Guard;
+use dgate_model::rollout_stats::{Event, Fault, RolloutStats, RouteKey, Status, Version};
 use std::time::Duration;
 
 /// The candidate's misses and errors per 100 requests. The remaining requests are hits.
@@ -20,9 +20,9 @@ const HARMLESS: Candidate = Candidate {
 };
 
 /// Builds one node's statistics. The live version has only hits, and its last 200 misses took 100 ms each.
-fn stats(candidate: Candidate, live_failures: u64, seconds: u16) -> Figures {
+fn stats(candidate: Candidate, live_failures: u64, seconds: u16) -> RolloutStats {
     let route = RouteKey::from("all".to_owned());
-    let mut stats = Figures::default();
+    let mut stats = RolloutStats::default();
     let hit = Event {
         counts: true,
         latency: Some(Duration::from_millis(1)),
@@ -47,7 +47,7 @@ fn stats(candidate: Candidate, live_failures: u64, seconds: u16) -> Figures {
     stats
 }
 
-fn as_older_release(stats: &Figures) -> Figures {
+fn as_older_release(stats: &RolloutStats) -> RolloutStats {
     let text = serde_json::to_string(stats).unwrap();
     serde_json::from_str(&text.replace("misses", "unknown")).unwrap()
 }

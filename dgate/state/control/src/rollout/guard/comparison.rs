@@ -2,7 +2,7 @@
 
 use super::cold_cache::with_equal_misses;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
-use dgate_model::figures::{Client, Counts, Figures, RouteKey};
+use dgate_model::rollout_stats::{Client, Counts, RolloutStats, RouteKey};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,14 +32,14 @@ pub(super) struct ComparedRoutes<'a> {
 }
 
 pub(super) struct Comparison<'a> {
-    pub(super) totals: &'a Figures,
+    pub(super) totals: &'a RolloutStats,
     pub(super) routes: Vec<ComparedRoutes<'a>>,
     /// Whether the step's interval has elapsed.
     is_due: bool,
 }
 
 /// The baseline for the next step.
-pub(in crate::rollout) fn next_baseline(stats: &Figures, baseline: &Baseline) -> Baseline {
+pub(in crate::rollout) fn next_baseline(stats: &RolloutStats, baseline: &Baseline) -> Baseline {
     let mut next = baseline.clone();
     for (route, [live, _]) in stats.routes.iter().filter(|(route, _)| !route.new) {
         let known = next.entry(route.clone()).or_default();
@@ -59,7 +59,7 @@ pub(super) fn is_idle(live: &Counts, candidate: &Counts) -> bool {
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(totals: &'a Figures, baseline: &'a Baseline, is_due: bool) -> Self {
+    pub(super) fn new(totals: &'a RolloutStats, baseline: &'a Baseline, is_due: bool) -> Self {
         let all_idle = is_idle(&totals.live, &totals.candidate);
         let subject = |(route, [live, candidate]): (&'a RouteKey, &'a [Counts; 2])| {
             let earlier = baseline.get(route);

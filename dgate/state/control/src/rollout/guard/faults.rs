@@ -2,8 +2,8 @@
 
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
-use dgate_model::figures::{Client, Counts, Fault};
 use dgate_model::resource::rollout::{Guard, Percent};
+use dgate_model::rollout_stats::{Client, Counts, Fault};
 
 /// A route that almost always fails gets a verdict after this many failures, even below `min_requests`.
 pub(super) const EARLY_FAILURES: u64 = 50;

@@ -6,8 +6,8 @@ use super::StepContext;
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE};
 use super::evidence::{CERTAIN, Rate};
 use super::faults::EARLY_FAILURES;
-use dgate_model::figures::{Client, Counts, Fault, Latencies, RouteKey};
 use dgate_model::resource::rollout::{Guard, Percent};
+use dgate_model::rollout_stats::{Client, Counts, Fault, Latencies, RouteKey};
 use std::collections::BTreeMap;
 use std::f64::consts::{LN_2, LN_10};
 use std::time::Duration;
@@ -201,12 +201,12 @@ impl Margin {
 mod tests {
     use super::super::{Baseline, RoundAnalysis, StepEnding, Verdict};
     use super::*;
-    use dgate_model::figures::{Event, Figures, Status, Version};
+    use dgate_model::rollout_stats::{Event, RolloutStats, Status, Version};
 
     /// A 10-second step whose candidate is always too slow. Each request comes from a different client.
     #[derive(Default)]
     struct Step {
-        stats: Figures,
+        stats: RolloutStats,
         analysis: RoundAnalysis,
         clients: u16,
     }

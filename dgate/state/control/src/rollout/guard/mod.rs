@@ -15,8 +15,8 @@ mod simulation;
 pub(super) use comparison::{Baseline, next_baseline};
 
 use comparison::Comparison;
-use dgate_model::figures::Figures;
 use dgate_model::resource::rollout::{Guard, Percent};
+use dgate_model::rollout_stats::RolloutStats;
 use faults::{Confidence, Finding};
 use latency::{LatencyVerdict, WarmUps};
 use std::time::Duration;
@@ -113,7 +113,7 @@ pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
 
 impl RoundAnalysis {
     /// Evaluates the step's statistics, and decides how the rollout proceeds.
-    pub(super) fn judge(&mut self, stage: &StepContext<'_>, stats: &Figures) -> Verdict {
+    pub(super) fn judge(&mut self, stage: &StepContext<'_>, stats: &RolloutStats) -> Verdict {
         let comparison = stage.compare(stats);
         let failure = match faults::failures(stage.guard, &comparison) {
             Some(finding) if stage.is_conclusive(&finding, stats) => {
@@ -154,7 +154,7 @@ impl RoundAnalysis {
 
 impl StepContext<'_> {
     /// Returns what the step is waiting for. This needs no `RoundAnalysis`, so any node can report it.
-    pub(super) fn waits_for(&self, stats: &Figures) -> Option<Wait> {
+    pub(super) fn waits_for(&self, stats: &RolloutStats) -> Option<Wait> {
         let comparison = self.compare(stats);
         self.unmet_requirement(&comparison).or_else(|| {
             self.wait_for_evidence(
@@ -166,18 +166,18 @@ impl StepContext<'_> {
         })
     }
 
-    fn compare<'a>(&'a self, stats: &'a Figures) -> Comparison<'a> {
+    fn compare<'a>(&'a self, stats: &'a RolloutStats) -> Comparison<'a> {
         Comparison::new(stats, self.baseline, self.elapsed >= self.interval)
     }
 
     /// Returns whether a finding is certain and based on enough requests.
-    fn is_conclusive(&self, finding: &Finding, stats: &Figures) -> bool {
+    fn is_conclusive(&self, finding: &Finding, stats: &RolloutStats) -> bool {
         finding.level == Confidence::Certain
             && (finding.is_early || self.has_enough_requests(stats.candidate.requests))
     }
 
     /// Returns whether increased 4xx responses pause the rollout for an operator's review. An unrefuted finding does so only when the step could otherwise end.
-    fn needs_review(&self, finding: &Finding, stats: &Figures, could_end: bool) -> bool {
+    fn needs_review(&self, finding: &Finding, stats: &RolloutStats, could_end: bool) -> bool {
         if self.ending == StepEnding::Resume {
             return false;
         }
@@ -213,7 +213,7 @@ impl StepContext<'_> {
         if let Some(outage) = faults::outage(self.guard, comparison, by_time) {
             return wait("success", format!("successful responses: {outage}"));
         }
-        let Figures {
+        let RolloutStats {
             live, candidate, ..
         } = comparison.totals;
         let detail = match self.guard.min_requests.saturating_sub(candidate.answered()) {

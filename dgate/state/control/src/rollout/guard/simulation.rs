@@ -7,8 +7,10 @@
 
 use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict, next_baseline, warm_up};
 use dgate_core::fuzz::sample_size;
-use dgate_model::figures::{ClientPoint, Event, Fault, Figures, RouteKey, Status, Version};
 use dgate_model::resource::rollout::{Guard, Percent};
+use dgate_model::rollout_stats::{
+    ClientPoint, Event, Fault, RolloutStats, RouteKey, Status, Version,
+};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -154,7 +156,7 @@ impl Traffic {
     }
 
     /// Adds the requests of one second.
-    fn send(&mut self, second: u64, share: Percent, stats: &mut Figures) {
+    fn send(&mut self, second: u64, share: Percent, stats: &mut RolloutStats) {
         let burst_size = if self.model.bursts { 20 } else { 1 };
         for _ in 0..RATE / burst_size {
             let client = self.senders.draw(&mut self.random);
@@ -162,7 +164,7 @@ impl Traffic {
         }
     }
 
-    fn request(&mut self, second: u64, share: Percent, client: usize, stats: &mut Figures) {
+    fn request(&mut self, second: u64, share: Percent, client: usize, stats: &mut RolloutStats) {
         let model = self.model;
         let random = &mut self.random;
         let (point, factor) = self.clients[client];
@@ -220,7 +222,7 @@ fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> Rollou
     let guard = Guard::default();
     let mut baseline = Baseline::new();
     'steps: for share in STEPS {
-        let mut stats = Figures::default();
+        let mut stats = RolloutStats::default();
         let mut analysis = RoundAnalysis::default();
         traffic.first_use = None;
         for second in 1..=MAX_STEP_SECONDS {

@@ -4,7 +4,7 @@ use super::algorithm::CryptoError;
 use super::key::CryptoKey;
 use super::modes::Cipher;
 use super::{Bytes, KeyMaterial, charge, run_operation};
-use crate::engine::long_calls::{self, time_for};
+use crate::engine::long_calls::{self, estimate_for_bytes};
 use crate::engine::raw::{self, MemoryCharge};
 use rquickjs::class::Trace;
 use rquickjs::{ArrayBuffer, Class, Ctx, JsLifetime, Result};
@@ -32,7 +32,7 @@ pub(super) fn start<'js>(
     iv: Bytes,
 ) -> Result<Class<'js, CipherHandle>> {
     let key = key.try_borrow()?.key.clone();
-    let cipher = run_operation(&ctx, time_for(iv.0.len()), move || match &*key {
+    let cipher = run_operation(&ctx, estimate_for_bytes(iv.0.len()), move || match &*key {
         CryptoKey::Aes(key) => key.start(encrypt, &iv.0, 128),
         _ => Err(CryptoError::Operation("this key cannot encrypt")),
     })?;
@@ -53,8 +53,9 @@ fn run_step<'js, T: Send + 'static>(
     let mut handle = handle.try_borrow_mut()?;
     let cipher = handle.cipher.take();
     let mut cipher = cipher.ok_or_else(|| ALREADY_FINISHED.throw(ctx))?;
-    let (result, cipher) =
-        long_calls::run(ctx, time_for(bytes), move || (step(&mut cipher), cipher))?;
+    let (result, cipher) = long_calls::run(ctx, estimate_for_bytes(bytes), move || {
+        (step(&mut cipher), cipher)
+    })?;
     handle.cipher = Some(cipher);
     result.map_err(|error| error.throw(ctx))
 }

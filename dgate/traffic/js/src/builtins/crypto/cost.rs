@@ -3,7 +3,7 @@
 use super::algorithm::Hash;
 use super::key::{Algorithm, CryptoKey};
 use super::scrypt::ScryptCost;
-use crate::engine::long_calls::time_for;
+use crate::engine::long_calls::estimate_for_bytes;
 use std::time::Duration;
 
 /// One HMAC of a short message.
@@ -21,7 +21,7 @@ pub(super) fn estimate_operation(key: &CryptoKey, bytes: usize) -> Duration {
         CryptoKey::RsaPrivate(_) => RSA_2048 * (key.bits() as u32 / 1024).pow(3) / 8,
         _ => Duration::ZERO,
     };
-    key_cost + time_for(bytes)
+    key_cost + estimate_for_bytes(bytes)
 }
 
 pub(super) fn estimate_key_generation(algorithm: Algorithm) -> Duration {
@@ -39,12 +39,12 @@ pub(super) fn estimate_derivation(
     bytes_per_block: usize,
 ) -> Duration {
     let blocks = len.div_ceil(hash.len() as u32);
-    (HMAC * iterations + time_for(bytes_per_block)).saturating_mul(blocks)
+    (HMAC * iterations + estimate_for_bytes(bytes_per_block)).saturating_mul(blocks)
 }
 
 /// Estimates the time for scrypt, which mixes its memory twice for each `p`, between two runs of PBKDF2.
 pub(super) fn estimate_scrypt(cost: ScryptCost, salt_bytes: usize, len: u32) -> Duration {
-    let mixing = time_for(cost.memory()).saturating_mul(cost.parallelization);
+    let mixing = estimate_for_bytes(cost.memory()).saturating_mul(cost.parallelization);
     let start = estimate_derivation(Hash::Sha256, cost.mixed_bytes(), 1, salt_bytes);
     let end = estimate_derivation(Hash::Sha256, len, 1, cost.mixed_bytes() as usize);
     mixing.saturating_add(start).saturating_add(end)

@@ -3,7 +3,7 @@
 use super::algorithm::Hash;
 use super::text::{self, Encoding};
 use super::{charge, check_cpu_limit};
-use crate::engine::long_calls::{self, time_for};
+use crate::engine::long_calls::{self, estimate_for_bytes};
 use crate::engine::raw::{self, MemoryCharge};
 use aws_lc_rs::{digest, hmac};
 use md5::{Digest, Md5};
@@ -94,7 +94,7 @@ impl Hasher {
     ) -> Result<Option<Class<'js, Self>>> {
         let name = text::string(&ctx, &name)?;
         let key = key.0.map(|key| input_bytes(&ctx, &key, None)).transpose()?;
-        let estimate = time_for(key.as_ref().map_or(0, Vec::len));
+        let estimate = estimate_for_bytes(key.as_ref().map_or(0, Vec::len));
         let state = long_calls::run(&ctx, estimate, move || {
             HashState::for_node(&name, key.as_deref())
         })?;
@@ -116,7 +116,7 @@ impl Hasher {
     ) -> Result<Class<'js, Self>> {
         let hash = parse_hash(&ctx, &name)?;
         let key = input_bytes(&ctx, &key, None)?;
-        let estimate = time_for(key.len());
+        let estimate = estimate_for_bytes(key.len());
         let state = long_calls::run(&ctx, estimate, move || HashState::keyed(hash.hmac(), &key))?;
         Self::create(ctx, state)
     }
@@ -135,7 +135,9 @@ impl Hasher {
         let data = input_bytes(&ctx, &data, encoding.0.as_ref())?;
         let mut hasher = this.0.try_borrow_mut()?;
         let state = hasher.state.take().ok_or_else(|| already_finished(&ctx))?;
-        let state = long_calls::run(&ctx, time_for(data.len()), move || state.updated(&data))?;
+        let state = long_calls::run(&ctx, estimate_for_bytes(data.len()), move || {
+            state.updated(&data)
+        })?;
         hasher.state = Some(state);
         drop(hasher);
         Ok(this.0)
@@ -202,7 +204,9 @@ fn input_bytes<'js>(
     if data.is_string() {
         let encoding = self::parse_encoding(ctx, encoding)?.unwrap_or(Encoding::Utf8);
         let text = text::string(ctx, data)?;
-        let bytes = long_calls::run(ctx, time_for(text.len()), move || encoding.decode(text))?;
+        let bytes = long_calls::run(ctx, estimate_for_bytes(text.len()), move || {
+            encoding.decode(text)
+        })?;
         return bytes.ok_or_else(|| {
             Exception::throw_type(ctx, "the string is not valid in the given encoding")
         });

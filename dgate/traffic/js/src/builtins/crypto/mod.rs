@@ -33,7 +33,7 @@ use self::key::{Algorithm, CryptoKey, Data};
 use self::scrypt::ScryptCost;
 use super::builtin::Builtin;
 use crate::engine::json::time_limit_error;
-use crate::engine::long_calls::{self, time_for};
+use crate::engine::long_calls::{self, estimate_for_bytes};
 use crate::engine::raw::{self, MemoryCharge};
 use crate::engine::text::Text;
 use crate::engine::vm::vm;
@@ -217,14 +217,14 @@ fn timing_safe_equal(ctx: Ctx<'_>, a: Bytes, b: Bytes) -> Result<bool> {
             "the inputs must have the same length",
         ));
     }
-    long_calls::run(&ctx, time_for(a.0.len()), move || {
+    long_calls::run(&ctx, estimate_for_bytes(a.0.len()), move || {
         constant_time::verify_slices_are_equal(&a.0, &b.0).is_ok()
     })
 }
 
 fn hash<'js>(ctx: Ctx<'js>, hash: u32, data: Bytes) -> Result<ArrayBuffer<'js>> {
     let hash = Hash::from_index(hash).map_err(|error| error.throw(&ctx))?;
-    let estimate = time_for(data.0.len());
+    let estimate = estimate_for_bytes(data.0.len());
     let sum = long_calls::run(&ctx, estimate, move || {
         digest::digest(hash.digest(), &data.0)
     })?;
@@ -455,7 +455,8 @@ fn scrypt(
         return Err(Exception::throw_range(&ctx, message));
     }
     let working_memory = charge(&ctx, cost.memory())?;
-    let estimate = cost::estimate_scrypt(cost, salt.len(), len) + time_for(password.bytes().len());
+    let estimate =
+        cost::estimate_scrypt(cost, salt.len(), len) + estimate_for_bytes(password.bytes().len());
     let derived = long_calls::run(&ctx, estimate, move || {
         self::scrypt::derive(password.bytes(), &salt, cost, len as usize).map(secret::Secret::new)
     })?;

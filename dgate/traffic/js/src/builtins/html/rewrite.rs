@@ -5,7 +5,7 @@ use super::plan::{Plan, Rule};
 use super::record::Recorder;
 use super::replay::Replayer;
 use super::selector;
-use crate::engine::long_calls::{self, time_for};
+use crate::engine::long_calls::{self, estimate_for_bytes};
 use crate::engine::raw::{self, MemoryCharge};
 use crate::engine::text::{JsonText, Text};
 use crate::engine::vm::vm;
@@ -72,10 +72,11 @@ fn start(
         plan.universal_selector = Some(selector::parse(&ctx, "*")?);
     }
     let clock = vm.clock.clone();
-    let (recorder, replayer) = long_calls::run(&ctx, time_for(length.pow(2) / 16), move || {
-        let recorder = Recorder::new(&plan, clock.clone());
-        (recorder, Replayer::new(&plan, clock))
-    })?;
+    let (recorder, replayer) =
+        long_calls::run(&ctx, estimate_for_bytes(length.pow(2) / 16), move || {
+            let recorder = Recorder::new(&plan, clock.clone());
+            (recorder, Replayer::new(&plan, clock))
+        })?;
     let parsers = Some(Box::new(Parsers {
         recorder,
         replayer,

@@ -2,7 +2,7 @@
 //!
 //! As in Node, the decoders accept any input: `"6g"` decodes to no bytes as hex, and base64 skips unknown characters. Each function runs in linear time, and allocates at most a few copies of a value that already counts towards the memory limit. Large conversions are moved off the worker thread.
 
-use crate::engine::long_calls::{self, time_for_text};
+use crate::engine::long_calls::{self, estimate_for_text};
 use crate::engine::raw;
 use crate::engine::text::{self, Text};
 use memchr::memmem;
@@ -33,7 +33,7 @@ fn encode<'js>(
         return raw::bytes_array(&ctx, text::text(&string)?.as_bytes());
     }
     let text = raw::with_bytes(&string, <[u8]>::to_vec)?;
-    let estimate = time_for_text(text.len());
+    let estimate = estimate_for_text(text.len());
     let bytes = long_calls::run(&ctx, estimate, move || match encoding.as_str() {
         "utf16le" => utf16_units(&text).flat_map(u16::to_le_bytes).collect(),
         "hex" => from_hex(&low_bytes(text)),
@@ -114,7 +114,7 @@ fn decode<'js>(
     Text(encoding): Text,
 ) -> Result<Option<JsString<'js>>> {
     let bytes = bytes(&view);
-    let estimate = time_for_text(bytes.len());
+    let estimate = estimate_for_text(bytes.len());
     let text = long_calls::run(&ctx, estimate, move || decode_bytes(bytes, &encoding))?;
     text.map(|text| JsString::from_str(ctx, &text)).transpose()
 }

@@ -7,12 +7,12 @@ use super::link::{CloseOnDrop, LinkEnd};
 use super::pipe::Pipe;
 use super::transport::{Io, Transport};
 use crate::bridge::framing::{self, set_header};
-use crate::bridge::operation::Answer;
+use crate::bridge::operation::FetchResponse;
 use crate::bridge::response::{as_response, socket_function};
-use crate::engine::call::{Call, Timeout};
+use crate::engine::call::{Call, UnsharedOperation};
 use crate::engine::operation::{IntoObject, OperationError, Outcome};
-use crate::engine::sockets::Share;
 use crate::engine::vm::vm;
+use crate::engine::websockets::SocketReservation;
 use dgate_core::Exchange;
 use dgate_core::internal::upstream::SwitchedConnection;
 use http::header::{
@@ -30,7 +30,7 @@ pub(crate) struct Connecting {
     switched: SwitchedConnection,
     /// Used instead of `switched` for a service binding.
     pipe: Option<Pipe>,
-    permit: Share,
+    permit: SocketReservation,
 }
 
 impl Connecting {
@@ -53,7 +53,7 @@ impl Connecting {
             return false;
         }
         // A modifier hook that merely copies the handshake headers, for example to an authentication service, sends a plain request.
-        let is_handler = call.pass_on.lock().is_some();
+        let is_handler = call.forwarding.lock().is_some();
         is_handler || !headers.contains_key(SEC_WEBSOCKET_KEY)
     }
 
@@ -106,7 +106,7 @@ impl Connecting {
     }
 
     /// Validates a 101 response and spawns the connection task.
-    pub(crate) fn finish(mut self, call: Arc<Call>, answer: Answer) -> Outcome {
+    pub(crate) fn finish(mut self, call: Arc<Call>, answer: FetchResponse) -> Outcome {
         let headers = answer.response.headers();
         let is_valid = headers.get(UPGRADE).is_some_and(handshake::is_websocket)
             && headers.get(SEC_WEBSOCKET_ACCEPT) == Some(&handshake::accept(&self.key))
@@ -138,7 +138,7 @@ impl Connecting {
 
 /// A successful handshake, which becomes a `Response` with a `webSocket` property.
 struct Connected {
-    answer: Answer,
+    answer: FetchResponse,
     close_guard: CloseOnDrop,
 }
 
@@ -153,7 +153,7 @@ impl IntoObject for Connected {
         let handle = Handle {
             end: close_guard.end.peer(),
         };
-        let idle_guard = Timeout::start(&call);
+        let idle_guard = UnsharedOperation::start(&call);
         vm.start_timer(ctx, &call, None, async move {
             let _idle_guard = idle_guard;
             poll_fn(|cx| close_guard.end.poll_finished(cx)).await;

@@ -1,7 +1,7 @@
 //! The native object behind a JavaScript `WebSocket`. It wraps one end of a link, the bidirectional message channel defined in `link.rs`.
 
 use super::link::{CloseStatus, LinkEnd, Received, code};
-use crate::engine::call::{Call, Timeout};
+use crate::engine::call::{Call, UnsharedOperation};
 use crate::engine::operation::{IntoObject, Outcome};
 use crate::engine::raw;
 use crate::engine::text::{Text, text};
@@ -65,7 +65,7 @@ impl Handle {
         let Some(owner) = self.end.owner() else {
             return Ok(false);
         };
-        owner.chunk_passed();
+        owner.record_chunk();
         let vm = vm(&ctx)?;
         let is_current = vm
             .current
@@ -98,7 +98,7 @@ impl Handle {
         start(&ctx, |call| async move {
             let received = poll_fn(|cx| end.poll_receive(cx)).await;
             if end.has_remote_peer() {
-                call.event_arrived();
+                call.record_socket_event();
             }
             match received {
                 Received::Message(Message::Text(text)) => Outcome::Text(text.as_str().to_owned()),
@@ -125,7 +125,7 @@ where
 {
     let vm = vm(ctx)?;
     let call = vm.call(ctx, "a WebSocket")?;
-    let idle_guard = Timeout::start(&call);
+    let idle_guard = UnsharedOperation::start(&call);
     let work = work(call.clone());
     let work = async move {
         let _idle_guard = idle_guard;

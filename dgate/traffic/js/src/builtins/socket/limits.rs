@@ -1,7 +1,7 @@
 //! Socket limits. They are derived from the module's memory and wall-clock limits, so they need no separate settings.
 
-use crate::engine::meta::{Limits, ModuleInfo};
-use crate::engine::sockets::Share;
+use crate::engine::module_info::{Limits, ModuleInfo};
+use crate::engine::websockets::SocketReservation;
 use std::time::Duration;
 
 /// A module may open one connection for each of this many bytes in `limits.memory`.
@@ -29,12 +29,12 @@ impl Limits {
 
 impl ModuleInfo {
     /// Acquires a connection permit, or returns `None` if the module has reached its limit.
-    pub(in crate::builtins) fn count_socket(&self) -> Option<Share> {
+    pub(in crate::builtins) fn count_socket(&self) -> Option<SocketReservation> {
         self.sockets.count_connection(self.limits.max_sockets())
     }
 
     /// Creates an empty reservation against the module's memory budget for messages.
-    pub(super) fn socket_buffer(&self) -> Share {
+    pub(super) fn socket_buffer(&self) -> SocketReservation {
         self.sockets.buffer(self.limits.memory)
     }
 }

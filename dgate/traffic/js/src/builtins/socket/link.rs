@@ -1,8 +1,8 @@
 //! A link is an in-process channel between the two ends of a WebSocket, with one bounded message queue in each direction. Each end is used either by JavaScript or by a network connection.
 
 use crate::engine::call::Call;
-use crate::engine::meta::ModuleInfo;
-use crate::engine::sockets::Share;
+use crate::engine::module_info::ModuleInfo;
+use crate::engine::websockets::SocketReservation;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -86,7 +86,7 @@ enum Claimant {
 struct EndState {
     claimant: Claimant,
     messages: VecDeque<Message>,
-    buffer: Share,
+    buffer: SocketReservation,
     /// Delivered after the queued messages.
     close_status: Option<CloseStatus>,
 }

@@ -10,10 +10,10 @@ use crate::bridge::framing::{self, set_header};
 use crate::bridge::response::socket_function;
 use crate::engine::call::Call;
 use crate::engine::channel::Channel;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::operation::{OperationError, Outcome};
-use crate::engine::sockets::Share;
 use crate::engine::vm::Vm;
+use crate::engine::websockets::SocketReservation;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::upstream::TunnelGuard;
 use dgate_core::{Error, ErrorKind};
@@ -129,7 +129,7 @@ fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: LinkEn
         Outcome::Undefined
     })?;
     call.add_stream(stream);
-    vm.background_begins(call);
+    vm.begin_background_work(call);
     vm.glue()?.until.call((finished, call.id as f64))
 }
 
@@ -154,7 +154,7 @@ struct Client {
     receiver: HandshakeSource,
     module: Arc<ModuleInfo>,
     end: LinkEnd,
-    permit: Share,
+    permit: SocketReservation,
 }
 
 impl Client {

@@ -2,8 +2,8 @@
 //!
 //! The codec never shrinks its buffers, so it is replaced after a large message. It is fed one frame at a time, because replacing it would otherwise discard the start of the next message.
 
-use crate::engine::meta::ModuleInfo;
-use crate::engine::sockets::Share;
+use crate::engine::module_info::ModuleInfo;
+use crate::engine::websockets::SocketReservation;
 use bytes::{Buf, BytesMut};
 use dgate_core::internal::batch;
 use std::io::{self, Cursor, ErrorKind, Read, Write};
@@ -32,7 +32,7 @@ pub(super) struct Transport {
     codec: WebSocketContext,
     role: Role,
     /// The memory reserved for the largest message that has grown the codec's buffers.
-    growth: Share,
+    growth: SocketReservation,
     wire: BufferedIo,
 }
 
@@ -43,7 +43,7 @@ struct BufferedIo {
     /// The number of bytes remaining in the current frame, including bytes not received yet.
     rest_of_frame: usize,
     /// The memory reserved for the incomplete message in the codec.
-    partial: Share,
+    partial: SocketReservation,
     last_activity: Instant,
 }
 

@@ -2,10 +2,10 @@
 //!
 //! Writes go directly to the stream, and only the bytes that would block are queued. The future returned by [`Connection::drive`] flushes that queue for the lifetime of the socket. Dropping the future closes the socket.
 
-use crate::engine::lasting::{self, SocketPlace};
 use crate::engine::metrics::CountedSocket;
 use crate::engine::raw::MemoryCharge;
-use crate::engine::sockets::Share;
+use crate::engine::resources::{self, SocketRegistration};
+use crate::engine::websockets::SocketReservation;
 use bytes::{Buf, Bytes};
 use dgate_core::internal::batch::BatchedStream;
 use dgate_core::internal::upstream::Duplex;
@@ -45,9 +45,9 @@ struct Shared {
     /// Handles that abort a pending connection attempt or TLS handshake.
     abort_handles: Vec<AbortHandle>,
     /// The socket's entry in its engine's socket list.
-    registration: Option<Arc<SocketPlace>>,
+    registration: Option<Arc<SocketRegistration>>,
     /// Counts towards the module's limit on sockets and WebSockets.
-    permit: Option<Share>,
+    permit: Option<SocketReservation>,
     /// Counts the socket in the module's metrics.
     counted: Option<CountedSocket>,
     bytes_written: u64,
@@ -122,22 +122,22 @@ impl Connection {
     }
 
     /// Returns a weak reference through which the engine can close the socket.
-    pub(super) fn for_engine(&self) -> Weak<dyn lasting::Connection> {
+    pub(super) fn for_engine(&self) -> Weak<dyn resources::Connection> {
         Arc::<Mutex<Shared>>::downgrade(&self.0)
     }
 
-    pub(super) fn count_in_engine(&self, registration: SocketPlace) {
+    pub(super) fn count_in_engine(&self, registration: SocketRegistration) {
         self.0.lock().registration = Some(Arc::new(registration));
     }
 
-    pub(super) fn count_in_module(&self, permit: Share, counted: CountedSocket) {
+    pub(super) fn count_in_module(&self, permit: SocketReservation, counted: CountedSocket) {
         let mut shared = self.0.lock();
         shared.permit = Some(permit);
         shared.counted = Some(counted);
     }
 
     /// Returns the socket's registration with its engine, or `None` after it was closed.
-    pub(super) fn registration(&self) -> Option<Arc<SocketPlace>> {
+    pub(super) fn registration(&self) -> Option<Arc<SocketRegistration>> {
         self.0.lock().registration.clone()
     }
 
@@ -308,7 +308,7 @@ impl Connection {
     }
 }
 
-impl lasting::Connection for Mutex<Shared> {
+impl resources::Connection for Mutex<Shared> {
     fn close(&self) {
         let reason = "the gateway has closed this socket, because its request or its engine has ended, or a limit is exceeded; \
             with a binding `hyperdrive`, create a client for each request";

@@ -4,9 +4,9 @@ use super::connection::Connection;
 use super::errors::{self, DENIED, node_error};
 use crate::engine::call::Call;
 use crate::engine::host_environment::SocketRule;
-use crate::engine::lasting::Lasting;
-use crate::engine::meta::{permission_for, restrict};
+use crate::engine::module_info::{permission_for, restrict};
 use crate::engine::operation::{OperationError, Outcome};
+use crate::engine::resources::EngineResources;
 use dgate_core::Target;
 use dgate_core::internal::upstream::DialError;
 use serde_json::json;
@@ -30,12 +30,12 @@ impl Destination {
     pub(super) async fn connect(
         &self,
         call: &Call,
-        lasting: &Lasting,
+        resources: &EngineResources,
         connection: &Connection,
     ) -> Result<Outcome, OperationError> {
         // Deny all connections in shadow requests, because the gateway cannot distinguish database reads from writes.
         if let Err(message) = call.may_write("a TCP connection") {
-            lasting.discard_copies();
+            resources.discard_shadow_requests();
             return Err(node_error(DENIED, message));
         }
         let module = &call.module;
@@ -112,7 +112,7 @@ impl Destination {
             SocketRule::Permissions => restrict(permissions, target, self.port),
             SocketRule::Permitted(entries) => restrict(Some(&entries), target, self.port)
                 .and_then(|target| restrict(permissions.or(Some(&entries)), target, self.port)),
-            SocketRule::Refused(reason) => {
+            SocketRule::Denied(reason) => {
                 let message = format!("cannot reach {}: {reason}", self.address());
                 return Err(log_and_reject(call, DENIED, message));
             }

@@ -37,7 +37,7 @@ fn lookup(ctx: Ctx<'_>, Text(host): Text, family: u8) -> Result<Promise<'_>> {
         port: None,
         family,
     };
-    vm(&ctx)?.start_lasting(&ctx, None, move |call: Arc<Call>| async move {
+    vm(&ctx)?.start_socket_operation(&ctx, None, move |call: Arc<Call>| async move {
         match destination.resolve(&call).await {
             Ok(addresses) => Outcome::Json(serde_json::json!(addresses).to_string().into()),
             Err(error) => Outcome::Fail(error),
@@ -56,7 +56,7 @@ fn records(ctx: Ctx<'_>, Text(name): Text, Text(kind): Text) -> Result<Promise<'
         family: 0,
     };
     let full_name = format!("{name}.");
-    vm(&ctx)?.start_lasting(&ctx, None, move |call: Arc<Call>| async move {
+    vm(&ctx)?.start_socket_operation(&ctx, None, move |call: Arc<Call>| async move {
         if let Err(error) = destination.check_listed(&call) {
             return Outcome::Fail(error);
         }
@@ -100,7 +100,7 @@ impl TcpHandle {
     {
         let connection = self.connection.clone();
         let registration = connection.registration();
-        vm(ctx)?.start_lasting(ctx, registration.as_deref(), move |call| {
+        vm(ctx)?.start_socket_operation(ctx, registration.as_deref(), move |call| {
             work(connection, call)
         })
     }
@@ -120,9 +120,9 @@ impl TcpHandle {
             port: Some(port),
             family,
         };
-        let lasting = vm(&ctx)?.lasting.clone();
+        let resources = vm(&ctx)?.resources.clone();
         self.start(&ctx, |connection, call| async move {
-            let connecting = destination.connect(&call, &lasting, &connection);
+            let connecting = destination.connect(&call, &resources, &connection);
             match connection.while_open(connecting).await {
                 Some(result) => result.unwrap_or_else(Outcome::Fail),
                 None => Outcome::Undefined,

@@ -4,7 +4,7 @@ use super::builtin::Builtin;
 use super::state;
 use crate::bridge::headers;
 use crate::bridge::request::Request;
-use crate::engine::code::OldCode;
+use crate::engine::code::LegacyUsage;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Function, Object, Result, Value};
 
@@ -55,7 +55,7 @@ pub(crate) fn import(specifier: &str) -> Option<&'static str> {
 pub(crate) fn adapt<'js>(
     ctx: &Ctx<'js>,
     exports: Object<'js>,
-    old: OldCode,
+    old: LegacyUsage,
 ) -> Result<Object<'js>> {
     let declared: Value = exports.get(DECLARED)?;
     let adapt: Function = super::load(ctx, "dgate:v1/hooks")?.get("adapt")?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use encoding_rs::{CoderResult, Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use rquickjs::{Array, Class, Ctx, Function, JsLifetime, Object, Result, TypedArray, class::Trace};
 
-use crate::engine::long_calls::{self, time_for_text};
+use crate::engine::long_calls::{self, estimate_for_text};
 use crate::engine::raw;
 use crate::engine::text::Text;
 
@@ -52,7 +52,7 @@ fn decode_all<'js>(
 ) -> Result<Option<rquickjs::String<'js>>> {
     let encoding = encoding(&name);
     let bytes = raw::copy_bytes(bytes.as_value()).unwrap_or_default();
-    let estimate = time_for_text(bytes.len());
+    let estimate = estimate_for_text(bytes.len());
     let text = if long_calls::is_long(estimate) {
         long_calls::run(&ctx, estimate, move || {
             decoded(encoding, &bytes, fatal, keep_bom).map(Cow::into_owned)
@@ -131,7 +131,7 @@ impl StreamDecoder {
         let bytes = raw::copy_bytes(bytes.as_value()).unwrap_or_default();
         let decoder = self.inner.clone();
         let fatal = self.fatal;
-        long_calls::run(&ctx, time_for_text(bytes.len()), move || {
+        long_calls::run(&ctx, estimate_for_text(bytes.len()), move || {
             let mut decoder = decoder.lock().unwrap_or_else(PoisonError::into_inner);
             decode_chunk(&mut decoder, &bytes, fatal, last)
         })

@@ -4,7 +4,7 @@
 
 use super::url::time_to_parse;
 use crate::engine::json::time_limit_error;
-use crate::engine::long_calls::{self, time_for};
+use crate::engine::long_calls::{self, estimate_for_bytes};
 use crate::engine::text::JsonText;
 use crate::engine::vm::vm;
 use regex::RegexBuilder;
@@ -64,7 +64,7 @@ fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     }
     let (input, base): (StringOrInit, Option<String>) =
         serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
-    run_catching_panics(&ctx, time_for(json.len().pow(2) / 4), move || {
+    run_catching_panics(&ctx, estimate_for_bytes(json.len().pow(2) / 4), move || {
         let init = match input {
             // `process_construct_pattern_input` would parse the protocol with Rust's regex syntax.
             StringOrInit::String(text) => {

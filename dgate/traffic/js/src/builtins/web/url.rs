@@ -4,7 +4,7 @@
 //! slices a string and needs no native call. Parsing, setters and form encoding are native.
 
 use crate::engine::json::{StepCounter, time_limit_error};
-use crate::engine::long_calls::{self, time_for_text};
+use crate::engine::long_calls::{self, estimate_for_text};
 use crate::engine::raw::light::{FirstItems, LightValue};
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::text::{Text, coerced};
@@ -24,7 +24,7 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 /// Estimates the time to parse a URL or component. Punycode makes non-ASCII hosts about a hundred times slower.
 pub(super) fn time_to_parse(text: &str) -> Duration {
     let factor = if text.is_ascii() { 1 } else { 100 };
-    time_for_text(text.len().saturating_mul(factor))
+    estimate_for_text(text.len().saturating_mul(factor))
 }
 
 /// Parses a URL against an optional base. Returns `None` if it is invalid.
@@ -129,7 +129,7 @@ fn query_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
 fn query_text(list: Array<'_>) -> Result<String> {
     let strings = list.iter::<Text>().collect::<Result<Vec<_>>>()?;
     let bytes = strings.iter().map(|Text(text)| text.len() + 1).sum();
-    long_calls::run(list.ctx(), time_for_text(bytes), move || {
+    long_calls::run(list.ctx(), estimate_for_text(bytes), move || {
         let mut query = form_urlencoded::Serializer::new(String::new());
         for [Text(name), Text(value)] in strings.as_chunks().0 {
             query.append_pair(name, value);

@@ -70,7 +70,7 @@ fn wait_until<'js>(ctx: Ctx<'js>, work: Value<'js>) -> Result<()> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "waitUntil")?;
     let until = vm.glue()?.until.clone();
-    vm.background_begins(&call);
+    vm.begin_background_work(&call);
     until.call((work, call.id as f64))
 }
 

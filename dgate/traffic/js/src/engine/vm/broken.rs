@@ -2,8 +2,8 @@
 
 use super::Vm;
 use crate::engine::call::{Call, Role};
-use crate::engine::lasting::Lifetimes;
 use crate::engine::raw::promises::address;
+use crate::engine::resources::Lifetimes;
 use rquickjs::Value;
 use rquickjs::promise::PromiseState;
 
@@ -14,7 +14,7 @@ impl<'js> Vm<'js> {
     /// Tracks a promise that top-level code creates in an engine with persistent sockets.
     #[inline]
     pub(super) fn track_if_top_level(&self, promise: &Value<'js>) {
-        if self.lasting.lifetimes != Lifetimes::Lasting || self.current.borrow().is_some() {
+        if self.resources.lifetimes != Lifetimes::PerEngine || self.current.borrow().is_some() {
             return;
         }
         if self.top_level_promises.borrow().len() == MAX_TRACKED {
@@ -61,7 +61,7 @@ impl<'js> Vm<'js> {
     }
 
     fn mark_broken(&self, call: &Call, cause: &str) {
-        if self.lasting.mark_broken() {
+        if self.resources.mark_broken() {
             let message = format!("the engine will be replaced, because {cause}");
             call.module.log_uncaught(&call.exchange(), "warn", &message);
         }

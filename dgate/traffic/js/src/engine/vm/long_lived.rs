@@ -4,9 +4,9 @@
 
 use super::owners::Owner;
 use super::{PendingOperation, Vm};
-use crate::engine::call::{Call, Role, Timeout};
-use crate::engine::lasting::{Connection, Lifetimes, SocketPlace};
+use crate::engine::call::{Call, Role, UnsharedOperation};
 use crate::engine::operation::{Outcome, StartedOperation, throw_dom};
+use crate::engine::resources::{Connection, Lifetimes, SocketRegistration};
 use futures_util::future::{AbortHandle, BoxFuture};
 use rquickjs::{Ctx, Exception, Promise, Result};
 use std::sync::{Arc, Weak};
@@ -45,9 +45,9 @@ impl<'js> Vm<'js> {
         &self,
         ctx: &Ctx<'js>,
         connection: Weak<dyn Connection>,
-    ) -> Result<SocketPlace> {
-        let lasting = &self.lasting;
-        if !lasting.lifetimes.has_sockets() {
+    ) -> Result<SocketRegistration> {
+        let resources = &self.resources;
+        if !resources.lifetimes.has_sockets() {
             let message = "connect: a module must import its sockets: add `import \"node:net\"`";
             return Err(Exception::throw_type(ctx, message));
         }
@@ -58,7 +58,7 @@ impl<'js> Vm<'js> {
             }
             call.count_fetch(ctx)?;
         }
-        let count = lasting.socket_count() + 1;
+        let count = resources.socket_count() + 1;
         if count > MAX_SOCKETS {
             let message = format!(
                 "connect: this engine has reached its limit of {MAX_SOCKETS} open sockets: close the clients that you no longer need"
@@ -68,7 +68,7 @@ impl<'js> Vm<'js> {
         // Never retire during loading, or the engine could not serve any request.
         if let Some(call) = &call
             && count >= SOCKETS_TO_RETIRE
-            && lasting.retire()
+            && resources.retire()
         {
             let text = format!(
                 "an engine has {count} open sockets and is replaced: look for unclosed clients, or create one client at the top level"
@@ -76,16 +76,16 @@ impl<'js> Vm<'js> {
             call.module.log_uncaught(&call.exchange(), "warn", &text);
         }
         let opener = call.map_or(0, |call| call.id);
-        Ok(lasting.add_socket(self.next_id(), opener, connection))
+        Ok(resources.add_socket(self.next_id(), opener, connection))
     }
 
     /// Starts a socket operation. If its request or engine ends first, the promise never settles. The next code to await the promise resumes as the socket's owner.
     ///
     /// `create` receives the current call, or an engine-owned call for top-level code.
-    pub(crate) fn start_lasting<F: Future<Output = Outcome> + Send + 'static>(
+    pub(crate) fn start_socket_operation<F: Future<Output = Outcome> + Send + 'static>(
         &self,
         ctx: &Ctx<'js>,
-        socket: Option<&SocketPlace>,
+        socket: Option<&SocketRegistration>,
         create: impl FnOnce(Arc<Call>) -> F + Send + 'static,
     ) -> Result<Promise<'js>> {
         let call = self.caller(ctx, "a socket", false)?;
@@ -124,8 +124,8 @@ impl<'js> Vm<'js> {
 
     /// Returns the current call, or `None` if top-level code is running and its operation can be deferred.
     fn caller(&self, ctx: &Ctx<'js>, what: &str, may_defer: bool) -> Result<Option<Arc<Call>>> {
-        let is_persistent = self.lasting.lifetimes == Lifetimes::Lasting;
-        if is_persistent && self.lasting.is_closed() {
+        let is_persistent = self.resources.lifetimes == Lifetimes::PerEngine;
+        if is_persistent && self.resources.is_closed() {
             return Err(throw_dom(ctx, "AbortError", "the engine was replaced"));
         }
         if (is_persistent || may_defer) && self.current.borrow().is_none() {
@@ -169,16 +169,16 @@ impl<'js> Vm<'js> {
 
     /// Returns the call that should poll a socket or timer started by `call`.
     fn poller(&self, module: usize, call: &Arc<Call>) -> Arc<Call> {
-        if self.lasting.lifetimes != Lifetimes::Lasting || call.role == Role::Engine {
+        if self.resources.lifetimes != Lifetimes::PerEngine || call.role == Role::Engine {
             return call.clone();
         }
         self.engine_call(module).unwrap_or_else(|| call.clone())
     }
 
     fn dispatch(&self, poller: &Arc<Call>, id: u64, mut work: BoxFuture<'static, Outcome>) {
-        if self.lasting.lifetimes == Lifetimes::PerRequest {
+        if self.resources.lifetimes == Lifetimes::PerRequest {
             // Other requests must not keep this operation alive.
-            let unshared = Timeout::start(poller);
+            let unshared = UnsharedOperation::start(poller);
             work = Box::pin(async move {
                 let _unshared = unshared;
                 work.await

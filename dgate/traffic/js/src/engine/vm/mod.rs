@@ -16,7 +16,6 @@ use super::header_strings::HeaderStringCache;
 use super::host_environment::HostEnvironment;
 use super::json::Parser;
 use super::keys::KeyCache;
-use super::lasting::Lasting;
 use super::missing_members::MissingMembers;
 use super::operation::{Outcome, Resolvers, StartedOperation, dom_exception, throw_dom};
 use super::plugin_entry::EntryPrototypes;
@@ -24,8 +23,9 @@ use super::raw::data::{self, DataRef};
 use super::raw::ids::IdMap;
 use super::raw::promises::address;
 use super::raw::{Memory, MemoryCharge};
+use super::resources::EngineResources;
+use super::source_maps::SourceMaps;
 use super::states::RetainedStates;
-use super::trace::SourceMaps;
 use dgate_core::internal::plugin::redact_credentials;
 use futures_util::future::{AbortHandle, BoxFuture};
 use labels::Labels;
@@ -155,7 +155,7 @@ pub(crate) struct Vm<'js> {
     pub(crate) glue: RefCell<Option<Glue<'js>>>,
     labels: Labels<'js>,
     owners: Owners,
-    pub(crate) lasting: Arc<Lasting>,
+    pub(crate) resources: Arc<EngineResources>,
     deferred: RefCell<Vec<DeferredOperation>>,
     /// The promises that were still pending after loading. Tracked only in engines with persistent sockets.
     top_level_promises: RefCell<Vec<Value<'js>>>,
@@ -197,7 +197,7 @@ impl<'js> Vm<'js> {
     pub(crate) fn new(
         clock: Arc<Clock>,
         memory: Arc<Memory>,
-        lasting: Arc<Lasting>,
+        resources: Arc<EngineResources>,
         maps: Arc<SourceMaps>,
         top_level: Arc<[TopLevel]>,
         isolated: Option<Arc<dyn HostEnvironment>>,
@@ -215,7 +215,7 @@ impl<'js> Vm<'js> {
             glue: RefCell::default(),
             labels: Labels::default(),
             owners: Owners::default(),
-            lasting,
+            resources,
             deferred: RefCell::default(),
             top_level_promises: RefCell::default(),
             optional_exports: RefCell::default(),

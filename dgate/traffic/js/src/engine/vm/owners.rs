@@ -8,8 +8,8 @@ use super::Vm;
 use crate::engine::call::{Call, Role};
 use crate::engine::clock::GRACE_PERIOD;
 use crate::engine::failure::Limit;
-use crate::engine::lasting::Lifetimes;
 use crate::engine::raw;
+use crate::engine::resources::Lifetimes;
 use rquickjs::Ctx;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
@@ -99,7 +99,7 @@ impl<'js> Vm<'js> {
     pub(super) fn engine_call(&self, module: usize) -> Option<Arc<Call>> {
         let owners = &self.owners;
         owners.is_used.set(true);
-        let modules = self.lasting.modules.get();
+        let modules = self.resources.modules.get();
         let module = match modules.and_then(|modules| modules.get(module)) {
             Some(module) => module.clone(),
             None => self.initiator()?.module.clone(),
@@ -109,7 +109,7 @@ impl<'js> Vm<'js> {
             return Some(known.clone());
         }
         let initiator = self.initiator()?;
-        let is_persistent = self.lasting.lifetimes == Lifetimes::Lasting;
+        let is_persistent = self.resources.lifetimes == Lifetimes::PerEngine;
         let role = if is_persistent {
             Role::Engine
         } else {
@@ -159,7 +159,7 @@ impl<'js> Vm<'js> {
         }
         // A closed call still runs its own cleanup code in its final entry.
         !call.closed.load(Relaxed)
-            || self.is_initiator(call) && self.lasting.lifetimes != Lifetimes::Lasting
+            || self.is_initiator(call) && self.resources.lifetimes != Lifetimes::PerEngine
     }
 
     fn switch_to(&self, call: Arc<Call>) {
@@ -208,7 +208,7 @@ impl<'js> Vm<'js> {
             owners.grace.set(left);
         }
         if self.memory.exceeded() {
-            self.lasting.retire();
+            self.resources.retire();
             call.exceed(Limit::Memory);
         }
     }
@@ -257,10 +257,10 @@ impl<'js> Vm<'js> {
             // The grace period is over too. Leave the clock expired, so every engine-owned job is interrupted at its second step.
             return;
         }
-        self.lasting.retire();
+        self.resources.retire();
         call.exceed(Limit::Cpu);
         if is_engine_owned && let Some(socket) = owners.socket.get() {
-            self.lasting.close_socket(socket);
+            self.resources.close_socket(socket);
         }
         let Some(next) = self.engine_call(call.module.index) else {
             return;
@@ -297,7 +297,7 @@ impl<'js> Vm<'js> {
         calls.retain(|call| call.role == Role::Engine);
         for call in &*calls {
             let spent = call.end_callback(is_ok).as_nanos() as u64;
-            self.lasting.spent_nanos.fetch_add(spent, Relaxed);
+            self.resources.spent_nanos.fetch_add(spent, Relaxed);
         }
         EntrySummary {
             spent: owners.spent_before.take(),

@@ -5,16 +5,16 @@
 mod backoff;
 mod sweeper;
 
-use super::slot::{STALL_THRESHOLD, Slot};
+use super::instance::{EngineInstance, STALL_THRESHOLD};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::config_schema::ExportedSchema;
 use crate::engine::failure::Failure;
-use crate::engine::lasting::Lifetimes;
-use crate::engine::meta::ModuleInfo;
+use crate::engine::module_info::ModuleInfo;
 use crate::engine::queue::{EnginePermit, on_worker};
+use crate::engine::resources::Lifetimes;
 use crate::engine::services::Services;
+use crate::engine::source_maps::SourceMaps;
 use crate::engine::threads::{THREADS, Threads};
-use crate::engine::trace::SourceMaps;
 use backoff::Backoff;
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
@@ -63,7 +63,7 @@ pub(crate) struct Group {
 #[derive(Default)]
 struct EnginePool {
     /// The engines and their idle times.
-    slots: Vec<(Arc<Slot>, Duration)>,
+    engines: Vec<(Arc<EngineInstance>, Duration)>,
     /// Requests that may call another hook. They pin the engines to this pool, so that all their hooks see the same globals.
     requests: Vec<WeakExchange>,
     /// Requests that are waiting for a new engine.
@@ -72,48 +72,48 @@ struct EnginePool {
 }
 
 impl EnginePool {
-    fn add(&mut self, slot: Arc<Slot>) {
-        self.slots.push((slot, Duration::ZERO));
+    fn add(&mut self, engine: Arc<EngineInstance>) {
+        self.engines.push((engine, Duration::ZERO));
     }
 
     /// Selects an engine for a request. Returns `None` if the pool needs another engine.
-    fn choose(&mut self, group: &Group) -> Option<Arc<Slot>> {
+    fn choose(&mut self, group: &Group) -> Option<Arc<EngineInstance>> {
         if self
-            .slots
+            .engines
             .iter()
-            .any(|(s, _)| s.is_retired() || s.lasting.is_broken())
+            .any(|(s, _)| s.is_retired() || s.resources.is_broken())
         {
             self.remove_unusable();
         }
-        let slots = &mut self.slots;
-        let free = slots.iter().position(|(s, _)| {
+        let engines = &mut self.engines;
+        let free = engines.iter().position(|(s, _)| {
             if s.queue.is_busy() {
                 !group.should_bypass(s)
             } else {
                 // A socket callback may still be running on the previous worker. Wait for it, because a new engine would open another connection pool.
-                !s.is_entered() || s.lasting.lifetimes == Lifetimes::Lasting && on_worker()
+                !s.is_entered() || s.resources.lifetimes == Lifetimes::PerEngine && on_worker()
             }
         });
         let index = match free {
             Some(index) => index,
-            None if group.is_full(slots) => fastrand::usize(..slots.len()),
+            None if group.is_full(engines) => fastrand::usize(..engines.len()),
             None => return None,
         };
-        let (slot, idle) = &mut slots[index];
+        let (engine, idle) = &mut engines[index];
         *idle = Duration::ZERO;
-        Some(slot.clone())
+        Some(engine.clone())
     }
 
     /// Removes retired engines, and broken ones once the backoff allows a replacement.
     #[cold]
     fn remove_unusable(&mut self) {
-        for (slot, _) in &self.slots {
-            if slot.lasting.is_broken() && self.replacements.admit(Instant::now()) {
-                slot.lasting.retire();
-                slot.close_if_drained();
+        for (engine, _) in &self.engines {
+            if engine.resources.is_broken() && self.replacements.admit(Instant::now()) {
+                engine.resources.retire();
+                engine.close_if_drained();
             }
         }
-        self.slots.retain(|(slot, _)| !slot.is_retired());
+        self.engines.retain(|(engine, _)| !engine.is_retired());
     }
 
     fn pin_for(&mut self, request: &Exchange) {
@@ -135,41 +135,45 @@ impl EnginePool {
     }
 
     /// Removes an unused engine that is outdated or has been idle for `min_idle`.
-    fn take_idle(&mut self, min_idle: Duration) -> Option<Arc<Slot>> {
-        let unused = |(slot, idle): &(Arc<Slot>, Duration)| {
-            (*idle >= min_idle || slot.affinity.is_outdated()) && Arc::strong_count(slot) == 1
+    fn take_idle(&mut self, min_idle: Duration) -> Option<Arc<EngineInstance>> {
+        let unused = |(engine, idle): &(Arc<EngineInstance>, Duration)| {
+            (*idle >= min_idle || engine.affinity.is_outdated()) && Arc::strong_count(engine) == 1
         };
-        let index = self.slots.iter().position(unused)?;
+        let index = self.engines.iter().position(unused)?;
         self.remove_finished_requests();
-        self.requests.is_empty().then(|| self.slots.remove(index).0)
+        self.requests
+            .is_empty()
+            .then(|| self.engines.remove(index).0)
     }
 }
 
-type EngineResult = Result<Arc<Slot>, Failure>;
+type EngineResult = Result<Arc<EngineInstance>, Failure>;
 
 /// The result of selecting an engine for a request.
 pub(crate) enum EngineChoice {
-    Ready(Arc<Slot>),
+    Ready(Arc<EngineInstance>),
     /// No engine in the pool with this index is immediately available.
     Pending(Arc<Group>, usize),
 }
 
 impl EngineChoice {
     /// Waits for an engine, and for a permit if the engine requires one.
-    pub(crate) async fn ready(self) -> Result<(Arc<Slot>, Option<EnginePermit>), Failure> {
+    pub(crate) async fn ready(
+        self,
+    ) -> Result<(Arc<EngineInstance>, Option<EnginePermit>), Failure> {
         loop {
-            let slot = match &self {
-                Self::Ready(slot) => slot.clone(),
+            let engine = match &self {
+                Self::Ready(engine) => engine.clone(),
                 Self::Pending(group, index) => match group.find(*index) {
-                    Some(slot) => slot,
+                    Some(engine) => engine,
                     None => group
                         .request_engine(*index)
                         .await
-                        .map_err(|_| Failure::Broken("cannot create an engine".to_owned()))??,
+                        .map_err(|_| Failure::Internal("cannot create an engine".to_owned()))??,
                 },
             };
-            let permit = if slot.queue.needs_permit() {
-                let Some(permit) = self.acquire_permit(&slot).await else {
+            let permit = if engine.queue.needs_permit() {
+                let Some(permit) = self.acquire_permit(&engine).await else {
                     continue;
                 };
                 Some(permit)
@@ -177,15 +181,15 @@ impl EngineChoice {
                 None
             };
             // An earlier request may have exceeded a limit in the meantime.
-            if matches!(self, Self::Ready(_)) || !slot.is_retired() {
-                return Ok((slot, permit));
+            if matches!(self, Self::Ready(_)) || !engine.is_retired() {
+                return Ok((engine, permit));
             }
         }
     }
 
     /// Waits for a permit. Returns `None` if the engine stalls and the request can use another one.
-    async fn acquire_permit(&self, slot: &Slot) -> Option<EnginePermit> {
-        let mut permit = pin!(slot.queue.acquire());
+    async fn acquire_permit(&self, engine: &EngineInstance) -> Option<EnginePermit> {
+        let mut permit = pin!(engine.queue.acquire());
         let Self::Pending(group, index) = self else {
             return Some(permit.await);
         };
@@ -196,7 +200,7 @@ impl EngineChoice {
             {
                 return Some(permit);
             }
-            if group.should_bypass(slot) && group.has_alternative(*index) {
+            if group.should_bypass(engine) && group.has_alternative(*index) {
                 return None;
             }
         }
@@ -216,7 +220,7 @@ impl Group {
         services: Arc<Services>,
         older: Option<&Self>,
     ) -> Result<Arc<Self>, Failure> {
-        let first = Arc::new(Slot::new(&code)?);
+        let first = Arc::new(EngineInstance::new(&code)?);
         let workers = dgate_core::upstream::workers();
         let exports = first.exports();
         let hooks = (0..HOOKS.len()).map(Hook::set);
@@ -248,13 +252,13 @@ impl Group {
             .iter()
             .zip(older.iter().flat_map(|o| o.pools.iter()))
         {
-            let used = !other.lock().slots.is_empty();
-            if used && let Some(slot) = first.take().or_else(|| group.new_slot().ok()) {
-                pool.lock().add(slot);
+            let used = !other.lock().engines.is_empty();
+            if used && let Some(engine) = first.take().or_else(|| group.new_engine().ok()) {
+                pool.lock().add(engine);
             }
         }
         if let Some(first) = first
-            && Slot::count() <= WARM_ENGINE_THRESHOLD
+            && EngineInstance::count() <= WARM_ENGINE_THRESHOLD
         {
             group.pools[0].lock().add(first);
         }
@@ -292,8 +296,11 @@ impl Group {
     }
 
     /// Returns the number of pooled engines.
-    pub(crate) fn slots(&self) -> usize {
-        self.pools.iter().map(|pool| pool.lock().slots.len()).sum()
+    pub(crate) fn engine_count(&self) -> usize {
+        self.pools
+            .iter()
+            .map(|pool| pool.lock().engines.len())
+            .sum()
     }
 
     /// The exports of each module, by index.
@@ -313,12 +320,12 @@ impl Group {
 
     /// Selects an engine from the first worker's pool.
     #[cfg(test)]
-    pub(crate) fn first_slot(self: &Arc<Self>) -> EngineChoice {
+    pub(crate) fn first_engine(self: &Arc<Self>) -> EngineChoice {
         EngineChoice::Pending(self.clone(), 0)
     }
 
     /// Selects an engine on the current worker. `request` is `None` if an earlier hook has already pinned the pool.
-    pub(crate) fn slot_for(self: &Arc<Self>, request: Option<&Exchange>) -> EngineChoice {
+    pub(crate) fn engine_for(self: &Arc<Self>, request: Option<&Exchange>) -> EngineChoice {
         let index = dgate_core::upstream::worker().min(self.workers - 1);
         let mut pool = self.pools[index].lock();
         if self.several_hooks
@@ -327,13 +334,13 @@ impl Group {
             pool.pin_for(request);
         }
         match pool.choose(self) {
-            Some(slot) if !slot.queue.needs_permit() => EngineChoice::Ready(slot),
+            Some(engine) if !engine.queue.needs_permit() => EngineChoice::Ready(engine),
             _ => EngineChoice::Pending(self.clone(), index),
         }
     }
 
     /// Selects the engine of an `isolation: thread` thread. No other thread uses that engine, so there is no contention for it.
-    pub(crate) fn slot_of_thread(self: &Arc<Self>, thread: usize) -> EngineChoice {
+    pub(crate) fn engine_for_thread(self: &Arc<Self>, thread: usize) -> EngineChoice {
         EngineChoice::Pending(self.clone(), self.workers + thread)
     }
 
@@ -354,44 +361,48 @@ impl Group {
     }
 
     /// Whether requests should bypass this engine because it is stalled. Requests with several hooks cannot, because their hooks must see the same globals.
-    fn should_bypass(&self, slot: &Slot) -> bool {
-        !self.several_hooks && !self.is_shadow && slot.is_stalled()
+    fn should_bypass(&self, engine: &EngineInstance) -> bool {
+        !self.several_hooks && !self.is_shadow && engine.is_stalled()
     }
 
     /// Whether a pool with these engines has reached its size limit.
-    fn is_full(&self, slots: &[(Arc<Slot>, Duration)]) -> bool {
-        if slots.iter().any(|(slot, _)| self.should_bypass(slot)) {
-            return slots.len() >= self.max_engines.max(MAX_ENGINES_WHEN_STALLED);
+    fn is_full(&self, engines: &[(Arc<EngineInstance>, Duration)]) -> bool {
+        if engines.iter().any(|(engine, _)| self.should_bypass(engine)) {
+            return engines.len() >= self.max_engines.max(MAX_ENGINES_WHEN_STALLED);
         }
-        slots.len() >= self.max_engines
+        engines.len() >= self.max_engines
     }
 
     /// Whether the pool contains a usable engine or can grow.
     fn has_alternative(&self, index: usize) -> bool {
         let pool = self.pools[index].lock();
-        !self.is_full(&pool.slots) || pool.slots.iter().any(|(slot, _)| !self.should_bypass(slot))
+        !self.is_full(&pool.engines)
+            || pool
+                .engines
+                .iter()
+                .any(|(engine, _)| !self.should_bypass(engine))
     }
 
     /// Returns an engine from this pool, or steals an idle one from another pool.
-    fn find(&self, index: usize) -> Option<Arc<Slot>> {
+    fn find(&self, index: usize) -> Option<Arc<EngineInstance>> {
         let mut pool = self.pools[index].lock();
         let own = pool.choose(self);
         if own.is_some() || !pool.waiting.is_empty() {
             return own;
         }
         let mut others = self.pools.iter().filter_map(Mutex::try_lock);
-        let slot = others.find_map(|mut other| other.take_idle(Duration::ZERO))?;
-        pool.add(slot.clone());
-        Some(slot)
+        let engine = others.find_map(|mut other| other.take_idle(Duration::ZERO))?;
+        pool.add(engine.clone());
+        Some(engine)
     }
 
     /// Requests a new engine for a pool. A helper thread creates it.
     fn request_engine(self: &Arc<Self>, index: usize) -> oneshot::Receiver<EngineResult> {
         let mut pool = self.pools[index].lock();
         let (sender, receiver) = oneshot::channel();
-        if let Some(slot) = pool.choose(self) {
+        if let Some(engine) = pool.choose(self) {
             // Another thread has just created one.
-            let _ = sender.send(Ok(slot));
+            let _ = sender.send(Ok(engine));
             return receiver;
         }
         pool.waiting.push(sender);
@@ -408,12 +419,12 @@ impl Group {
 
     /// Creates an engine and sends it to all waiting requests.
     fn create_engine(&self, index: usize) {
-        let created = catch_unwind(AssertUnwindSafe(|| self.new_slot()));
+        let created = catch_unwind(AssertUnwindSafe(|| self.new_engine()));
         let created = created
-            .unwrap_or_else(|_| Err(Failure::Broken("creating the engine panicked".to_owned())));
+            .unwrap_or_else(|_| Err(Failure::Internal("creating the engine panicked".to_owned())));
         let mut pool = self.pools[index].lock();
-        if let Ok(slot) = &created {
-            pool.add(slot.clone());
+        if let Ok(engine) = &created {
+            pool.add(engine.clone());
         }
         let waiting = std::mem::take(&mut pool.waiting);
         drop(pool);
@@ -424,13 +435,13 @@ impl Group {
     }
 
     /// Creates an engine without adding it to a pool, as `isolation: request` requires.
-    pub(crate) fn new_slot(&self) -> EngineResult {
-        let created = Slot::new(&self.code).map(Arc::new);
+    pub(crate) fn new_engine(&self) -> EngineResult {
+        let created = EngineInstance::new(&self.code).map(Arc::new);
         // No client waits for a shadow request, and its infinite loop must not delay the worker's live requests.
         if self.is_shadow
-            && let Ok(slot) = &created
+            && let Ok(engine) = &created
         {
-            slot.queue.always_offload();
+            engine.queue.always_offload();
         }
         created.map_err(|failure| match failure {
             // Do not report this as a limit that the waiting invocation exceeded.
@@ -444,17 +455,22 @@ impl Group {
 
     /// Frees idle engines. `elapsed` is the time since the previous sweep.
     pub(crate) fn sweep(&self, elapsed: Duration) {
-        let mut remaining = self.slots();
+        let mut remaining = self.engine_count();
         for pool in &self.pools {
             let min_idle = match remaining {
                 0 => return,
-                1 if !self.is_shadow && Slot::count() <= WARM_ENGINE_THRESHOLD => Duration::MAX,
+                1 if !self.is_shadow && EngineInstance::count() <= WARM_ENGINE_THRESHOLD => {
+                    Duration::MAX
+                }
                 1 => LAST_ENGINE_IDLE_TIMEOUT,
                 _ => IDLE_TIMEOUT,
             };
             let mut pool = pool.lock();
-            let retired: Vec<_> = pool.slots.extract_if(.., |(s, _)| s.is_retired()).collect();
-            for (_, idle) in &mut pool.slots {
+            let retired: Vec<_> = pool
+                .engines
+                .extract_if(.., |(s, _)| s.is_retired())
+                .collect();
+            for (_, idle) in &mut pool.engines {
                 *idle += elapsed;
             }
             let idle = pool.take_idle(min_idle);

@@ -14,7 +14,7 @@ const MAX_ENTRIES: usize = 200_000;
 ///
 /// # Errors
 /// Fails if a directory is unreadable, contains a broken link, or contains no YAML files.
-pub fn with_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf>, ConfigError> {
+pub fn expand_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf>, ConfigError> {
     let is_folder = |path: &Path| path != Path::new("-") && path.is_dir();
     let named = paths.iter().chain(except).filter(|path| !is_folder(path));
     let mut seen: HashSet<_> = named.filter_map(|path| path.canonicalize().ok()).collect();

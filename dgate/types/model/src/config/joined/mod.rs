@@ -16,18 +16,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::environment::{Environment, VariableUse};
-use super::files::{Files, place_in};
+use super::files::{Files, position_in_file};
 use super::load::Problem;
 use super::numbers::Variables;
 use crate::input::{Diagnostic, DiagnosticKind, Node, Span, Value, steps};
 use crate::resource::{Key, Kind};
 use source_files::SourceFiles;
 
-pub use folder::with_folders;
+pub use folder::expand_folders;
 pub use mask::Mask;
 pub use packed::PackedDocument;
 pub use reader::{BundleReader, OnUnsetVariable, has_bundle, has_resources, has_settings};
-pub use single_resource::is_printed;
+pub use single_resource::is_get_output;
 
 /// The error message for a `version` field in a bundle.
 const MISPLACED_VERSION: &str = "unknown field `version`: it belongs to a configuration file, where resources are \
@@ -43,7 +43,7 @@ pub struct JoinedBundle {
     /// Pending type conversions and warnings, including warnings about omitted fields.
     pub variables: Variables,
     /// Whether one of the files is the output of `dgate get`.
-    pub has_printed_resource: bool,
+    pub has_get_output: bool,
     /// The server settings in configuration files, such as `proxy.plugins`. They are not part of the bundle.
     pub skipped_settings: BTreeSet<String>,
     source_files: SourceFiles,
@@ -59,7 +59,7 @@ impl Default for JoinedBundle {
             files: Files::new(),
             documents: Vec::new(),
             variables: Variables::default(),
-            has_printed_resource: false,
+            has_get_output: false,
             skipped_settings: BTreeSet::new(),
             source_files: SourceFiles::default(),
             uses: Vec::new(),
@@ -117,7 +117,7 @@ impl JoinedBundle {
             if let Some(node) = tree.at(pointer)
                 && let Some((file, start)) = self.source_files.find(node.span)
                 && let Some(value) = node.as_str()
-                && let Some(span) = place_in(&file.text, start, value, at)
+                && let Some(span) = position_in_file(&file.text, start, value, at)
             {
                 return problem(Some(&file.path), span, message);
             }
@@ -247,7 +247,7 @@ mod tests {
         for (name, text) in files {
             reader.file(Path::new(name), text.as_bytes());
         }
-        reader.finish(OnUnsetVariable::Refuse).ok()
+        reader.finish(OnUnsetVariable::Reject).ok()
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::super::load::{ConfigError, add_new_errors, base_dir, looks_like_bundl
 use super::super::{files, numbers};
 use super::overlay::Patches;
 use super::packed::PackedDocument;
-use super::single_resource::{into_bundle, is_printed};
+use super::single_resource::{into_bundle, is_get_output};
 use super::source_files::shift;
 use super::{JoinedBundle, Mask, key_of, kind_from_plural, resources_of_kind};
 use crate::input::{Diagnostic, Key, Node, Span, Value, is_extension, parse_all};
@@ -21,7 +21,7 @@ use crate::resource::{self, Kind, read_bundle};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OnUnsetVariable {
     /// Reports an error.
-    Refuse,
+    Reject,
     /// Omits the field with a warning.
     Omit,
 }
@@ -103,7 +103,7 @@ impl<'e> BundleReader<'e> {
     /// Adds a file with bundles, or with a configuration that has `resources`.
     pub fn file(&mut self, path: &Path, bytes: &[u8]) {
         for tree in self.parse(path, bytes, Self::document) {
-            self.joined.has_printed_resource |= is_printed(&tree);
+            self.joined.has_get_output |= is_get_output(&tree);
             match into_bundle(tree, &mut self.variables.warnings) {
                 Ok(bundle) => self.bundle(bundle),
                 Err(error) => self.outline_errors.push(error),
@@ -383,7 +383,7 @@ fn any_document(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
 }
 
 fn is_settings(tree: &Node) -> bool {
-    tree.get("version").is_some() && !is_printed(tree)
+    tree.get("version").is_some() && !is_get_output(tree)
 }
 
 /// Returns whether a file is a bundle as opposed to a configuration file. Files with syntax errors count as bundles, because only a [`BundleReader`] can report an error in a later YAML document.
@@ -391,7 +391,7 @@ pub fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
     outlines(path, bytes).is_none_or(|trees| {
         trees
             .iter()
-            .any(|tree| looks_like_bundle(tree) || is_printed(tree))
+            .any(|tree| looks_like_bundle(tree) || is_get_output(tree))
             && !trees.iter().any(is_settings)
     })
 }

@@ -102,7 +102,7 @@ impl JoinedBundle {
     }
 
     /// Makes resources with a missing sensitive field valid for an empty gateway, and warns about each.
-    pub fn stand_in_for_absent(&mut self) {
+    pub fn stub_absent_secrets(&mut self) {
         for (field, item, _) in self.incomplete() {
             if !self.omitted.contains(&item) {
                 let warning = field
@@ -114,8 +114,8 @@ impl JoinedBundle {
         }
     }
 
-    /// Like [`Self::stand_in_for_absent`], but for masked plugin fields.
-    pub fn stand_in_for_masks(&mut self, registry: &Registry) {
+    /// Like [`Self::stub_absent_secrets`], but for masked plugin fields.
+    pub fn stub_masked_secrets(&mut self, registry: &Registry) {
         let mut masked = Vec::new();
         for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
             for (at, item) in resources_of_kind(&self.bundle, kind).iter().enumerate() {
@@ -142,7 +142,7 @@ impl JoinedBundle {
     }
 
     /// Makes resources with an omitted field valid for a dry run. `stored` fetches a resource from the gateway.
-    pub fn stand_in_for_omitted<E>(
+    pub fn stub_omitted_secrets<E>(
         &mut self,
         mut stored: impl FnMut(&Key) -> Result<Option<Json>, E>,
     ) -> Result<(), E> {

@@ -13,14 +13,14 @@ const AMBIGUOUS: &str = "this output of `dgate get` matches several kinds of res
      `dgate put KIND -f FILE`";
 
 /// Returns whether a resource is the output of `dgate get`, judging by its read-only timestamps.
-pub fn is_printed(resource: &Node) -> bool {
+pub fn is_get_output(resource: &Node) -> bool {
     resource.get("created_at").is_some() && resource.get("updated_at").is_some()
 }
 
 /// Wraps the output of `dgate get` in a bundle, escaping any `${NAME}`. Other YAML documents are returned unchanged.
 pub(super) fn into_bundle(tree: Node, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let span = tree.span;
-    if !is_printed(&tree) {
+    if !is_get_output(&tree) {
         if tree.get("name").is_some()
             && tree.get("version").is_none()
             && !has_lists_of_resources(&tree)

@@ -63,20 +63,20 @@ impl ConfigError {
 #[doc(hidden)]
 impl ConfigError {
     /// Creates an error from diagnostics found after loading. Re-reads the file to resolve their pointers to positions.
-    pub fn placed(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
+    pub fn with_positions(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
         // A pipe has already been read, and reading it again would block forever.
         let again = file.filter(|file| file.is_file());
         let tree = again.and_then(|file| read(file).ok());
-        let placed = |d: Diagnostic| match &tree {
+        let with_positions = |d: Diagnostic| match &tree {
             Some(tree) => tree.diagnose(&d.pointer, d.detail),
             None => d,
         };
-        Self::invalid(file, found.into_iter().map(placed).collect())
+        Self::invalid(file, found.into_iter().map(with_positions).collect())
     }
 
     /// One error that was found after loading.
     pub fn at(file: Option<&Path>, pointer: &str, detail: impl Into<String>) -> Self {
-        Self::placed(file, vec![Diagnostic::new(pointer, Span::NONE, detail)])
+        Self::with_positions(file, vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
     /// An error in `cert_file` or `key_file` of the section at the pointer `tls`.

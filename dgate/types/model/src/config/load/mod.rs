@@ -20,7 +20,7 @@ use serde_json::Value as Json;
 
 use super::environment::{Environment, SubstitutionReport};
 use super::files::{self, Files};
-use super::legacy::{OLD_FILE, is_old};
+use super::legacy::{LEGACY_FILE_ERROR, is_legacy_config};
 use super::origins::{self, FileVersion, Origins};
 use super::redact::redact;
 use super::{Config, Variables, numbers, overrides};
@@ -131,9 +131,9 @@ pub fn load_with_defaults(
 
 fn read_with_version(path: &Path) -> Result<(Node, FileVersion), ConfigError> {
     let modified = origins::modification_time(path);
-    let bytes = bytes_of(path)?;
+    let bytes = read_file(path)?;
     Ok((
-        tree_of(path, &bytes)?,
+        parse_file(path, &bytes)?,
         FileVersion::new(path, modified, &bytes),
     ))
 }
@@ -252,11 +252,11 @@ pub(super) fn add_new_errors(errors: &mut Vec<Diagnostic>, found: Vec<Diagnostic
 /// # Errors
 /// The file cannot be read or parsed.
 pub fn read(path: &Path) -> Result<Node, ConfigError> {
-    tree_of(path, &bytes_of(path)?)
+    parse_file(path, &read_file(path)?)
 }
 
 /// Reads a file's contents. A pipe can only be read once.
-pub fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub fn read_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
     text::read_bytes(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
@@ -264,7 +264,7 @@ pub fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
 }
 
 /// Parses the content of the file `path`, like [`read`].
-pub fn tree_of(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
+pub fn parse_file(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
     parse_with(path, bytes, parse)
 }
 
@@ -337,8 +337,8 @@ fn load_tree(
     env: &Environment,
     overridable: bool,
 ) -> Result<Loaded, ConfigError> {
-    if is_old(&tree) {
-        let error = tree.diagnose("/version", OLD_FILE);
+    if is_legacy_config(&tree) {
+        let error = tree.diagnose("/version", LEGACY_FILE_ERROR);
         return Err(ConfigError::invalid(source, vec![error]));
     }
     reject_bundle(&tree, source)?;

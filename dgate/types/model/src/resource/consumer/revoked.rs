@@ -28,7 +28,7 @@ impl Consumer {
     }
 
     /// Removes every credential whose [revocation digest](Self::revocation) is in `revoked`.
-    pub fn without_revoked(&mut self, revoked: &BTreeSet<String>, digest: Digest<'_>) {
+    pub fn remove_revoked(&mut self, revoked: &BTreeSet<String>, digest: Digest<'_>) {
         if self.credentials.is_none() || revoked.is_empty() {
             return;
         }
@@ -66,10 +66,10 @@ mod tests {
             {"jwt": {"key": "ann", "secret": "another kind of credential of ann"}},
         ]);
         let mut restored = consumer("ann", then.clone());
-        restored.without_revoked(&revoked, &keyed);
+        restored.remove_revoked(&revoked, &keyed);
         assert!(restored == consumer("ann", json!([then[1], then[3]])));
         let mut other_consumer = consumer("bob", then.clone());
-        other_consumer.without_revoked(&revoked, &keyed);
+        other_consumer.remove_revoked(&revoked, &keyed);
         assert!(other_consumer == consumer("bob", then));
     }
 }

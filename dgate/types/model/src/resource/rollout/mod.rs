@@ -82,7 +82,7 @@ pub enum Status {
 pub struct Specs(pub Arc<[Spec]>);
 
 /// Returns whether a rollout can change resources of this kind. The candidate and the live version share all other kinds.
-pub fn has_versions(kind: Kind) -> bool {
+pub fn supports_rollout(kind: Kind) -> bool {
     matches!(kind, Kind::Route | Kind::Service | Kind::Module)
 }
 
@@ -93,7 +93,7 @@ impl Rollout {
     }
 
     /// Whether both records have the same status, step and reason.
-    pub fn has_state_of(&self, other: &Self) -> bool {
+    pub fn has_same_state(&self, other: &Self) -> bool {
         (self.status, self.step, &self.reason) == (other.status, other.step, &other.reason)
     }
 
@@ -148,7 +148,7 @@ impl Rollout {
     }
 
     /// Returns the first resource of this rollout that an `apply` of the `named` resources would affect. With `prune`, an `apply` affects whole namespaces.
-    pub fn first_among(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
+    pub fn first_affected_key(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
         let namespace = &self.settings.namespace;
         let is_pruned = prune && named.iter().any(|key| key.namespace == *namespace);
         self.keys().find(|key| is_pruned || named.contains(key))

@@ -81,7 +81,7 @@ impl Stored {
     }
 
     /// Returns the resource's ownership.
-    pub fn holder(&self) -> Ownership {
+    pub fn ownership(&self) -> Ownership {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
 }
@@ -95,12 +95,12 @@ impl State {
     }
 
     /// Sets a resource's ownership. Returns `true` if the owner's name changed, which counts as a modification of the resource.
-    pub fn set_ownership(&mut self, key: &Key, holder: Ownership, now: OffsetDateTime) -> bool {
+    pub fn set_ownership(&mut self, key: &Key, ownership: Ownership, now: OffsetDateTime) -> bool {
         let Some(stored) = self.resources.get_mut(key).map(Arc::make_mut) else {
             return false;
         };
-        let owner_changed = stored.owner() != holder.name();
-        (stored.owner, stored.file) = match holder {
+        let owner_changed = stored.owner() != ownership.name();
+        (stored.owner, stored.file) = match ownership {
             Ownership::Nobody => (None, None),
             Ownership::File(digest) => (None, Some(digest)),
             Ownership::Pipeline(owner) => (Some(owner), None),
@@ -155,8 +155,8 @@ impl State {
         let has_credentials = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
         let (_, value) = has_credentials.then(|| spec.sensitive())??;
         let key = spec.key();
-        let holder = self.get(&key).map(|stored| stored.holder());
-        let holder = holder.unwrap_or_default();
-        Some(self.declaration(&value, holder.declared(key.kind)))
+        let ownership = self.get(&key).map(|stored| stored.ownership());
+        let ownership = ownership.unwrap_or_default();
+        Some(self.declaration(&value, ownership.declared(key.kind)))
     }
 }

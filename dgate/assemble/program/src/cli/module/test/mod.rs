@@ -10,7 +10,7 @@ use crate::cli::print_error;
 use crate::start::Builder;
 use dgate_cli::INVALID;
 use dgate_cli::bundler::{ModuleFilesError, extension, is_test, module_with_imports};
-use dgate_cli::words::Words;
+use dgate_cli::free_text::FreeText;
 use dgate_js::testing::{MakeGateway, Mode, TestFailure, TestFile, TestLoadError};
 use dgate_js::{Fault, LogRecord, ModuleFile};
 use dgate_model::config::ConfigError;
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Test {
     #[arg(value_name = "PATH", default_value = ".", value_hint = clap::ValueHint::AnyPath)]
     paths: Vec<PathBuf>,
     /// Run only tests whose name or group name contains this text; case is ignored
-    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = FreeText)]
     filter: Option<String>,
     /// Host or host:port that sockets can reach, as in permissions.net; repeatable. By default, none
     #[arg(long, value_name = "HOST")]

@@ -12,13 +12,13 @@ use crate::engine::clock::{Clock, SLOW_ENTRY};
 use crate::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::engine::exception::{failure, thrown};
 use crate::engine::failure::{Failure, Limit};
-use crate::engine::lasting::{Lasting, Lifetimes};
 use crate::engine::operation::StartedOperation;
 use crate::engine::pausable::may_continue;
 use crate::engine::queue::{EngineQueue, on_worker};
 use crate::engine::raw::interrupts::InterruptHandler;
 use crate::engine::raw::promises::address;
 use crate::engine::raw::{self, Memory, fiber};
+use crate::engine::resources::{EngineResources, Lifetimes};
 use crate::engine::vm::{Rejection, Vm, vm};
 use crate::engine::watchdog::{self, BLOCKING_THRESHOLD};
 use dgate_core::hook::HookSet;
@@ -44,13 +44,13 @@ static COUNT: AtomicUsize = AtomicUsize::new(0);
 type EngineWork<'a> = &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<()>;
 
 /// A QuickJS runtime with its limits and lifecycle state.
-pub(crate) struct Slot {
+pub(crate) struct EngineInstance {
     context: Context,
     code: Arc<Code>,
     clock: Arc<Clock>,
     interrupts: InterruptHandler,
     memory: Arc<Memory>,
-    pub(super) lasting: Arc<Lasting>,
+    pub(super) resources: Arc<EngineResources>,
     pub(super) affinity: WorkerAffinity,
     /// Whether the last entry was slow.
     slow: AtomicBool,
@@ -58,10 +58,10 @@ pub(crate) struct Slot {
     pub(crate) occupancy: Occupancy,
 }
 
-impl Drop for Slot {
+impl Drop for EngineInstance {
     fn drop(&mut self) {
         COUNT.fetch_sub(1, Relaxed);
-        self.lasting.close();
+        self.resources.close();
     }
 }
 
@@ -90,7 +90,7 @@ impl Occupancy {
     }
 }
 
-impl Slot {
+impl EngineInstance {
     /// Creates the runtime and evaluates the modules of the group.
     pub(crate) fn new(code: &Arc<Code>) -> Result<Self, Failure> {
         let (context, memory) =
@@ -128,20 +128,20 @@ impl Slot {
             },
         )));
         COUNT.fetch_add(1, Relaxed);
-        let slot = Self {
+        let engine = Self {
             interrupts,
             code: code.clone(),
             queue,
             context,
             clock,
             memory,
-            lasting: Lasting::new(code.lifetimes, code.own_modules.clone()),
+            resources: EngineResources::new(code.lifetimes, code.own_modules.clone()),
             affinity: WorkerAffinity::new(),
             slow: AtomicBool::new(false),
             occupancy: Occupancy::default(),
         };
-        on_large_stack(|| slot.load(code))?;
-        Ok(slot)
+        on_large_stack(|| engine.load(code))?;
+        Ok(engine)
     }
 
     /// Returns the number of engines in the process.
@@ -164,7 +164,7 @@ impl Slot {
         self.start_clock(usize::MAX, code.load_time);
         let loaded = catch_unwind(AssertUnwindSafe(|| {
             self.context.with(|ctx| {
-                let result = load(&ctx, code, &self.clock, &self.memory, &self.lasting);
+                let result = load(&ctx, code, &self.clock, &self.memory, &self.resources);
                 if self.clock.has_interrupted() {
                     return Err(Failure::Limit(Limit::Cpu));
                 }
@@ -175,12 +175,12 @@ impl Slot {
             })
         }));
         self.clock.leave();
-        loaded.unwrap_or_else(|_| Err(Failure::Broken("loading panicked".to_owned())))
+        loaded.unwrap_or_else(|_| Err(Failure::Internal("loading panicked".to_owned())))
     }
 
     /// Whether new requests should use another engine.
     pub(crate) fn is_retired(&self) -> bool {
-        self.lasting.is_retired()
+        self.resources.is_retired()
     }
 
     /// Stops counting an invocation in [`Occupancy::awaited`].
@@ -201,7 +201,7 @@ impl Slot {
     #[inline]
     pub(super) fn close_if_drained(&self) {
         if self.is_retired() && self.occupancy.awaited.load(SeqCst) == 0 {
-            self.lasting.close();
+            self.resources.close();
         }
     }
 
@@ -235,7 +235,7 @@ impl Slot {
             }
             Ok(())
         })?;
-        result.ok_or_else(|| Failure::Broken("an entry has no result".to_owned()))
+        result.ok_or_else(|| Failure::Internal("an entry has no result".to_owned()))
     }
 
     /// The non-generic part of [`Self::enter`], which is compiled once to save instruction cache space.
@@ -251,7 +251,7 @@ impl Slot {
         }
         if self.queue.is_paused() && on_worker() {
             // Entering would deadlock, because a suspended fiber on this thread holds the lock.
-            return Err(Failure::Broken("the engine is in use".to_owned()));
+            return Err(Failure::Internal("the engine is in use".to_owned()));
         }
         let mut new_calls = Vec::new();
         let locked = || {
@@ -260,17 +260,17 @@ impl Slot {
         };
         let entry = AssertUnwindSafe(|| on_large_stack(locked));
         let result = catch_unwind(entry).unwrap_or_else(|panic| {
-            self.lasting.retire();
+            self.resources.retire();
             self.clock.leave();
             let message = panic
                 .downcast_ref::<&str>()
                 .map(|s| (*s).to_owned())
                 .or_else(|| panic.downcast_ref::<String>().cloned());
-            Err(Failure::Broken(
+            Err(Failure::Internal(
                 message.unwrap_or_else(|| "a host function panicked".to_owned()),
             ))
         });
-        if self.lasting.lifetimes == Lifetimes::Lasting && call.role == Role::Hook {
+        if self.resources.lifetimes == Lifetimes::PerEngine && call.role == Role::Hook {
             self.affinity.record_request(call);
         }
         for call in new_calls {
@@ -287,8 +287,8 @@ impl Slot {
         new_calls: &mut Vec<Arc<Call>>,
         work: EngineWork<'_>,
     ) -> Result<(), Failure> {
-        let vm = &*vm(ctx).map_err(|e| Failure::Broken(e.to_string()))?;
-        if self.lasting.discards_shadow_requests() && !call.closed.load(Relaxed) {
+        let vm = &*vm(ctx).map_err(|e| Failure::Internal(e.to_string()))?;
+        if self.resources.discards_shadow_requests() && !call.closed.load(Relaxed) {
             return Err(self.discard(vm, call));
         }
         self.start_clock(call.module.index, call.cpu_left());
@@ -345,7 +345,7 @@ impl Slot {
 
     fn after_limit(&self, call: &Call, limit: Limit) {
         if limit == Limit::Memory {
-            self.lasting.retire();
+            self.resources.retire();
         }
         call.exceed(limit);
     }
@@ -353,7 +353,7 @@ impl Slot {
     /// Fails a shadow request in an engine that was denied a connection. The request would otherwise hang in its database driver or produce a misleading response.
     #[cold]
     fn discard(&self, vm: &Vm<'_>, call: &Call) -> Failure {
-        if self.lasting.close() {
+        if self.resources.close() {
             vm.wake_all();
         }
         call.exchange().discard_shadow();

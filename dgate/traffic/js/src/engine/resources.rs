@@ -3,7 +3,7 @@
 //! An engine is *retired* when it stops accepting requests, and *closed* once its remaining requests have finished. Closing ends its sockets and tasks, so nothing reconnects. Both steps are safe on any thread, even outside a Tokio runtime.
 
 use super::call::Call;
-use super::meta::ModuleInfo;
+use super::module_info::ModuleInfo;
 use parking_lot::Mutex;
 use std::sync::atomic::{
     AtomicBool, AtomicU64,
@@ -16,16 +16,16 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetimes {
     /// The modules import no socket API. Timers end with their request.
-    Plain,
+    NoSockets,
     /// Sockets and timers belong to the engine.
-    Lasting,
+    PerEngine,
     /// Sockets and timers end with their request, because the group has a `hyperdrive` binding.
     PerRequest,
 }
 
 impl Lifetimes {
     pub(crate) fn has_sockets(self) -> bool {
-        self != Self::Plain
+        self != Self::NoSockets
     }
 }
 
@@ -46,7 +46,7 @@ struct OpenSocket {
     /// The ID of the call that opened the socket, or 0 for top-level code.
     opener: u64,
     connection: Weak<dyn Connection>,
-    /// Set by [`Lasting::close_idle_sockets`].
+    /// Set by [`EngineResources::close_idle_sockets`].
     last_activity: Option<Activity>,
 }
 
@@ -58,7 +58,7 @@ struct Activity {
 }
 
 /// An engine's lifecycle state, open sockets and I/O tasks.
-pub(crate) struct Lasting {
+pub(crate) struct EngineResources {
     pub(crate) lifetimes: Lifetimes,
     pub(super) modules: OwnModules,
     is_retired: AtomicBool,
@@ -72,7 +72,7 @@ pub(crate) struct Lasting {
     pub(crate) spent_nanos: AtomicU64,
 }
 
-impl Lasting {
+impl EngineResources {
     pub(crate) fn new(lifetimes: Lifetimes, modules: OwnModules) -> Arc<Self> {
         Arc::new(Self {
             lifetimes,
@@ -89,7 +89,7 @@ impl Lasting {
 
     /// Stops the engine from receiving new requests. Returns false if it was already retired.
     pub(crate) fn retire(&self) -> bool {
-        // `Slot::remove_awaited` explains the ordering.
+        // `EngineInstance::remove_awaited` explains the ordering.
         !self.is_retired.swap(true, SeqCst)
     }
 
@@ -123,7 +123,7 @@ impl Lasting {
     }
 
     /// Discards all further shadow requests in this engine, because one of them was denied a connection.
-    pub(crate) fn discard_copies(&self) {
+    pub(crate) fn discard_shadow_requests(&self) {
         self.discards_shadow_requests.store(true, Relaxed);
     }
 
@@ -151,15 +151,15 @@ impl Lasting {
         id: u64,
         opener: u64,
         connection: Weak<dyn Connection>,
-    ) -> SocketPlace {
+    ) -> SocketRegistration {
         self.sockets.lock().push(OpenSocket {
             id,
             opener,
             connection,
             last_activity: None,
         });
-        let lasting = self.clone();
-        SocketPlace { id, lasting }
+        let resources = self.clone();
+        SocketRegistration { id, resources }
     }
 
     pub(super) fn close_socket(&self, id: u64) {
@@ -173,7 +173,7 @@ impl Lasting {
 
     /// Closes sockets that have been idle for `max_idle`. Activity is sampled each time this method runs.
     pub(crate) fn close_idle_sockets(&self, max_idle: Duration) {
-        // Drop the connections after unlocking, because dropping a `SocketPlace` takes the lock.
+        // Drop the connections after unlocking, because dropping a `SocketRegistration` takes the lock.
         let mut connections = Vec::new();
         for socket in self.sockets.lock().iter_mut() {
             let Some(connection) = socket.connection.upgrade() else {
@@ -197,7 +197,7 @@ impl Lasting {
     }
 
     fn close_sockets(&self, is_chosen: impl Fn(&OpenSocket) -> bool) {
-        // Close the sockets after unlocking, because dropping a `SocketPlace` takes the lock.
+        // Close the sockets after unlocking, because dropping a `SocketRegistration` takes the lock.
         let chosen: Vec<_> = self
             .sockets
             .lock()
@@ -213,14 +213,14 @@ impl Lasting {
 }
 
 /// Keeps a socket registered with its engine until dropped.
-pub(crate) struct SocketPlace {
+pub(crate) struct SocketRegistration {
     pub(super) id: u64,
-    lasting: Arc<Lasting>,
+    resources: Arc<EngineResources>,
 }
 
-impl Drop for SocketPlace {
+impl Drop for SocketRegistration {
     fn drop(&mut self) {
-        let mut sockets = self.lasting.sockets.lock();
+        let mut sockets = self.resources.sockets.lock();
         sockets.retain(|socket| socket.id != self.id);
     }
 }

@@ -9,9 +9,9 @@ use super::metrics::ModuleMetrics;
 use super::plugin_entry::PluginEntry;
 use super::read_secrets::ReadSecrets;
 use super::services::Services;
-use super::sockets::Sockets;
-use super::trace::SourceMaps;
+use super::source_maps::SourceMaps;
 use super::warnings::Warnings;
+use super::websockets::ModuleSockets;
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::plugin::redact_credentials;
 use dgate_core::internal::timeline::Exception;
@@ -112,7 +112,7 @@ pub(crate) struct ModuleInfo {
     pub(crate) links: Links,
     /// Whether any module in the group accesses a `cf` property. Otherwise `ctx.client.cf` is omitted to save time.
     pub(crate) mentions_cf: bool,
-    pub(crate) sockets: Arc<Sockets>,
+    pub(crate) sockets: Arc<ModuleSockets>,
     pub(crate) services: Arc<Services>,
     pub(crate) cache: Cache,
     /// The source maps of all modules in the group, because stack traces cross modules.
@@ -146,7 +146,7 @@ enum Cause {
 
 impl ModuleInfo {
     /// Creates the rate limiter for [`Self::failures`].
-    pub(crate) fn rate_of_failures() -> Arc<LogRateLimit> {
+    pub(crate) fn failure_rate_limit() -> Arc<LogRateLimit> {
         Arc::new(LogRateLimit::new(100))
     }
 
@@ -172,7 +172,7 @@ impl ModuleInfo {
         match failure {
             Failure::Thrown(thrown) => self.describe(thrown),
             Failure::Limit(limit) => self.limit_message(*limit),
-            Failure::Broken(what) => what.to_string(),
+            Failure::Internal(what) => what.to_string(),
         }
     }
 
@@ -216,7 +216,7 @@ impl ModuleInfo {
         }
         if let Some(host_environment) = &self.services.host_environment {
             host_environment.log(LogRecord {
-                level: LogRecord::level_of(level),
+                level: LogRecord::level_for_method(level),
                 module: self.name.to_string(),
                 message: text.to_owned(),
                 request_id: exchange.id().to_owned(),
@@ -278,7 +278,7 @@ impl ModuleInfo {
                 )
             }
             Failure::Thrown(thrown) => self.describe(thrown),
-            Failure::Broken(what) => format!("bug in the gateway: {what}"),
+            Failure::Internal(what) => format!("bug in the gateway: {what}"),
         };
         self.count_failure(exchange, hook);
         self.write(

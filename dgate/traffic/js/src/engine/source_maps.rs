@@ -144,7 +144,7 @@ impl SourceMaps {
     }
 
     /// Returns the module whose bundle contains the top frame. Several bundles may contain the same file, so lower frames break ties. Too slow for the request path.
-    pub(crate) fn bundle_of(&self, stack: &str) -> Option<&str> {
+    pub(crate) fn bundle_for_stack(&self, stack: &str) -> Option<&str> {
         let mut candidates: Vec<_> = self.bundles().collect();
         let frames = stack
             .lines()

@@ -17,17 +17,17 @@ impl Config {
     /// Returns all warnings about the configuration.
     // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
-    pub fn cautions(&self) -> Vec<ConfigWarning> {
+    pub fn warnings(&self) -> Vec<ConfigWarning> {
         let mut found = match self.admin.listen.get() {
-            Some(address) => self.admin.cautions(!address.is_loopback()),
+            Some(address) => self.admin.warnings(!address.is_loopback()),
             None => Vec::new(),
         };
         found.extend(
             self.cluster
                 .as_ref()
-                .and_then(|cluster| cluster.caution(self.node.id)),
+                .and_then(|cluster| cluster.warning(self.node.id)),
         );
-        found.extend(self.proxy.cautions());
+        found.extend(self.proxy.warnings());
         found
     }
 }
@@ -36,7 +36,7 @@ impl ProxyConfig {
     /// Warnings about the proxy.
     // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
-    pub fn cautions(&self) -> impl Iterator<Item = ConfigWarning> {
+    pub fn warnings(&self) -> impl Iterator<Item = ConfigWarning> {
         let mut templates = self
             .response_headers
             .values()
@@ -46,16 +46,16 @@ impl ProxyConfig {
                 .placeholders()
                 .any(|(_, parameter)| parameter.is_none())
         });
-        let mut cautions = Vec::from_iter(self.limits.caution());
+        let mut warnings = Vec::from_iter(self.limits.warning());
         if has_placeholder && !self.placeholders {
-            cautions.push(ConfigWarning {
+            warnings.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
                 detail: "a placeholder in `proxy.response_headers` is sent as it is written: set `proxy.placeholders: true` for its value",
             });
         }
         let mut values = self.response_headers.values();
         if values.any(|text| foreign_variable(text, Escape::Header).is_some()) {
-            cautions.push(ConfigWarning {
+            warnings.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
                 detail: "a variable such as `$host` in `proxy.response_headers` is sent as it is written: write a placeholder such as \
                          `{request.host}`, with `proxy.placeholders: true`",
@@ -64,26 +64,26 @@ impl ProxyConfig {
         let is_custom = self.client_ip_headers != Self::default().client_ip_headers
             && !self.client_ip_headers.is_empty();
         if is_custom && self.trusted_proxies.is_empty() {
-            cautions.push(ConfigWarning {
+            warnings.push(ConfigWarning {
                 pointer: "/proxy/client_ip_headers",
                 detail: "`proxy.client_ip_headers` has no effect without `proxy.trusted_proxies`: list the networks of the proxies in front",
             });
         }
         let needs_proxies = self.trace_context_from == super::TraceContextFrom::TrustedProxies;
         if needs_proxies && self.trusted_proxies.is_empty() {
-            cautions.push(ConfigWarning {
+            warnings.push(ConfigWarning {
                 pointer: "/proxy/trace_context_from",
                 detail: "`proxy.trace_context_from` accepts no trace context without `proxy.trusted_proxies`: list the networks of \
                          the proxies in front, or write `none`",
             });
         }
-        cautions.into_iter()
+        warnings.into_iter()
     }
 }
 
 impl LimitsConfig {
     /// Warns if `max_uri` exceeds the longest URI that the `http` crate supports.
-    fn caution(&self) -> Option<ConfigWarning> {
+    fn warning(&self) -> Option<ConfigWarning> {
         (self.max_uri.bytes() > 65_534).then_some(ConfigWarning {
             pointer: "/proxy/limits/max_uri",
             detail: "request targets above 65,534 bytes are rejected, whatever `proxy.limits.max_uri` is: set it to \
@@ -96,7 +96,7 @@ impl AdminConfig {
     /// Returns warnings about the Admin API. `exposed` is whether it listens on a non-loopback address.
     // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
-    pub fn cautions(&self, exposed: bool) -> Vec<ConfigWarning> {
+    pub fn warnings(&self, exposed: bool) -> Vec<ConfigWarning> {
         let mut found = Vec::new();
         if let AdminAuth::Jwt(jwt) = &self.auth
             && jwt.jwks_url.is_some()

@@ -5,9 +5,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Accepts any string except the name of an option, because that usually means the value was forgotten and the option would be swallowed.
 #[derive(Clone)]
-pub struct Words;
+pub struct FreeText;
 
-impl TypedValueParser for Words {
+impl TypedValueParser for FreeText {
     type Value = String;
 
     fn parse_ref(

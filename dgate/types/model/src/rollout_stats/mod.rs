@@ -38,7 +38,7 @@ pub struct RouteKey {
 
 /// The statistics of both versions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Figures {
+pub struct RolloutStats {
     /// The live version's totals, without per-client data.
     pub live: Counts,
     pub candidate: Counts,
@@ -257,7 +257,7 @@ impl Counts {
     }
 }
 
-impl Figures {
+impl RolloutStats {
     pub fn record(&mut self, route: &RouteKey, version: Version, slot: u16, event: &Event<'_>) {
         match version {
             Version::Live => self.live.record(event),
@@ -375,8 +375,8 @@ mod tests {
 
     #[test]
     fn many_routes_and_clients_take_bounded_memory_and_lose_no_request() {
-        let mut part = Figures::default();
-        let mut sum = Figures::default();
+        let mut part = RolloutStats::default();
+        let mut sum = RolloutStats::default();
         for route in 0..100 {
             let key = route.to_string().into();
             (0..500).for_each(|slot| part.record(&key, Version::Live, slot, &success()));
@@ -401,7 +401,7 @@ mod tests {
     fn totals_of_the_previous_release_count_as_one_route() {
         let counts = json!({"requests": 3, "errors": 1, "module_limits": 0, "latency": [0, 3]});
         let older = serde_json::from_value(json!({"live": counts, "candidate": counts})).unwrap();
-        let mut sum = Figures::default();
+        let mut sum = RolloutStats::default();
         sum.add(&older);
         assert_eq!(sum.to_json()["candidate"]["routes"][0]["errors"], 1);
         let sent = serde_json::to_value(&sum).unwrap();

@@ -15,7 +15,7 @@ pub(super) const SLOW_CLIENT: Duration = Duration::from_millis(250);
 
 /// Times one attempt and determines its outcome.
 #[derive(Clone)]
-pub(crate) struct Judge {
+pub(crate) struct OutcomeClassifier {
     begun: Instant,
     upload: Upload,
     /// How long earlier attempts have waited for the client, in microseconds.
@@ -51,7 +51,7 @@ fn code_in_head(response: &Response, is_grpc: bool) -> Option<Code> {
 /// Returns a response's effective status. A gRPC call that fails immediately has status 200, so its
 /// code is mapped to the equivalent HTTP status.
 #[inline]
-pub(crate) fn status_of(response: &Response, is_grpc: bool) -> StatusCode {
+pub(crate) fn effective_status(response: &Response, is_grpc: bool) -> StatusCode {
     code_in_head(response, is_grpc).map_or(response.status(), Code::http_status)
 }
 
@@ -65,7 +65,7 @@ fn blame_for(status: StatusCode, is_bad_request: bool) -> Blame {
     }
 }
 
-impl Judge {
+impl OutcomeClassifier {
     /// Starts timing an attempt.
     #[inline]
     pub(crate) fn start(upload: &Upload) -> Self {

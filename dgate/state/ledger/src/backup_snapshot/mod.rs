@@ -1,7 +1,7 @@
 //! A point-in-time snapshot for backups. It contains everything that the [inventory](super::inventory) lists as backed up.
 
 use super::entry::encode_key;
-use super::inventory::is_throwaway;
+use super::inventory::is_excluded_from_backups;
 use super::record::DocumentRecord;
 use super::removal::Tombstones;
 use super::view::ViewableStore;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// The resources and documents as of one changeset. Reading the snapshot does not block writers.
-pub struct Moment {
+pub struct BackupSnapshot {
     state: Arc<State>,
     /// Resources that the configuration file declares but that were deleted manually.
     deleted: BTreeMap<String, FileDigest>,
@@ -24,12 +24,12 @@ pub struct Moment {
 }
 
 /// A document with its ownership. Encrypted records are decrypted.
-pub struct HeldDocument {
+pub struct BackupDocument {
     pub stored: StoredDocument,
-    pub holder: Ownership,
+    pub ownership: Ownership,
 }
 
-impl HeldDocument {
+impl BackupDocument {
     pub fn authorship(&self) -> Authorship {
         Authorship {
             created_at: self.stored.created_at,
@@ -47,7 +47,7 @@ impl Ledger {
     /// Fails if the store cannot be read or a cluster snapshot is being installed.
     // Internal API, used by `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
-    pub fn moment(&self) -> Result<Moment, BackupError> {
+    pub fn backup_snapshot(&self) -> Result<BackupSnapshot, BackupError> {
         let inner = self.inner.lock();
         let _no_removal = self.removal.pause()?;
         let installing = self.store.get(CLUSTER_INSTALLING);
@@ -63,7 +63,7 @@ impl Ledger {
             }
         }
         let tombstones = self.removal.tombstones().clone();
-        Ok(Moment {
+        Ok(BackupSnapshot {
             state,
             deleted,
             at,
@@ -81,7 +81,7 @@ impl Ledger {
     }
 }
 
-impl Moment {
+impl BackupSnapshot {
     /// The resources.
     pub fn state(&self) -> &State {
         &self.state
@@ -91,7 +91,7 @@ impl Moment {
     pub fn identity(&self) -> Identity {
         let mut identity = Identity::new(self.state.keys().clone());
         for (key, stored) in self.state.all() {
-            identity.set_holder(key, stored.holder());
+            identity.set_ownership(key, stored.ownership());
             identity.record_creation_times(&stored.spec);
             identity.set_authorship(key, Authorship::from_stored(stored));
         }
@@ -113,7 +113,7 @@ impl Moment {
     ///
     /// # Errors
     /// Fails if the store cannot be read or the snapshot was invalidated. The caller must then stop reading.
-    pub fn next_documents(&mut self) -> Result<Vec<HeldDocument>, BackupError> {
+    pub fn next_documents(&mut self) -> Result<Vec<BackupDocument>, BackupError> {
         let mut documents = Vec::new();
         while documents.is_empty()
             && let Some(records) = self.store.backup_page(self.reader)?
@@ -130,27 +130,27 @@ impl Moment {
         &self,
         store_key: &[u8],
         bytes: &[u8],
-    ) -> Result<Option<HeldDocument>, LedgerError> {
+    ) -> Result<Option<BackupDocument>, LedgerError> {
         let Some(key) = layout::document_key(store_key) else {
             return Ok(None);
         };
         let record = DocumentRecord::read(&key, bytes)?;
         if !record.is_live(self.at)
             || self.tombstones.is_tombstoned(store_key, &record.head)
-            || is_throwaway(&key)
+            || is_excluded_from_backups(&key)
         {
             return Ok(None);
         }
-        let holder = record.head.holder();
+        let ownership = record.head.ownership();
         #[cfg_attr(not(feature = "seal"), expect(unused_mut))]
         let mut stored = StoredDocument::from_record(key, record);
         #[cfg(feature = "seal")]
         super::sealed_records::reveal(&self.state, &mut stored);
-        Ok(Some(HeldDocument { stored, holder }))
+        Ok(Some(BackupDocument { stored, ownership }))
     }
 }
 
-impl Drop for Moment {
+impl Drop for BackupSnapshot {
     fn drop(&mut self) {
         self.store.readers.close(self.reader);
     }

@@ -1,6 +1,6 @@
 //! Tests that a backup snapshot stays consistent when writes happen between its pages.
 
-use crate::{BackupError, ChangeSet, Ledger, Moment, Op, Options, clock};
+use crate::{BackupError, BackupSnapshot, ChangeSet, Ledger, Op, Options, clock};
 use dgate_model::resource::{Document, Key, Kind, Spec, read_bundle};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -31,11 +31,14 @@ fn write(id: usize, data: &str) -> Op {
 }
 
 /// Reads the data of all documents by name, calling `between` before each page.
-fn read_all(mut moment: Moment, mut between: impl FnMut()) -> BTreeMap<String, String> {
+fn read_all(
+    mut backup_snapshot: BackupSnapshot,
+    mut between: impl FnMut(),
+) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     loop {
         between();
-        let page = moment.next_documents().unwrap();
+        let page = backup_snapshot.next_documents().unwrap();
         if page.is_empty() {
             return all;
         }
@@ -63,8 +66,8 @@ fn a_snapshot_yields_each_document_once_despite_concurrent_writes() {
                 );
             }
         }
-        let busy = ledger.moment().unwrap();
-        let expected = read_all(ledger.moment().unwrap(), || ());
+        let busy = ledger.backup_snapshot().unwrap();
+        let expected = read_all(ledger.backup_snapshot().unwrap(), || ());
         assert_eq!(expected.len(), 100);
         let found = read_all(busy, || {
             for _ in 0..5 {
@@ -95,8 +98,8 @@ fn a_reader_that_falls_behind_fails_and_writers_do_not_wait() {
     create_collection(&ledger);
     let data = "x".repeat(1_000_000);
     (0..70).for_each(|id| commit(&ledger, vec![write(id, &data)]));
-    let mut stalled = ledger.moment().unwrap();
-    let mut steady = ledger.moment().unwrap();
+    let mut stalled = ledger.backup_snapshot().unwrap();
+    let mut steady = ledger.backup_snapshot().unwrap();
     let mut count = 0;
     for id in 0..70 {
         commit(&ledger, vec![write(id, "new")]);

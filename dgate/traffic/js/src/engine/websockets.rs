@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 /// State shared by all WebSockets of one module version.
 #[derive(Default)]
-pub(crate) struct Sockets {
+pub(crate) struct ModuleSockets {
     /// Whether any module in the group accesses `webSocket`. Otherwise `fetch` proxies a client's WebSocket unchanged.
     pub(crate) is_mentioned: bool,
     connections: Arc<AtomicUsize>,
@@ -17,7 +17,7 @@ pub(crate) struct Sockets {
     retirement: Notify,
 }
 
-impl Sockets {
+impl ModuleSockets {
     pub(crate) fn new(is_mentioned: bool) -> Arc<Self> {
         Arc::new(Self {
             is_mentioned,
@@ -26,14 +26,14 @@ impl Sockets {
     }
 
     /// Reserves a connection. Returns `None` if the limit is reached.
-    pub(crate) fn count_connection(&self, limit: usize) -> Option<Share> {
-        let mut share = Share::new(&self.connections, limit);
+    pub(crate) fn count_connection(&self, limit: usize) -> Option<SocketReservation> {
+        let mut share = SocketReservation::new(&self.connections, limit);
         share.resize(1).then_some(share)
     }
 
     /// Creates an empty memory reservation for buffered messages.
-    pub(crate) fn buffer(&self, limit: usize) -> Share {
-        Share::new(&self.bytes, limit)
+    pub(crate) fn buffer(&self, limit: usize) -> SocketReservation {
+        SocketReservation::new(&self.bytes, limit)
     }
 
     /// Returns the lease that a configuration holds while it contains this module version.
@@ -61,10 +61,10 @@ impl Sockets {
 }
 
 /// Keeps a module version's WebSockets open. Only configurations hold leases, so the sockets close when the last one is dropped.
-pub(crate) struct Lease(Arc<Sockets>);
+pub(crate) struct Lease(Arc<ModuleSockets>);
 
 impl Lease {
-    pub(crate) fn sockets(&self) -> &Arc<Sockets> {
+    pub(crate) fn sockets(&self) -> &Arc<ModuleSockets> {
         &self.0
     }
 }
@@ -77,13 +77,13 @@ impl Drop for Lease {
 }
 
 /// A reservation against a shared limit, released on drop.
-pub(crate) struct Share {
+pub(crate) struct SocketReservation {
     total: Arc<AtomicUsize>,
     limit: usize,
     size: usize,
 }
 
-impl Share {
+impl SocketReservation {
     fn new(total: &Arc<AtomicUsize>, limit: usize) -> Self {
         Self {
             total: total.clone(),
@@ -110,7 +110,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for SocketReservation {
     fn drop(&mut self) {
         self.total.fetch_sub(self.size, Relaxed);
     }
