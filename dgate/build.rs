@@ -1,8 +1,11 @@
 //! Configures optional linker features for the binary, after probing that the linker supports them.
 //!
-//! All builds wrap QuickJS's regular expression matcher with a faster one; see `js/src/engine/raw/regexp.rs`. Release builds on Linux also reduce resident memory in two ways:
+//! All builds wrap QuickJS's regular expression matcher with a faster one; see
+//! `js/src/engine/raw/regexp.rs`. Release builds on Linux also reduce resident memory in two ways:
 //!
-//! - The few functions used at startup and on the request fast path are placed together. Linux maps 64 KiB around each executed page, so scattering them would make half of the binary resident. `just order` regenerates the list; a stale list only reduces the savings.
+//! - The few functions used at startup and on the request fast path are placed together. Linux maps
+//!   64 KiB around each executed page, so scattering them would make half of the binary resident.
+//!   `just order` regenerates the list; a stale list only reduces the savings.
 //! - Relocations, which are read at every startup, are packed.
 
 use std::env::var;
@@ -79,7 +82,8 @@ fn link_probe(program: &str, argument: &str) -> Option<PathBuf> {
     status.ok()?.success().then_some(probe)
 }
 
-/// Whether the probe runs successfully. Always `false` when cross-compiling, because the host's C library may differ from the target's.
+/// Whether the probe runs successfully. Always `false` when cross-compiling, because the host's C
+/// library may differ from the target's.
 fn runs(probe: &Path) -> bool {
     if variable("TARGET") != variable("HOST") {
         return false;

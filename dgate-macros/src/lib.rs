@@ -77,7 +77,8 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         .chain(guard);
     let set = quote!(#core::HookSet::NONE #(.union(#core::HookSet::#constants))*);
     for item in &mut block.items {
-        // Rust has no overloading, so the handler that takes a `Next` maps to a separate trait method.
+        // Rust has no overloading, so the handler that takes a `Next` maps to a separate trait
+        // method.
         if let ImplItem::Fn(ImplItemFn { sig, .. }) = item
             && sig.ident == "request_handler"
             && sig.inputs.len() == 4
@@ -194,8 +195,8 @@ fn is_valid_name(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
-/// Whether a method name is a misspelt hook: in camel case as in modules, in singular or plural, or with one letter
-/// missing, doubled or changed.
+/// Whether a method name is a misspelt hook: in camel case as in modules, in singular or plural, or
+/// with one letter missing, doubled or changed.
 fn is_misspelling(name: &str, known: &str) -> bool {
     let normalize = |text: &str| text.replace('_', "").to_ascii_lowercase();
     name != known

@@ -1,4 +1,5 @@
-//! Benchmarks JavaScript modules without sockets: calling a hook, accessing headers and bodies, creating an engine, and applying a revision that replaces a module.
+//! Benchmarks JavaScript modules without sockets: calling a hook, accessing headers and bodies,
+//! creating an engine, and applying a revision that replaces a module.
 //!
 //! Run it with `cargo bench -p dgate --bench modules`; a name after `--` selects benchmarks.
 
@@ -52,7 +53,8 @@ fn items() -> String {
     format!("{{\"items\":[{}]}}", items.join(","))
 }
 
-/// Request modifiers, called in the same way as by a layer. Each iteration creates a request and an exchange.
+/// Request modifiers, called in the same way as by a layer. Each iteration creates a request and an
+/// exchange.
 fn modifiers(c: &mut Criterion) {
     let rt = runtime();
     c.bench_function("request and exchange alone", |b| {

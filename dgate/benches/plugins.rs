@@ -1,4 +1,5 @@
-//! Benchmarks the per-request cost of built-in plugins. Each case measures one plugin in front of a stub service, so subtract the "no plugin" result to get the plugin's own cost.
+//! Benchmarks the per-request cost of built-in plugins. Each case measures one plugin in front of a
+//! stub service, so subtract the "no plugin" result to get the plugin's own cost.
 //!
 //! Run it with `cargo bench -p dgate --bench plugins`; a name after `--` selects benchmarks.
 
@@ -62,7 +63,8 @@ static ROUTE: LazyLock<Arc<RouteInfo>> = LazyLock::new(|| {
 /// The hash of `correct horse`.
 const HASH: &str = "$argon2id$v=19$m=8192,t=2,p=1$MDEyMzQ1Njc4OWFiY2RlZg$O8OCkAvhpQhmReVkNUjdbJd0jPyUmAqlZerzPg8/0Ps";
 
-/// Builds a request with an attached exchange. `method` is either an HTTP method, or the kind of credential to send with a GET request: `header`, `query` or `password`.
+/// Builds a request with an attached exchange. `method` is either an HTTP method, or the kind of
+/// credential to send with a GET request: `header`, `query` or `password`.
 fn request(method: &str) -> Request {
     let body = match method {
         "POST" => Body::from(r#"{"id":7,"name":"ann"}"#),
@@ -249,7 +251,8 @@ fn openapi_document(operations: usize) -> String {
     document.to_string()
 }
 
-/// Benchmarks loading a document and validating a 1 KiB request. Validation cost must not grow with the document's size.
+/// Benchmarks loading a document and validating a 1 KiB request. Validation cost must not grow with
+/// the document's size.
 fn openapi(c: &mut Criterion) {
     let rt = runtime();
     let gateway = rt

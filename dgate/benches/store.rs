@@ -1,6 +1,8 @@
-//! Benchmarks the on-disk store: reads, and single, concurrent and batched durable writes. Run it with `just bench`.
+//! Benchmarks the on-disk store: reads, and single, concurrent and batched durable writes. Run it
+//! with `just bench`.
 //!
-//! The results depend on the disk, so set `TMPDIR` to a directory on the disk that you want to measure.
+//! The results depend on the disk, so set `TMPDIR` to a directory on the disk that you want to
+//! measure.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dgate::store::{Batch, SledStore, Store};

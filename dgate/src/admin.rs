@@ -1,5 +1,5 @@
-//! The Admin API. All changes go through [`Control`](crate::control::Control), and this module stores no
-//! state.
+//! The Admin API. All changes go through [`Control`](crate::control::Control), and this module
+//! stores no state.
 
 pub use dgate_admin::Running;
 pub use dgate_program::{Admin, openapi};

@@ -1,7 +1,7 @@
 //! Plugins, layers and upstreams in an axum router, without a gateway.
 //!
-//! axum accepts only services with the error type `Infallible`. [`layer()`] and [`service()`] turn errors into the
-//! responses that a gateway would send.
+//! axum accepts only services with the error type `Infallible`. [`layer()`] and [`service()`] turn
+//! errors into the responses that a gateway would send.
 //!
 //! ```
 //! use axum::{Router, routing::get};

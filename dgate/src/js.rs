@@ -1,4 +1,5 @@
-//! The JavaScript engine for modules. A [`JsModule`] is a tower layer with the same hooks as a native plugin.
+//! The JavaScript engine for modules. A [`JsModule`] is a tower layer with the same hooks as a
+//! native plugin.
 //!
 //! ```no_run
 //! use dgate::{Pipeline, Upstream};
@@ -9,7 +10,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`JsModule::plugin`] creates the layer of a `module/NAME` entry, which has a configuration and can authenticate requests.
+//! [`JsModule::plugin`] creates the layer of a `module/NAME` entry, which has a configuration and
+//! can authenticate requests.
 
 pub use dgate_js::{
     Document, Engine, Fault, JsModule, Limit, LoadError, MemorySecrets, MemoryState, Modules, Page,

@@ -115,8 +115,8 @@
 //! # Configuration structs
 //!
 //! Configuration structs are non-exhaustive, so you cannot write them as literals. Start from
-//! `default()` or `new` and chain methods, which take a [`std::time::Duration`]. For a setting without
-//! a method, assign the field, or deserialize the struct from the form that it has in a
+//! `default()` or `new` and chain methods, which take a [`std::time::Duration`]. For a setting
+//! without a method, assign the field, or deserialize the struct from the form that it has in a
 //! configuration file. This works for plugin configurations too.
 //!
 //! ```
@@ -134,7 +134,8 @@
 //! # Sharing state with hooks
 //!
 //! Each hook layer has a `from_fn_with_state` constructor, which passes a clone of your state to
-//! every call. Handlers have [`Pipeline::handler_with_state`], and plugins [`Builder::plugin_with`].
+//! every call. Handlers have [`Pipeline::handler_with_state`], and plugins
+//! [`Builder::plugin_with`].
 //!
 //! ```
 //! use dgate::{Pipeline, hook::ResponseModifierLayer};
@@ -150,8 +151,9 @@
 //!
 //! # Writing a plugin
 //!
-//! A [`Plugin`] gives hooks a name and a typed configuration. Operators can then put it on any route, in the
-//! configuration file or over the Admin API: `plugins: [{ name: tenant, config: { header: x-tenant } }]`.
+//! A [`Plugin`] gives hooks a name and a typed configuration. Operators can then put it on any
+//! route, in the configuration file or over the Admin API:
+//! `plugins: [{ name: tenant, config: { header: x-tenant } }]`.
 //!
 //! ```no_run
 //! use dgate::{BoxError, DGate, Exchange, Flow, Interrupt, Plugin, Request, Setup, plugin};
@@ -189,8 +191,8 @@
 //! }
 //! ```
 //!
-//! [`Setup`] gives a plugin services, stored records, metrics and endpoints in the Admin API. The built-in plugins use
-//! only this public API. [`plugin::new`] turns any plugin into a tower layer.
+//! [`Setup`] gives a plugin services, stored records, metrics and endpoints in the Admin API. The
+//! built-in plugins use only this public API. [`plugin::new`] turns any plugin into a tower layer.
 
 pub use dgate_core::*;
 

@@ -4,11 +4,15 @@ use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long};
 
-/// Forces mimalloc to be linked, so that it overrides `malloc` and `free` for the whole process, including C libraries and Rust's system allocator. It is not the `#[global_allocator]`, because that path uses `mi_malloc_aligned`, which is slow for most sizes. With glibc's `malloc`, a request takes about 14 % more CPU.
+/// Forces mimalloc to be linked, so that it overrides `malloc` and `free` for the whole process,
+/// including C libraries and Rust's system allocator. It is not the `#[global_allocator]`, because
+/// that path uses `mi_malloc_aligned`, which is slow for most sizes. With glibc's `malloc`, a
+/// request takes about 14 % more CPU.
 #[used]
 static LINKED: unsafe fn(&MiMalloc, Layout) -> *mut u8 = <MiMalloc as GlobalAlloc>::alloc;
 
-// Use a faster matcher for JavaScript regular expressions if the linker supports `--wrap`; see `build.rs`.
+// Use a faster matcher for JavaScript regular expressions if the linker supports `--wrap`; see
+// `build.rs`.
 #[cfg(dgate_wraps_regexp)]
 dgate_js::wrap_regexp_matcher!();
 
@@ -23,7 +27,9 @@ unsafe extern "C" {
 const RETAINED_FULL_PAGES: c_int = 36;
 const DEFAULT_RETAINED_FULL_PAGES: c_long = 2;
 
-/// Makes new threads remove full pages from their page queues. mimalloc retains an empty page only if it is alone in its queue. If the queue also held a page full of long-lived objects, each request would free and reacquire a page, costing 2,500 instructions.
+/// Makes new threads remove full pages from their page queues. mimalloc retains an empty page only
+/// if it is alone in its queue. If the queue also held a page full of long-lived objects, each
+/// request would free and reacquire a page, costing 2,500 instructions.
 #[allow(unsafe_code)]
 fn keep_empty_pages() {
     // SAFETY: the options are not thread safe, and `main` calls this before it starts a thread.
@@ -35,8 +41,8 @@ fn keep_empty_pages() {
     }
 }
 
-/// Returns freed memory to the system. mimalloc does that only while it allocates, so an idle gateway would keep the
-/// memory of replaced modules and freed engines.
+/// Returns freed memory to the system. mimalloc does that only while it allocates, so an idle
+/// gateway would keep the memory of replaced modules and freed engines.
 fn return_memory() {
     // mimalloc ignores threads that have never allocated.
     drop(std::hint::black_box(Box::new(0_u8)));

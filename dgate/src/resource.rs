@@ -1,4 +1,5 @@
-//! The resource types. Each kind has a struct with a JSON Schema. The comments on its fields appear in the manual.
+//! The resource types. Each kind has a struct with a JSON Schema. The comments on its fields appear
+//! in the manual.
 //!
 //! A [`Key`] identifies a resource, and [`Spec::read`] reads one from any format.
 

@@ -1,8 +1,8 @@
 //! Listeners, protocols and workers. A [`Server`] accepts connections, and a [`Handler`] responds
 //! to their requests.
 //!
-//! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
-//! work for a connection stays on its core.
+//! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream
+//! connections, so that all work for a connection stays on its core.
 
 pub use dgate_program::Server;
 #[cfg(feature = "tls")]

@@ -1,4 +1,5 @@
-//! The compiled configuration. A [`Snapshot`] is immutable, and each request loads the current one once.
+//! The compiled configuration. A [`Snapshot`] is immutable, and each request loads the current one
+//! once.
 
 pub use crate::resource::pattern::{matcher, path};
 pub use dgate_model::problem::{Problem, ProblemKind, Warning};

@@ -28,7 +28,10 @@ export interface BaselineComparison {
   regressions: string[];
 }
 
-/** Reads the version from the binary's `.comment` section, because DGATE_BIN may have been built by a different compiler. */
+/**
+ * Reads the version from the binary's `.comment` section, because DGATE_BIN may have been built by a different
+ * compiler.
+ */
 export function rustcVersion(binary: Buffer): string {
   const start = binary.lastIndexOf("rustc version ");
   if (start < 0) return "unknown";
@@ -51,7 +54,10 @@ function row(name: string, before: number | undefined, now: number): string[] {
   return [name, format(before, 0), format(now, 0), `${change < 0 ? "" : "+"}${format(change, 1)} %`];
 }
 
-/** Finds regressions. New scenarios and counts measured under different conditions are reported, but never count as regressions. */
+/**
+ * Finds regressions. New scenarios and counts measured under different conditions are reported, but never count as
+ * regressions.
+ */
 export function compareToBaseline(baseline: Counts, now: Counts): BaselineComparison {
   const rows: string[][] = [];
   const higher: string[] = [];
@@ -77,7 +83,10 @@ export function compareToBaseline(baseline: Counts, now: Counts): BaselineCompar
   return { table, notes, regressions: higher };
 }
 
-/** Builds a new baseline with the scenarios in `names`, in that order. Old counts are retained only if the conditions match. */
+/**
+ * Builds a new baseline with the scenarios in `names`, in that order. Old counts are retained only if the conditions
+ * match.
+ */
 export function updateBaseline(baseline: Counts, now: Counts, names: string[]): Counts {
   const previous = differences(baseline, now).length === 0 ? baseline.scenarios : {};
   const scenarios: Counts["scenarios"] = {};

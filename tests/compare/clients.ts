@@ -1,4 +1,5 @@
-// Clients for the loads that wrk and h2load cannot generate: evenly paced requests, full handshakes, and idle or stalled connections.
+// Clients for the loads that wrk and h2load cannot generate: evenly paced requests, full handshakes, and idle or
+// stalled connections.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

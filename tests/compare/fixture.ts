@@ -7,7 +7,10 @@ import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { FILES, range, type Setup } from "./scenarios.ts";
 
-/** All TLS clients request this group. Some systems prefer P-384, which makes OpenSSL's handshakes several times as expensive. */
+/**
+ * All TLS clients request this group. Some systems prefer P-384, which makes OpenSSL's handshakes several times as
+ * expensive.
+ */
 export const KEY_EXCHANGE = "X25519";
 
 export interface Fixture {

@@ -1,6 +1,7 @@
 // Builds the benchmark configurations and command lines for Caddy and Traefik.
 //
-// Go starts one worker per available core, so pinning limits each gateway to one worker. Both listen only on loopback, and all features that contact other hosts are disabled.
+// Go starts one worker per available core, so pinning limits each gateway to one worker. Both listen only on loopback,
+// and all features that contact other hosts are disabled.
 
 import { address, type Fixture } from "./fixture.ts";
 import { range, routePrefix, type Setup } from "./scenarios.ts";

@@ -1,4 +1,5 @@
-// Performs one benchmark run: starts the upstream and a gateway, verifies the response, takes the measurement, and stops both.
+// Performs one benchmark run: starts the upstream and a gateway, verifies the response, takes the measurement, and
+// stops both.
 
 import { copyFileSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -17,7 +18,9 @@ import { coreTime, cpuTime, heapKiB, pssMiB, threadTime, waitForQuiet } from "./
 export interface Options {
   binary: string;
   seconds: number;
-  /** If set, callgrind counts instructions for `requests` requests, and saves its output in the `profiles` directory. */
+  /**
+   * If set, callgrind counts instructions for `requests` requests, and saves its output in the `profiles` directory.
+   */
   callgrind?: { requests: number; profiles: string };
   folder: string;
   loadCore: number;

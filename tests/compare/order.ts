@@ -1,4 +1,5 @@
-// Generates `dgate/order.ld`, the linker script that `dgate/build.rs` uses to group hot functions, from the scenarios' callgrind profiles. Run it with `just order`.
+// Generates `dgate/order.ld`, the linker script that `dgate/build.rs` uses to group hot functions, from the scenarios'
+// callgrind profiles. Run it with `just order`.
 
 import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -6,7 +7,10 @@ import { hasModule, SCENARIOS, type Scenario } from "./scenarios.ts";
 
 const TARGET = process.env.CARGO_TARGET_DIR ?? "target";
 const BINARY = process.env.DGATE_BIN ?? `${TARGET}/release/dgate`;
-/** A pattern matches all instances of a generic function. It is omitted if their total size exceeds this limit per executed instance. */
+/**
+ * A pattern matches all instances of a generic function. It is omitted if their total size exceeds this limit per
+ * executed instance.
+ */
 const MAX_BYTES_PER_INSTANCE = 32 * 1024;
 /** Long symbols, which nested types produce, are truncated to this length. */
 const MAX_SYMBOL_LENGTH = 160;

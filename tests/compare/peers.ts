@@ -1,4 +1,5 @@
-// Builds the benchmark configurations and command lines for the upstream and the peers (the gateways that DGate is compared with). Caddy and Traefik are in go-peers.ts.
+// Builds the benchmark configurations and command lines for the upstream and the peers (the gateways that DGate is
+// compared with). Caddy and Traefik are in go-peers.ts.
 //
 // Each peer runs one worker, uses keep-alive connections on both sides, and never buffers bodies on disk.
 
@@ -105,7 +106,10 @@ function plain(fixture: Fixture, setup: Setup): string[] {
   return nginxGateway(fixture, [], log + locations.join("\n"), setup.apiKey ? NGINX_API_MAPS : "");
 }
 
-/** `modify` contains the directives that modify a proxied request, and `respond` the directives for functions that generate a response. */
+/**
+ * `modify` contains the directives that modify a proxied request, and `respond` the directives for functions that
+ * generate a response.
+ */
 function functionLocations(fn: Fn | undefined, modify: string, respond: string): string {
   if (fn === "modify") return `location / { ${modify} ${PASS} }`;
   return `location /fn { ${respond} } ${fn === "fetch" ? `location = /hello { internal; ${PASS} }` : ""}`;

@@ -1,4 +1,5 @@
-// Defines the benchmark scenarios: their requests, expected responses, and peers (the gateways that DGate is compared with).
+// Defines the benchmark scenarios: their requests, expected responses, and peers (the gateways that DGate is compared
+// with).
 
 import { ARTICLE, BOOKINGS, FEED, ORDER, PUSH, QUERY, ROOMS, TOKEN, USER_AGENT } from "./samples.ts";
 
@@ -49,7 +50,8 @@ export interface Scenario extends Setup {
   body?: string;
   headers?: Record<string, string>;
   /**
-   * The number of HTTP/1.1 connections. Slow scenarios use fewer, because requests that are in flight at the end of a run consume CPU time but are not counted. `--instructions` scales its request count accordingly.
+   * The number of HTTP/1.1 connections. Slow scenarios use fewer, because requests that are in flight at the end of a
+   * run consume CPU time but are not counted. `--instructions` scales its request count accordingly.
    */
   connections?: number;
   /** The expected response body: a string, or an object for JSON. */

@@ -1,6 +1,9 @@
 //! The integration tests. They share one binary to save link time.
 //!
-//! Each folder is named after the crate that it tests: `just it server::` runs the tests of `dgate-server`. `client` covers `dgate-cli` and `dgate-import`. Four crates are tested through a crate that uses them: `api` in `admin`, `ledger` in `control`, `model` in `program/config`, and `pattern` in `snapshot`.
+//! Each folder is named after the crate that it tests: `just it server::` runs the tests of
+//! `dgate-server`. `client` covers `dgate-cli` and `dgate-import`. Four crates are tested through a
+//! crate that uses them: `api` in `admin`, `ledger` in `control`, `model` in `program/config`, and
+//! `pattern` in `snapshot`.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 

@@ -10,7 +10,8 @@ pub(crate) async fn send(gateway: &TestGateway, request: &str) -> Reply {
     send_lines(gateway.addr(), "Host: a.test\r\n", request).await
 }
 
-/// Checks rows of a request, a status and fields. A field is `body`, the `code` of a problem, or a header.
+/// Checks rows of a request, a status and fields. A field is `body`, the `code` of a problem, or a
+/// header.
 pub(crate) async fn assert_responses(gateway: &TestGateway, rows: Value) {
     for row in rows.as_array().unwrap() {
         let reply = send(gateway, row[0].as_str().unwrap()).await;
@@ -28,7 +29,8 @@ pub(crate) async fn assert_responses(gateway: &TestGateway, rows: Value) {
     }
 }
 
-/// Checks rows of a `config`, its error's JSON pointer and a message fragment. A row without a pointer expects a warning.
+/// Checks rows of a `config`, its error's JSON pointer and a message fragment. A row without a
+/// pointer expects a warning.
 pub(crate) async fn assert_diagnostics(plugin: &str, rows: Value) {
     let gateway = TestGateway::start(json!({}));
     let closed = ClosedPort::new();

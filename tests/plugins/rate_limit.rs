@@ -1,4 +1,5 @@
-//! Tests of `rate-limit` through the public API: as a layer with paused time, and as an entry of a registry.
+//! Tests of `rate-limit` through the public API: as a layer with paused time, and as an entry of a
+//! registry.
 
 use dgate_core::exchange::{Client, Identity};
 use dgate_core::{Body, Error, Exchange, FieldError, Pipeline, Registry, Response, Setup};
@@ -165,8 +166,8 @@ async fn rejects_with_the_configured_status() {
     assert_eq!(refused.status(), 503);
 }
 
-/// Sixteen threads share one clock, which advances with each request. The test is therefore accurate on a busy machine
-/// too.
+/// Sixteen threads share one clock, which advances with each request. The test is therefore
+/// accurate on a busy machine too.
 fn admitted_by_sixteen_threads(buckets: &Buckets, key: impl Fn(u64) -> u128 + Sync) -> (u64, f64) {
     const REQUESTS: u64 = 400_000;
     const STEP: u64 = 2_500; // nanoseconds: 400,000 requests a second

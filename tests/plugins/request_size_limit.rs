@@ -11,7 +11,8 @@ use tower::{Layer, service_fn};
 
 use crate::stack::send;
 
-/// Sends a body through the plugin. Returns the number of bytes that the service has read, and whether it was called.
+/// Sends a body through the plugin. Returns the number of bytes that the service has read, and
+/// whether it was called.
 async fn upload_through_limit(config: Value, request: Request) -> (Result<usize, Error>, bool) {
     let mut registry = Registry::default();
     registry.add::<RequestSizeLimit>();

@@ -69,7 +69,8 @@ fn collect_blocks(path: &Path, blocks: &mut Vec<String>) -> Result<(), Box<dyn E
     Ok(())
 }
 
-/// A program must be complete. A fragment becomes a function body, with the context of `tests/blocks/mod.rs`.
+/// A program must be complete. A fragment becomes a function body, with the context of
+/// `tests/blocks/mod.rs`.
 fn with_context(code: &str) -> String {
     if code.contains("fn main(") {
         return code.to_owned();

@@ -16,7 +16,10 @@ export interface Outcome {
   lastError?: string;
 }
 
-/** Runs the activity until `signal` aborts. Iterations never overlap, so a busy machine lowers the rate instead of accumulating connections. */
+/**
+ * Runs the activity until `signal` aborts. Iterations never overlap, so a busy machine lowers the rate instead of
+ * accumulating connections.
+ */
 export async function repeat(activity: Activity, signal: AbortSignal): Promise<Outcome> {
   const outcome: Outcome = { name: activity.name, done: 0, failed: 0 };
   for (let n = 0; !signal.aborted; n++) {

@@ -1,6 +1,8 @@
 // The soak test: `just soak [MINUTES]`, on Linux.
 //
-// Runs one gateway under light traffic, configuration changes and reloads. The first third of the run is a warm-up. The test fails if memory, file descriptors, threads, storage or metric series grow after the warm-up, or if any activity's failure rate exceeds 1 %.
+// Runs one gateway under light traffic, configuration changes and reloads. The first third of the run is a warm-up. The
+// test fails if memory, file descriptors, threads, storage or metric series grow after the warm-up, or if any
+// activity's failure rate exceeds 1 %.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

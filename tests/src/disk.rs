@@ -1,6 +1,7 @@
 //! A small file system for tests of full and read-only disks.
 //!
-//! Mounting needs root, so such tests have `#[ignore]`. `tests/run` includes them where it may mount.
+//! Mounting needs root, so such tests have `#[ignore]`. `tests/run` includes them where it may
+//! mount.
 
 use std::fs::{self, File};
 use std::io::Write;

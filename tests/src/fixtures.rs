@@ -56,7 +56,8 @@ pub fn mock_route_at(name: &str, path: &str, body: impl Display) -> Value {
     route(name, json!({"paths": [path], "plugins": [mock]}))
 }
 
-/// A bundle with these resources. It declares the namespace `default` unless `resources` sets `namespaces`.
+/// A bundle with these resources. It declares the namespace `default` unless `resources` sets
+/// `namespaces`.
 pub fn bundle(resources: Value) -> Value {
     with_fields(json!({"namespaces": [{"name": "default"}]}), &resources)
 }

@@ -1,6 +1,7 @@
 //! [`TestGateway`]: a gateway in this process with a real listener and its Admin API.
 //!
-//! It runs in a separate thread, like the upstreams. Dropping it stops the gateway and closes its connections.
+//! It runs in a separate thread, like the upstreams. Dropping it stops the gateway and closes its
+//! connections.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -46,7 +47,8 @@ pub fn proxy_to(url: impl Into<String>) -> Value {
     })
 }
 
-/// A configuration with this bundle as its resources, validated in the same way as by `dgate serve`.
+/// A configuration with this bundle as its resources, validated in the same way as by
+/// `dgate serve`.
 ///
 /// # Panics
 /// With all errors in the configuration.
@@ -66,7 +68,8 @@ impl TestGateway {
         Self::configured(bundle, json!({}))
     }
 
-    /// Starts a gateway with these resources and the other fields of a configuration file. Addresses in it are ignored.
+    /// Starts a gateway with these resources and the other fields of a configuration file.
+    /// Addresses in it are ignored.
     pub fn configured(bundle: Value, config: Value) -> Self {
         Self::serving(DGate::builder().loaded(loaded(bundle, config)))
     }
@@ -147,7 +150,8 @@ impl TestGateway {
         response.json()
     }
 
-    /// Starts a graceful shutdown that takes at most `limit`. Use [`wait`](Self::wait) to wait for it.
+    /// Starts a graceful shutdown that takes at most `limit`. Use [`wait`](Self::wait) to wait for
+    /// it.
     pub fn drain(&mut self, limit: Duration) {
         if let Some(stop) = self.stop.take() {
             let _ = stop.send(limit);
@@ -176,7 +180,8 @@ pub async fn call_api(admin: SocketAddr, method: &str, path: &str, body: Option<
     call(admin, method, &format!("/api/v1/{path}"), &[], body).await
 }
 
-/// Sends a request with extra headers and an optional JSON body to an Admin API or a proxy listener.
+/// Sends a request with extra headers and an optional JSON body to an Admin API or a proxy
+/// listener.
 pub async fn call(
     admin: SocketAddr,
     method: &str,

@@ -1,6 +1,8 @@
 //! The harness of the integration tests, with real listeners, upstreams and processes.
 //!
-//! [`upstream`] provides servers behind the gateway, including intentionally broken ones. [`client`] sends raw HTTP/1.1 and rejects malformed responses. [`gateway`] runs a gateway in this process, and [`process`] runs the real binary. `fixtures` builds routes and bundles.
+//! [`upstream`] provides servers behind the gateway, including intentionally broken ones.
+//! [`client`] sends raw HTTP/1.1 and rejects malformed responses. [`gateway`] runs a gateway in
+//! this process, and [`process`] runs the real binary. `fixtures` builds routes and bundles.
 //!
 //! Listeners bind to port 0, and tests wait by polling with a timeout.
 

@@ -1,8 +1,9 @@
-//! [`Process`] runs the binary `dgate` in a separate directory, for tests that need a process: signals, exit codes,
-//! memory and the log.
+//! [`Process`] runs the binary `dgate` in a separate directory, for tests that need a process:
+//! signals, exit codes, memory and the log.
 //!
-//! The binary is `$DGATE_BIN`, or `dgate` beside the test executable. The latter is built if it does not exist or is
-//! older than the sources. Tests run in parallel processes, so a file lock ensures that only one of them builds.
+//! The binary is `$DGATE_BIN`, or `dgate` beside the test executable. The latter is built if it
+//! does not exist or is older than the sources. Tests run in parallel processes, so a file lock
+//! ensures that only one of them builds.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -33,7 +34,8 @@ pub struct CommandOutput {
     pub stderr: String,
 }
 
-/// A temporary working directory, with the program and environment variables for commands that run in it.
+/// A temporary working directory, with the program and environment variables for commands that run
+/// in it.
 pub struct TestDir {
     dir: TempDir,
     program: Option<PathBuf>,
@@ -103,7 +105,8 @@ impl TestDir {
         self
     }
 
-    /// Uses the production default for the CPU limit of modules, instead of the generous default for tests.
+    /// Uses the production default for the CPU limit of modules, instead of the generous default
+    /// for tests.
     pub fn production_limits(mut self) -> Self {
         self.has_test_limits = false;
         self
@@ -146,8 +149,8 @@ impl TestDir {
         output
     }
 
-    /// Runs `dgate serve` with additional arguments and waits until it listens. The log must be JSON, because the
-    /// selected ports are read from it.
+    /// Runs `dgate serve` with additional arguments and waits until it listens. The log must be
+    /// JSON, because the selected ports are read from it.
     ///
     /// # Panics
     /// With the output, if it does not start.
@@ -158,8 +161,8 @@ impl TestDir {
         process
     }
 
-    /// Runs `dgate serve` with a configuration that uses these addresses, and waits until it accepts connections. For
-    /// logs that do not contain the addresses.
+    /// Runs `dgate serve` with a configuration that uses these addresses, and waits until it
+    /// accepts connections. For logs that do not contain the addresses.
     ///
     /// # Panics
     /// With the output, if it does not start.
@@ -219,7 +222,8 @@ impl TestDir {
         }
     }
 
-    /// Spawns `dgate` with these arguments and a pipe for stderr. The caller must read the pipe and wait for the child.
+    /// Spawns `dgate` with these arguments and a pipe for stderr. The caller must read the pipe and
+    /// wait for the child.
     ///
     /// # Panics
     /// If it does not start.
@@ -248,8 +252,8 @@ impl Default for TestDir {
 }
 
 impl Process {
-    /// Runs `dgate serve` with this `dgate.yaml`. JSON is valid YAML. Adds free ports and the log format if the
-    /// configuration does not set them.
+    /// Runs `dgate serve` with this `dgate.yaml`. JSON is valid YAML. Adds free ports and the log
+    /// format if the configuration does not set them.
     pub fn start(mut config: Value) -> Self {
         add_test_defaults(&mut config);
         TestDir::new()
@@ -540,7 +544,8 @@ fn modified_time(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
 }
 
-/// A port that is reserved against other tests. A gateway can still listen on it because of `SO_REUSEADDR`.
+/// A port that is reserved against other tests. A gateway can still listen on it because of
+/// `SO_REUSEADDR`.
 pub struct ReservedPort(tokio::net::TcpSocket);
 
 impl ReservedPort {

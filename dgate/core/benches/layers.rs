@@ -1,4 +1,6 @@
-//! Benchmarks the per-request cost of boxed stacks by depth, of each layer alone, and of an upstream. The upstream is a hyper server on the same runtime, so its result includes both ends and the loopback connection.
+//! Benchmarks the per-request cost of boxed stacks by depth, of each layer alone, and of an
+//! upstream. The upstream is a hyper server on the same runtime, so its result includes both ends
+//! and the loopback connection.
 //!
 //! Run it with `cargo bench -p dgate-core`; a name after `--` selects benchmarks.
 

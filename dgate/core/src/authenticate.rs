@@ -37,8 +37,8 @@ use std::sync::Arc;
 pub const X_CONSUMER_USERNAME: HeaderName = HeaderName::from_static("x-consumer-username");
 /// `x-consumer-groups`: the groups of the consumer, separated by commas. Absent if there are none.
 pub const X_CONSUMER_GROUPS: HeaderName = HeaderName::from_static("x-consumer-groups");
-/// `x-credential-identifier`: distinguishes the credentials of one consumer. Absent if the credential has no
-/// identifier.
+/// `x-credential-identifier`: distinguishes the credentials of one consumer. Absent if the
+/// credential has no identifier.
 pub const X_CREDENTIAL_IDENTIFIER: HeaderName = HeaderName::from_static("x-credential-identifier");
 
 /// The result of checking the credentials of a request.
@@ -95,7 +95,8 @@ impl Access {
         }
     }
 
-    /// Sets a different challenge for invalid credentials, such as `error="invalid_token"` (RFC 6750 §3).
+    /// Sets a different challenge for invalid credentials, such as `error="invalid_token"` (RFC
+    /// 6750 §3).
     pub fn challenge_when_wrong(mut self, challenge: HeaderValue) -> Self {
         self.wrong = challenge;
         self
@@ -130,9 +131,9 @@ impl Access {
     /// and `X-Credential-*` headers sent by the client are removed.
     ///
     /// # Errors
-    /// [`ErrorKind::Unauthorized`] with the challenge. [`ErrorKind::Forbidden`] if the consumer is disabled or limited to other routes.
-    /// [`ErrorKind::Internal`] if the anonymous consumer does not exist, or if the name or groups of the consumer
-    /// are not valid in a header.
+    /// [`ErrorKind::Unauthorized`] with the challenge. [`ErrorKind::Forbidden`] if the consumer is
+    /// disabled or limited to other routes. [`ErrorKind::Internal`] if the anonymous consumer does
+    /// not exist, or if the name or groups of the consumer are not valid in a header.
     pub fn admit(
         &self,
         ctx: &Exchange,
@@ -218,7 +219,8 @@ pub(crate) fn set_identity_headers(
     Ok(())
 }
 
-/// The name and the groups of a consumer as header values. `None` if they are not valid in a header.
+/// The name and the groups of a consumer as header values. `None` if they are not valid in a
+/// header.
 fn header_values(identity: &Identity) -> Option<&(HeaderValue, Option<HeaderValue>)> {
     let value = |text: String| HeaderValue::from_maybe_shared(bytes::Bytes::from_owner(text)).ok();
     let values = identity.headers.0.get_or_init(|| {
@@ -232,7 +234,8 @@ fn header_values(identity: &Identity) -> Option<&(HeaderValue, Option<HeaderValu
     values.as_ref()
 }
 
-/// Joins groups into a comma-separated list. Commas, control characters and leading or trailing whitespace are percent-encoded, so that a parser cannot split or trim a group name.
+/// Joins groups into a comma-separated list. Commas, control characters and leading or trailing
+/// whitespace are percent-encoded, so that a parser cannot split or trim a group name.
 pub(crate) fn join_groups(groups: &[String]) -> String {
     let mut list = String::new();
     for group in groups {
@@ -470,8 +473,8 @@ pub fn refusal(challenge: &HeaderValue) -> Error {
     Error::new(ErrorKind::Unauthorized).with_header(header::WWW_AUTHENTICATE, challenge.clone())
 }
 
-/// Whether a header identifies a consumer: `X-Consumer-*` or `X-Credential-*`, including [variants](is_of_family) such as
-/// `X_Consumer_Id`.
+/// Whether a header identifies a consumer: `X-Consumer-*` or `X-Credential-*`, including
+/// [variants](is_of_family) such as `X_Consumer_Id`.
 pub fn claims_identity(name: &HeaderName) -> bool {
     is_of_family(name, &["consumer", "credential"])
 }

@@ -1,10 +1,13 @@
-//! The harness for fuzz targets. A target is a function that checks a parser's invariants for arbitrary input. Unit tests run it on deterministic mutations of its seeds, and `just fuzz` runs it with libFuzzer.
+//! The harness for fuzz targets. A target is a function that checks a parser's invariants for
+//! arbitrary input. Unit tests run it on deterministic mutations of its seeds, and `just fuzz` runs
+//! it with libFuzzer.
 //!
 //! This module is always compiled because other crates' tests use it, but no binary links it.
 
 use fastrand::Rng;
 
-/// Returns how many of a long test's `full` cases to run: a quarter, or all if `DGATE_FULL_TESTS` is set.
+/// Returns how many of a long test's `full` cases to run: a quarter, or all if `DGATE_FULL_TESTS`
+/// is set.
 pub fn sample_size(full: u64) -> u64 {
     if std::env::var_os("DGATE_FULL_TESTS").is_some() {
         full
@@ -62,7 +65,8 @@ impl FuzzTarget {
     }
 }
 
-/// Splits `input` into non-empty reads in three ways: a single read, two reads, and many short reads.
+/// Splits `input` into non-empty reads in three ways: a single read, two reads, and many short
+/// reads.
 pub fn cuts(input: &[u8]) -> [Vec<&[u8]>; 3] {
     let mut rng = Rng::with_seed(input.iter().fold(0, |hash: u64, byte: &u8| {
         hash.wrapping_mul(31).wrapping_add(u64::from(*byte))

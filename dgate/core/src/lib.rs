@@ -28,8 +28,9 @@
 //!   shedding form one layer, which admits or rejects requests in `call`.
 //! - Services are cloned for each request, so shared state lives in an `Arc` that the *layer*
 //!   creates.
-//! - A [`HookLayer`] runs its `request_handler` in place. Configured routes defer their handlers until all request
-//!   modifiers have run, which is safe only because the route compiler knows where the stack ends.
+//! - A [`HookLayer`] runs its `request_handler` in place. Configured routes defer their handlers
+//!   until all request modifiers have run, which is safe only because the route compiler knows
+//!   where the stack ends.
 //! - Per-endpoint circuit breakers are part of the load balancer, so an open circuit selects
 //!   another endpoint instead of failing the attempt.
 //! - The request's task drives its HTTP/1.1 upstream connection, because a task per connection
@@ -37,8 +38,9 @@
 //! - The HTTP/1.1 client implements its own message framing on top of `httparse`. hyper's client
 //!   retains 16 KiB per connection, yields each chunk separately, and loses a response that arrives
 //!   while a write fails.
-//! - HTTP/2 upstreams use `h2` directly. DGate needs the number of free streams and the requests that the upstream did
-//!   not process. hyper does not expose them, and reports some incomplete responses as complete.
+//! - HTTP/2 upstreams use `h2` directly. DGate needs the number of free streams and the requests
+//!   that the upstream did not process. hyper does not expose them, and reports some incomplete
+//!   responses as complete.
 
 mod context;
 #[doc(hidden)]

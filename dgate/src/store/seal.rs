@@ -1,5 +1,6 @@
 //! Encryption at rest. [`Sealer`] encrypts the sensitive fields of resources before they reach a
-//! [`Store`](super::Store), with AES-256-GCM and a random nonce per value. Only the key of this gateway decrypts them.
+//! [`Store`](super::Store), with AES-256-GCM and a random nonce per value. Only the key of this
+//! gateway decrypts them.
 //!
 //! The master key comes from `DGATE_SECRET_KEY`, or from a file created on first startup. If there
 //! are several keys, the first is used for encryption and any can be used for decryption. To rotate

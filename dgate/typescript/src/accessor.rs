@@ -1,5 +1,6 @@
-//! Compiles `accessor x = 1` to a private field with a getter and a setter, because neither the engine nor swc's legacy
-//! decorators support it. Decorators are applied to the getter, as by `tsc`.
+//! Compiles `accessor x = 1` to a private field with a getter and a setter, because neither the
+//! engine nor swc's legacy decorators support it. Decorators are applied to the getter, as by
+//! `tsc`.
 
 use std::collections::HashSet;
 
@@ -35,7 +36,8 @@ struct AccessorFinder {
 impl Visit for AccessorFinder {
     fn visit_auto_accessor(&mut self, node: &AutoAccessor) {
         self.has_accessors = true;
-        // The name would have to be evaluated once and stored for the setter. This is too rare to support.
+        // The name would have to be evaluated once and stored for the setter. This is too rare to
+        // support.
         if let Key::Public(PropName::Computed(name)) = &node.key {
             self.errors
                 .push(fault(name, "an `accessor` can't have a computed name here"));

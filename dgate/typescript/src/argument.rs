@@ -1,11 +1,14 @@
 //! Determines which properties of its first argument a function accesses. Used by `outline`.
 //!
-//! `(ctx) => ctx.response.ok` uses only `response`, while `(ctx) => log(ctx)` may use any property. The gateway omits data that is reported as unused, so the analysis is conservative. For the same reason, it compares names without regard to scope.
+//! `(ctx) => ctx.response.ok` uses only `response`, while `(ctx) => log(ctx)` may use any property.
+//! The gateway omits data that is reported as unused, so the analysis is conservative. For the same
+//! reason, it compares names without regard to scope.
 
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
-/// Returns the properties that a function accesses on its first argument, or `None` if it may access any.
+/// Returns the properties that a function accesses on its first argument, or `None` if it may
+/// access any.
 pub(crate) fn used_properties<B>(parameters: &[&Pat], body: &B) -> Option<Vec<String>>
 where
     B: VisitWith<PropertyCollector>,

@@ -16,7 +16,8 @@ use crate::namespaces::declaration;
 use crate::parse::{fault, range};
 use crate::position::{LineIndex, Position};
 
-/// Collects a module's imports and exports. Fails on duplicate exports and exports of undeclared names.
+/// Collects a module's imports and exports. Fails on duplicate exports and exports of undeclared
+/// names.
 pub(crate) fn collect(
     module: &Module,
     unresolved: Mark,
@@ -271,7 +272,8 @@ impl<'m> Collector<'_, 'm> {
                     | Prop::Method(MethodProp { key, .. }) => {
                         property_name(key).map(|name| (name, self.position_of(key)))
                     }
-                    // A setter alone reads as undefined. If there is also a getter, it is already listed.
+                    // A setter alone reads as undefined. If there is also a getter, it is already
+                    // listed.
                     Prop::Setter(_) | Prop::Assign(_) => continue,
                 },
             };

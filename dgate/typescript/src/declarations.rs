@@ -1,4 +1,5 @@
-//! Lists a source file's imports and type names for command-line tools. Unlike a module, the file may contain JSX or syntax errors.
+//! Lists a source file's imports and type names for command-line tools. Unlike a module, the file
+//! may contain JSX or syntax errors.
 
 use std::collections::BTreeSet;
 

@@ -74,8 +74,9 @@ impl SpannedError {
     }
 }
 
-/// Converts all errors, in the order of the source. If several have the same position, only the first one is kept,
-/// because the parser often reports the same problem twice. At most [`MAX_DIAGNOSTICS`] are returned.
+/// Converts all errors, in the order of the source. If several have the same position, only the
+/// first one is kept, because the parser often reports the same problem twice. At most
+/// [`MAX_DIAGNOSTICS`] are returned.
 pub(crate) fn into_diagnostics(
     mut errors: Vec<SpannedError>,
     lines: &LineIndex<'_>,

@@ -1,5 +1,5 @@
-//! Writes the code and its source map. swc's own writer counts columns in UTF-16. This one records byte offsets,
-//! because the engine reports columns in bytes.
+//! Writes the code and its source map. swc's own writer counts columns in UTF-16. This one records
+//! byte offsets, because the engine reports columns in bytes.
 
 use swc_core::common::sync::Lrc;
 use swc_core::common::{BytePos, SourceMap as Files, Span};

@@ -1,6 +1,9 @@
 //! Records the source ranges of functions and classes, to implement `Function.prototype.toString`.
 //!
-//! QuickJS identifies a function by its position, and a class without a constructor by the position of its closing brace. However, it assigns punctuation the column of the preceding word or space, so both functions in `f(()=>1,()=>2)` would have the position of `f`. To make positions unique, a space (a *gap*) is inserted before such punctuation.
+//! QuickJS identifies a function by its position, and a class without a constructor by the position
+//! of its closing brace. However, it assigns punctuation the column of the preceding word or space,
+//! so both functions in `f(()=>1,()=>2)` would have the position of `f`. To make positions unique,
+//! a space (a *gap*) is inserted before such punctuation.
 
 use std::ops::Range;
 
@@ -10,7 +13,8 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::parse::range;
 
-/// The source ranges of functions and classes, used by `dgate-js`. Constructors have no entry, because they use their class's source text.
+/// The source ranges of functions and classes, used by `dgate-js`. Constructors have no entry,
+/// because they use their class's source text.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Extents {
@@ -73,7 +77,8 @@ impl Extents {
         self.gaps[first..].partition_point(is_before) as u32
     }
 
-    /// Returns the range of the innermost function or class that contains `offset` in the original code.
+    /// Returns the range of the innermost function or class that contains `offset` in the original
+    /// code.
     #[must_use]
     pub fn around(&self, offset: usize) -> Option<Range<usize>> {
         let begun = self

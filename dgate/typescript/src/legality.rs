@@ -1,4 +1,5 @@
-//! Rejects syntax that swc accepts but gateway modules do not support. Runs before any transformation.
+//! Rejects syntax that swc accepts but gateway modules do not support. Runs before any
+//! transformation.
 
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};

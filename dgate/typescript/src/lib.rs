@@ -18,11 +18,12 @@
 //! # Ok::<(), Vec<dgate_typescript::Diagnostic>>(())
 //! ```
 //!
-//! The files, in the order of their use: `nesting` (required stack size), `literals` (long strings), `parse`,
-//! `legality` (unsupported syntax that swc accepts), `scope` (redeclarations), `accessor` (compiles `accessor` fields), `namespaces` (connects merged
-//! namespaces), `collect` (imports and exports), `outline` with `argument` (top-level functions), `usage` (uses of given names),
-//! `script` (service worker syntax), `names` (shortens bundles), `emit`
-//! (code and source map), and `extents` (where functions begin and end).
+//! The files, in the order of their use: `nesting` (required stack size), `literals` (long
+//! strings), `parse`, `legality` (unsupported syntax that swc accepts), `scope` (redeclarations),
+//! `accessor` (compiles `accessor` fields), `namespaces` (connects merged namespaces), `collect`
+//! (imports and exports), `outline` with `argument` (top-level functions), `usage` (uses of given
+//! names), `script` (service worker syntax), `names` (shortens bundles), `emit` (code and source
+//! map), and `extents` (where functions begin and end).
 
 mod accessor;
 mod argument;
@@ -104,7 +105,8 @@ pub fn transpile(
     transpile_with(name, source, language, None)
 }
 
-/// Like [`transpile`], but also accepts scripts, records function source ranges and runs a usage analysis. Used by `dgate-js`.
+/// Like [`transpile`], but also accepts scripts, records function source ranges and runs a usage
+/// analysis. Used by `dgate-js`.
 #[doc(hidden)]
 pub fn transpile_for_engine(
     name: &str,
@@ -115,14 +117,16 @@ pub fn transpile_for_engine(
     transpile_with(name, source, language, Some(query))
 }
 
-/// Estimates the memory needed to compile a source, in bytes. The estimate is the same on every machine. Used by `dgate-js`.
+/// Estimates the memory needed to compile a source, in bytes. The estimate is the same on every
+/// machine. Used by `dgate-js`.
 #[doc(hidden)]
 pub fn memory_to_compile(source: &str) -> u64 {
     let literals = nesting::long_literals(source);
     nesting::memory_for(&literals::blank(source, &literals))
 }
 
-/// Lists a file's imports and types for the command line. The result is empty if the file is too large or too deeply nested to parse.
+/// Lists a file's imports and types for the command line. The result is empty if the file is too
+/// large or too deeply nested to parse.
 #[doc(hidden)]
 pub fn declarations(source: &str) -> Declarations {
     let Some(stack) = nesting::measure(source)
@@ -193,7 +197,8 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
         }
     };
 
-    // A stack sized for individual parts is unsafe for reparsing in another language, whose statement boundaries may differ.
+    // A stack sized for individual parts is unsafe for reparsing in another language, whose
+    // statement boundaries may differ.
     on_stack(stack.size, || {
         pipeline::run(input, &lines, stack.fits_whole_source)
     })
@@ -212,7 +217,8 @@ struct Stack {
     fits_whole_source: bool,
 }
 
-/// Sizes the stack for the largest part if every part of a large source parses separately, and otherwise for the whole source. Fails if the stack would be too large.
+/// Sizes the stack for the largest part if every part of a large source parses separately, and
+/// otherwise for the whole source. Fails if the stack would be too large.
 fn choose_stack(
     source: &str,
     language: Language,

@@ -1,6 +1,9 @@
-//! Blanks out long string and template literals before parsing, so that they do not inflate the stack size estimate.
+//! Blanks out long string and template literals before parsing, so that they do not inflate the
+//! stack size estimate.
 //!
-//! `nesting` finds literals heuristically, and a mistake must not cause a stack overflow. The parser therefore receives spaces instead of their contents. If it finds a literal at exactly the same range, the original content is restored.
+//! `nesting` finds literals heuristically, and a mistake must not cause a stack overflow. The
+//! parser therefore receives spaces instead of their contents. If it finds a literal at exactly the
+//! same range, the original content is restored.
 
 use std::ops::Range;
 
@@ -20,7 +23,8 @@ pub(crate) fn blank(source: &str, contents: &[Range<usize>]) -> String {
     blanked
 }
 
-/// Restores the original contents in the syntax tree. Returns whether every range was a valid literal.
+/// Restores the original contents in the syntax tree. Returns whether every range was a valid
+/// literal.
 pub(crate) fn restore(module: &mut Module, source: &str, contents: &[Range<usize>]) -> bool {
     if contents.is_empty() {
         return true;

@@ -10,8 +10,8 @@ pub struct Transpiled {
     pub code: String,
     /// Maps positions back to the source. `None` if the code equals the source.
     pub map: Option<SourceMap>,
-    /// All static imports in the order of the source: `import`, `export … from` and `export *`. Type-only and unused
-    /// TypeScript imports are omitted.
+    /// All static imports in the order of the source: `import`, `export … from` and `export *`.
+    /// Type-only and unused TypeScript imports are omitted.
     pub imports: Vec<Import>,
     /// The module's exports, excluding names re-exported by an [`ImportKind::Star`].
     pub exports: Vec<Export>,

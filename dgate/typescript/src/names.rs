@@ -1,6 +1,8 @@
 //! Removes redundant `__name` calls from esbuild bundles.
 //!
-//! esbuild wraps every function in such a call to preserve its name if its variable is renamed. The call runs whenever the function is created, which accounts for a quarter of a Hono request's work. The calls are replaced with spaces, so the source map stays valid.
+//! esbuild wraps every function in such a call to preserve its name if its variable is renamed. The
+//! call runs whenever the function is created, which accounts for a quarter of a Hono request's
+//! work. The calls are replaced with spaces, so the source map stays valid.
 
 use swc_core::common::{BytePos, Spanned};
 use swc_core::ecma::ast::*;
@@ -22,7 +24,8 @@ struct NameCallRemover {
 }
 
 impl NameCallRemover {
-    /// Leaves only the parentheses and the first argument of `__name(…, "name")`, if `has_name` accepts that argument.
+    /// Leaves only the parentheses and the first argument of `__name(…, "name")`, if `has_name`
+    /// accepts that argument.
     fn remove_call(&mut self, name: &str, value: &Expr, has_name: impl Fn(&Expr) -> bool) {
         let Expr::Call(call) = value else { return };
         let Callee::Expr(callee) = &call.callee else {
@@ -39,7 +42,8 @@ impl NameCallRemover {
         let range =
             |start: BytePos, end: BytePos| (start.0 - BASE) as usize..(end.0 - BASE) as usize;
         let rest = range(function.expr.span_hi(), name_argument.expr.span_hi());
-        // Positions are preserved only if the text contains no line breaks or multi-byte characters.
+        // Positions are preserved only if the text contains no line breaks or multi-byte
+        // characters.
         if self
             .code
             .get(rest.clone())
@@ -52,7 +56,8 @@ impl NameCallRemover {
         }
     }
 
-    /// Removes the call around an assigned anonymous function, which infers its name from the target.
+    /// Removes the call around an assigned anonymous function, which infers its name from the
+    /// target.
     fn remove_from_assignment(&mut self, name: &str, value: Option<&Expr>) {
         let is_anonymous = |function: &Expr| {
             matches!(

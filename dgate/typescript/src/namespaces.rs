@@ -1,7 +1,10 @@
-//! Implements TypeScript namespace merging. In `namespace N { export const a = 1 } namespace N { export const b = a }`, the second block must read `a` as `N.a`, but swc resolves each block separately.
+//! Implements TypeScript namespace merging. In
+//! `namespace N { export const a = 1 } namespace N { export const b = a }`, the second block must
+//! read `a` as `N.a`, but swc resolves each block separately.
 //!
-//! Temporary declarations of these names are added to the other blocks, so that swc's resolver finds the uses that
-//! refer to them. Afterwards, the declarations are removed, and these uses become members of the namespace.
+//! Temporary declarations of these names are added to the other blocks, so that swc's resolver
+//! finds the uses that refer to them. Afterwards, the declarations are removed, and these uses
+//! become members of the namespace.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -303,7 +306,8 @@ impl VisitMut for MemberLinker {
 
     fn visit_mut_pat(&mut self, node: &mut Pat) {
         match node {
-            // A declared name never refers to a temporary declaration, because the resolver has distinguished them.
+            // A declared name never refers to a temporary declaration, because the resolver has
+            // distinguished them.
             Pat::Ident(name) => {
                 if let Some(member) = self.member(&name.id) {
                     *node = Pat::Expr(Box::new(Expr::Member(member)));

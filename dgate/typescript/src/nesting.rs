@@ -1,13 +1,15 @@
-//! Limits nesting. swc recurses over the source, and a stack overflow would end the process. Therefore, the required
-//! stack size is determined before swc runs.
+//! Limits nesting. swc recurses over the source, and a stack overflow would end the process.
+//! Therefore, the required stack size is determined before swc runs.
 //!
-//! Two measures are needed. The number of tokens is a reliable upper bound for any recursion. The stack is reserved for
-//! that depth, but memory is used only as far as it is touched. The depth of brackets is a limit that users can
-//! understand, and it prevents deeply nested sources from touching much of the stack. It is not reliable alone, because
-//! it has to guess what is a regular expression. Chains that the parser builds in a loop (`a + a + …`), but over which
-//! later passes recurse, are detected by [`check`] after parsing.
+//! Two measures are needed. The number of tokens is a reliable upper bound for any recursion. The
+//! stack is reserved for that depth, but memory is used only as far as it is touched. The depth of
+//! brackets is a limit that users can understand, and it prevents deeply nested sources from
+//! touching much of the stack. It is not reliable alone, because it has to guess what is a regular
+//! expression. Chains that the parser builds in a loop (`a + a + …`), but over which later passes
+//! recurse, are detected by [`check`] after parsing.
 //!
-//! For a large source, such as a bundle, that stack would exceed the available memory. The source is then split into [`Parts`], and the stack is sized for the largest part.
+//! For a large source, such as a bundle, that stack would exceed the available memory. The source
+//! is then split into [`Parts`], and the stack is sized for the largest part.
 
 use std::ops::Range;
 
@@ -17,12 +19,14 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::diagnostic::SpannedError;
 
-/// Maximum depth of brackets. Hand-written code stays below 30, and generated data is rarely deeper.
+/// Maximum depth of brackets. Hand-written code stays below 30, and generated data is rarely
+/// deeper.
 const MAX_BRACKETS: usize = 256;
-/// Maximum depth of `<T>(<T>(…`. swc first tries to parse each level as an arrow function, which doubles the time per
-/// level.
+/// Maximum depth of `<T>(<T>(…`. swc first tries to parse each level as an arrow function, which
+/// doubles the time per level.
 const MAX_ANGLE_PARENS: usize = 8;
-/// Maximum number of labels on one statement, and of consecutive `<T>`. swc compares each of them with all before it.
+/// Maximum number of labels on one statement, and of consecutive `<T>`. swc compares each of them
+/// with all before it.
 const MAX_CONSECUTIVE: usize = 64;
 /// Maximum nesting of statements, expressions and types in the syntax tree.
 const MAX_TREE_DEPTH: usize = 2000;
@@ -54,7 +58,8 @@ const MAX_STACK: u64 = if cfg!(debug_assertions) {
 /// Minimum size of a part in bytes.
 const MIN_PART_BYTES: usize = 32 << 10;
 
-/// Minimum size of a string or template whose text does not count as code in a large source, in bytes.
+/// Minimum size of a string or template whose text does not count as code in a large source, in
+/// bytes.
 const MIN_LITERAL_BYTES: usize = 128;
 
 /// The highest measured memory use per token, in bytes.
@@ -71,7 +76,8 @@ pub(crate) struct Requirements {
     pub(crate) unclosed: bool,
 }
 
-/// A source divided after semicolons that seem to end top-level statements. Only the parser can confirm that.
+/// A source divided after semicolons that seem to end top-level statements. Only the parser can
+/// confirm that.
 #[derive(Debug)]
 pub(crate) struct Parts {
     /// The end of each part. The last one is the end of the source.
@@ -106,7 +112,8 @@ pub(crate) fn measure(source: &str) -> Result<Requirements, SpannedError> {
     })
 }
 
-/// Returns the content ranges of probable long string and template literals, if the source is large.
+/// Returns the content ranges of probable long string and template literals, if the source is
+/// large.
 pub(crate) fn long_literals(source: &str) -> Vec<Range<usize>> {
     if !is_large(stack_for(source.as_bytes())) {
         return Vec::new();
@@ -116,7 +123,8 @@ pub(crate) fn long_literals(source: &str) -> Vec<Range<usize>> {
     scanner.literals
 }
 
-/// Estimates the memory for compiling a source, in bytes. The estimate is the same on every machine.
+/// Estimates the memory for compiling a source, in bytes. The estimate is the same on every
+/// machine.
 pub(crate) fn memory_for(source: &str) -> u64 {
     count_tokens(source.as_bytes()) * MEMORY_PER_TOKEN
 }
@@ -205,7 +213,8 @@ struct Scanner<'a> {
     at: usize,
     open: Vec<OpenBracket>,
     previous: TokenKind,
-    /// Candidate split points: the offsets after top-level semicolons, at least `MIN_PART_BYTES` apart.
+    /// Candidate split points: the offsets after top-level semicolons, at least `MIN_PART_BYTES`
+    /// apart.
     ends: Vec<usize>,
     /// The contents of long strings, and of long parts of templates.
     literals: Vec<Range<usize>>,
@@ -392,7 +401,8 @@ impl<'a> Scanner<'a> {
         self.at += 1;
     }
 
-    /// Skips the `<T>` or `<T,>` of a type assertion or generic arrow function, starting after the `<`.
+    /// Skips the `<T>` or `<T,>` of a type assertion or generic arrow function, starting after the
+    /// `<`.
     fn skip_angle_brackets(&mut self) {
         let mut depth = 1;
         let limit = (self.at + 200).min(self.bytes.len());
@@ -472,7 +482,8 @@ impl Visit for DepthChecker {
         self.nest(node);
     }
     fn visit_ts_namespace_body(&mut self, node: &TsNamespaceBody) {
-        // The passes need quadratic time for `A.B.C…`, so these levels count more. Real code has only few of them.
+        // The passes need quadratic time for `A.B.C…`, so these levels count more. Real code has
+        // only few of them.
         self.level += MAX_TREE_DEPTH / 100;
         self.nest(node);
         self.level -= MAX_TREE_DEPTH / 100;

@@ -1,4 +1,5 @@
-//! Describes the functions at the top level of a module: whether they are used, and what they do with their arguments.
+//! Describes the functions at the top level of a module: whether they are used, and what they do
+//! with their arguments.
 
 use std::collections::HashMap;
 
@@ -20,7 +21,8 @@ pub struct Outline {
     pub is_used: bool,
     /// The methods that the function calls on its first argument.
     pub calls: Vec<(String, Position)>,
-    /// The properties accessed on the first argument. `None` if the function may access any, is not exported, or may be reassigned.
+    /// The properties accessed on the first argument. `None` if the function may access any, is not
+    /// exported, or may be reassigned.
     pub first: Option<Vec<String>>,
     /// The properties accessed on the second argument. `None` if the function may access any.
     pub second: Option<Vec<String>>,

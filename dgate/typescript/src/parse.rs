@@ -32,7 +32,9 @@ pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> SpannedE
     }
 }
 
-/// Splits `source` at `ends`, and returns the index of the first part that does not consist of complete statements. If all parts are valid, parsing the whole source recurses no deeper than parsing one part.
+/// Splits `source` at `ends`, and returns the index of the first part that does not consist of
+/// complete statements. If all parts are valid, parsing the whole source recurses no deeper than
+/// parsing one part.
 pub(crate) fn first_invalid_part(
     source: &str,
     ends: &[usize],
@@ -51,7 +53,8 @@ pub(crate) fn first_invalid_part(
     })
 }
 
-/// Returns one part's syntax errors. The next part is parsed with it, so that a split inside a statement causes no false errors.
+/// Returns one part's syntax errors. The next part is parsed with it, so that a split inside a
+/// statement causes no false errors.
 pub(crate) fn errors_in_part(
     source: &str,
     ends: &[usize],
@@ -70,7 +73,8 @@ pub(crate) fn errors_in_part(
     (!errors.is_empty()).then_some(errors)
 }
 
-/// Parses a module, or returns all its errors. With `guess_language`, unexpected JSX or TypeScript syntax gets a specific error message.
+/// Parses a module, or returns all its errors. With `guess_language`, unexpected JSX or TypeScript
+/// syntax gets a specific error message.
 pub(crate) fn parse(
     source: &str,
     language: Language,
@@ -81,8 +85,9 @@ pub(crate) fn parse(
         Err(errors) if !guess_language => return Err(errors),
         Err(errors) => errors,
     };
-    // Code in another language may be misread as comparisons or type assertions, which causes errors far from the real
-    // problem. If the whole source is valid in the other language, that is reported instead.
+    // Code in another language may be misread as comparisons or type assertions, which causes
+    // errors far from the real problem. If the whole source is valid in the other language, that is
+    // reported instead.
     if looks_like_jsx(source)
         && let Ok(module) = parse_as(source, syntax(language, true))
         && nesting::check(&module).is_none()
@@ -96,7 +101,8 @@ pub(crate) fn parse(
     if language == Language::JavaScript
         && parse_as(source, syntax(Language::TypeScript, false)).is_ok()
     {
-        // The last error stopped the parser. The ones before it are usually consequences of a wrong guess.
+        // The last error stopped the parser. The ones before it are usually consequences of a wrong
+        // guess.
         errors.drain(..errors.len().saturating_sub(1));
         for fault in &mut errors {
             fault.message = "this is TypeScript, and the module is JavaScript".into();

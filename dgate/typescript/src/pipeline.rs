@@ -1,4 +1,5 @@
-//! Runs the compiler passes in order: validation, transformation, analysis and code generation. It runs on the thread spawned by [`transpile`](crate::transpile), with swc's globals set.
+//! Runs the compiler passes in order: validation, transformation, analysis and code generation. It
+//! runs on the thread spawned by [`transpile`](crate::transpile), with swc's globals set.
 
 use std::ops::Range;
 
@@ -38,7 +39,8 @@ pub(crate) fn run(
 ) -> Result<Transpiled, Vec<Diagnostic>> {
     GLOBALS
         .set(&Globals::new(), || {
-            // `false`: helper functions are written into the module, because there is no package to import them from.
+            // `false`: helper functions are written into the module, because there is no package to
+            // import them from.
             HELPERS.set(&Helpers::new(false), || {
                 compile(input, lines, guess_language)
             })
@@ -104,7 +106,8 @@ fn compile(
         };
         program.mutate(typescript(config, unresolved, top_level));
     }
-    // Before the hygiene pass, which renames bindings and loses the information about undeclared names.
+    // Before the hygiene pass, which renames bindings and loses the information about undeclared
+    // names.
     let mut transpiled = collect::collect(module_of(&program)?, unresolved, lines)?;
     transpiled.is_script = is_script;
     if let Some(query) = input.engine_query {

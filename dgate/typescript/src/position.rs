@@ -17,15 +17,16 @@ impl fmt::Display for Position {
     }
 }
 
-/// An index of a source text. A lookup is a binary search. Counting characters would take quadratic time for a minified
-/// module, which has only one line.
+/// An index of a source text. A lookup is a binary search. Counting characters would take quadratic
+/// time for a minified module, which has only one line.
 pub(crate) struct LineIndex<'a> {
     text: &'a str,
     /// The byte offset of each line's start.
     starts: Vec<u32>,
     /// For each multi-byte character, the offset after it.
     multibyte_ends: Vec<u32>,
-    /// The number of additional bytes of all multi-byte characters up to the same entry of `multibyte_ends`, inclusive.
+    /// The number of additional bytes of all multi-byte characters up to the same entry of
+    /// `multibyte_ends`, inclusive.
     extra_bytes: Vec<u32>,
 }
 
@@ -54,7 +55,8 @@ impl<'a> LineIndex<'a> {
         self.text
     }
 
-    /// The position of a byte offset. An offset at the end gives the position after the last character.
+    /// The position of a byte offset. An offset at the end gives the position after the last
+    /// character.
     pub(crate) fn position(&self, offset: u32) -> Position {
         let offset = offset.min(self.text.len() as u32);
         let line = self.starts.partition_point(|&start| start <= offset);

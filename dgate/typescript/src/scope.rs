@@ -1,7 +1,8 @@
-//! Finds redeclarations (`let a; let a`), which swc accepts and the engine reports only one at a time.
+//! Finds redeclarations (`let a; let a`), which swc accepts and the engine reports only one at a
+//! time.
 //!
-//! It works on the original tree with its types. Where TypeScript merges declarations (enums, namespaces and
-//! overloads), it is tolerant, and the engine finds remaining errors.
+//! It works on the original tree with its types. Where TypeScript merges declarations (enums,
+//! namespaces and overloads), it is tolerant, and the engine finds remaining errors.
 
 use std::collections::HashMap;
 
@@ -33,7 +34,8 @@ enum ScopeKind {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Binding {
-    /// `let`, `const`, `class`, an import, or a function in a block or at the top level of a module.
+    /// `let`, `const`, `class`, an import, or a function in a block or at the top level of a
+    /// module.
     Lexical,
     /// A `var`, or a function at the top level of a function.
     Var,

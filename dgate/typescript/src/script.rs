@@ -1,4 +1,5 @@
-//! Recognizes scripts in the service worker syntax, which register their handlers with `addEventListener`.
+//! Recognizes scripts in the service worker syntax, which register their handlers with
+//! `addEventListener`.
 
 use swc_core::ecma::ast::{Ident, IdentName, MetaPropExpr, MetaPropKind, Module, Str};
 use swc_core::ecma::visit::{Visit, VisitWith};

@@ -4,22 +4,24 @@ use crate::position::Position;
 
 /// Maps positions in the generated code to the source.
 ///
-/// Needs about four bytes per entry. A lookup decodes one line. The map is `Send + Sync` and immutable.
+/// Needs about four bytes per entry. A lookup decodes one line. The map is `Send + Sync` and
+/// immutable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceMap {
     /// The start of each generated line in `data`, and the end of the last one.
     lines: Box<[u32]>,
-    /// Entries with the generated column, the original line and the original column. Each number is the difference from
-    /// the previous entry on the same line, in zigzag encoding with seven bits per byte.
+    /// Entries with the generated column, the original line and the original column. Each number is
+    /// the difference from the previous entry on the same line, in zigzag encoding with seven bits
+    /// per byte.
     data: Box<[u8]>,
 }
 
 impl SourceMap {
     /// Maps a `line` and `column` in the generated code to the original source position.
     ///
-    /// Lines and columns start at 1. The given column counts UTF-8 bytes, as in stack traces of QuickJS-ng; the
-    /// returned one counts characters. `None` if the line has no code from the source, such as a helper function of the
-    /// compiler.
+    /// Lines and columns start at 1. The given column counts UTF-8 bytes, as in stack traces of
+    /// QuickJS-ng; the returned one counts characters. `None` if the line has no code from the
+    /// source, such as a helper function of the compiler.
     #[must_use]
     pub fn original(&self, line: u32, column: u32) -> Option<(u32, u32)> {
         let line = line.checked_sub(1)? as usize;
@@ -31,7 +33,8 @@ impl SourceMap {
             for part in &mut entry {
                 *part += read_varint(&mut rest)?;
             }
-            // A column before the first entry is indentation, so the first entry is the nearest one.
+            // A column before the first entry is indentation, so the first entry is the nearest
+            // one.
             if found.is_some() && entry[0] > i64::from(column) {
                 break;
             }
@@ -46,8 +49,8 @@ impl SourceMap {
         self.data.len() + self.lines.len() * size_of::<u32>()
     }
 
-    /// Builds a map from positions in the order of the generated code: generated line and column, starting at 1, and
-    /// the original position.
+    /// Builds a map from positions in the order of the generated code: generated line and column,
+    /// starting at 1, and the original position.
     pub(crate) fn build(entries: impl IntoIterator<Item = (u32, u32, Position)>) -> Self {
         let mut lines = vec![0];
         let mut data = Vec::new();

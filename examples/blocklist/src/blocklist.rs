@@ -1,6 +1,8 @@
-//! The `blocklist` plugin rejects clients by IP address. Operators edit the list through any node's Admin API.
+//! The `blocklist` plugin rejects clients by IP address. Operators edit the list through any node's
+//! Admin API.
 //!
-//! Each IP address is stored as a replicated record. The endpoints only write records, and each node updates its in-memory set from the resulting events.
+//! Each IP address is stored as a replicated record. The endpoints only write records, and each
+//! node updates its in-memory set from the resulting events.
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;

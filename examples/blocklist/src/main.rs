@@ -1,4 +1,5 @@
-//! A custom `dgate` binary with the plugin from `blocklist.rs`, which demonstrates Admin API endpoints, replicated records and a metric.
+//! A custom `dgate` binary with the plugin from `blocklist.rs`, which demonstrates Admin API
+//! endpoints, replicated records and a metric.
 //!
 //! ```text
 //! cargo run -p example-blocklist -- serve --config examples/blocklist/dgate.yaml

@@ -1,5 +1,5 @@
-//! A gateway inside an axum application: axum handles its own routes, and the gateway all others. The gateway is a
-//! tower `Service`, without a listener or threads of its own.
+//! A gateway inside an axum application: axum handles its own routes, and the gateway all others.
+//! The gateway is a tower `Service`, without a listener or threads of its own.
 //!
 //! ```text
 //! cargo run -p example-embedded-axum                                   # with its own echo upstream on port 9000

@@ -1,4 +1,5 @@
-//! A TypeScript module and a Rust plugin on one route. They have the same hooks and share `ctx.state`.
+//! A TypeScript module and a Rust plugin on one route. They have the same hooks and share
+//! `ctx.state`.
 //!
 //! ```text
 //! cargo run -p example-js-and-rust                       # with its own echo upstream

@@ -1,4 +1,5 @@
-//! A Rust plugin with a typed configuration and three hooks. This crate's `dgate.yaml` enables the plugin by name.
+//! A Rust plugin with a typed configuration and three hooks. This crate's `dgate.yaml` enables the
+//! plugin by name.
 //!
 //! ```text
 //! cargo run -p example-native-plugin                        # with its own echo upstream

@@ -1,4 +1,5 @@
-//! A complete gateway with an echo upstream and a custom plugin. This crate's `dgate.yaml` defines the namespaces, domains, services and routes.
+//! A complete gateway with an echo upstream and a custom plugin. This crate's `dgate.yaml` defines
+//! the namespaces, domains, services and routes.
 //!
 //! ```text
 //! cargo run -p example-server                         # add the URL of an upstream to use it

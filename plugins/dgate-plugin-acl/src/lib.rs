@@ -36,8 +36,8 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AclConfig {
-    /// Allowed groups. A consumer must belong to at least one. An empty list allows every consumer that `deny` does not
-    /// match.
+    /// Allowed groups. A consumer must belong to at least one. An empty list allows every consumer
+    /// that `deny` does not match.
     pub allow: Vec<String>,
     /// Denied groups. They take precedence over the allowed groups.
     pub deny: Vec<String>,
@@ -142,7 +142,8 @@ fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
     }
 }
 
-/// Whether an entry looks like a comma-separated list of groups. An LDAP distinguished name, such as `cn=staff,dc=example`, is a single group.
+/// Whether an entry looks like a comma-separated list of groups. An LDAP distinguished name, such
+/// as `cn=staff,dc=example`, is a single group.
 fn is_comma_separated(group: &str) -> bool {
     group.contains(',') && !group.contains('=')
 }

@@ -44,7 +44,8 @@ const MALFORMED: Proof = Proof::Wrong("the credentials are malformed");
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-// The schema enforces this rule because the gateway redacts errors from `new` when a field contains a secret. Schema errors are not redacted.
+// The schema enforces this rule because the gateway redacts errors from `new` when a field contains
+// a secret. Schema errors are not redacted.
 #[schemars(extend("allOf" = [{
     "not": {"type": "object", "required": ["users", "users_file"]},
     "x-expect": "either `users` or `users_file`",
@@ -54,15 +55,16 @@ pub struct BasicAuthConfig {
     pub realm: String,
     /// Removes the `Authorization` header before forwarding the request. Default true.
     pub hide_credentials: bool,
-    /// The consumer to use for requests without credentials. If unset, such requests are rejected. Invalid credentials
-    /// are always rejected.
+    /// The consumer to use for requests without credentials. If unset, such requests are rejected.
+    /// Invalid credentials are always rejected.
     pub anonymous: Option<String>,
-    /// An `htpasswd` file, relative to the configuration file. If set, only the users in this file can authenticate,
-    /// each as the consumer with the same name.
+    /// An `htpasswd` file, relative to the configuration file. If set, only the users in this file
+    /// can authenticate, each as the consumer with the same name.
     pub users_file: Option<PathBuf>,
-    /// The contents of an `htpasswd` file, usually `${secret:NAME}`, as an alternative to `users_file`. These users
-    /// have no groups or metadata.
-    // A missing secret becomes an empty string, because omitting the field would let the namespace's consumers authenticate.
+    /// The contents of an `htpasswd` file, usually `${secret:NAME}`, as an alternative to
+    /// `users_file`. These users have no groups or metadata.
+    // A missing secret becomes an empty string, because omitting the field would let the
+    // namespace's consumers authenticate.
     #[schemars(with = "Option<Sensitive<String>>", extend("x-if-missing" = ""))]
     pub users: Option<String>,
 }
@@ -143,7 +145,8 @@ impl BasicAuth {
         self
     }
 
-    /// Looks up a user's consumer and credential. For an unknown user, returns another user's credential, so that verification takes the same time.
+    /// Looks up a user's consumer and credential. For an unknown user, returns another user's
+    /// credential, so that verification takes the same time.
     fn user<'a>(
         &'a self,
         ctx: &'a Exchange,
@@ -173,7 +176,9 @@ impl BasicAuth {
         Ok(Some(users))
     }
 
-    /// Builds the proof for a verified user. Users from `users_file` inherit the groups and metadata of the consumer with the same name. Inline `users` do not, because their author may lack permission to manage consumers.
+    /// Builds the proof for a verified user. Users from `users_file` inherit the groups and
+    /// metadata of the consumer with the same name. Inline `users` do not, because their author may
+    /// lack permission to manage consumers.
     fn proof(&self, ctx: &Exchange, found: Found<'_>) -> Proof {
         if matches!(self.local_users, Some(LocalUsers::File(_)))
             && let Some(consumers) = self.access.consumers(ctx)
@@ -248,7 +253,8 @@ static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
     })
 });
 
-/// Whether the password can be accepted without slow hashing, because it is cached or matches a plaintext credential.
+/// Whether the password can be accepted without slow hashing, because it is cached or matches a
+/// plaintext credential.
 fn is_known(basic: &BasicCredential, password: &str) -> bool {
     match (&basic.password_hash, &basic.password) {
         (Some(hash), _) => VERIFIER.is_known(hash, password),
@@ -258,7 +264,8 @@ fn is_known(basic: &BasicCredential, password: &str) -> bool {
     }
 }
 
-/// Verifies a password. `exists` is false if the credential belongs to another user, and the result is then never `Right`.
+/// Verifies a password. `exists` is false if the credential belongs to another user, and the result
+/// is then never `Right`.
 async fn verify(
     basic: &BasicCredential,
     password: String,
@@ -282,7 +289,8 @@ async fn verify(
     }
 }
 
-/// Classifies a constant `Authorization` value set by another plugin. Only the user name is checked.
+/// Classifies a constant `Authorization` value set by another plugin. Only the user name is
+/// checked.
 fn recognize(value: &str, consumers: &Consumers, local_users: Option<&LocalUsers>) -> Recognition {
     let Some(text) = strip_basic_scheme(value.as_bytes()) else {
         return Recognition::Ignored;

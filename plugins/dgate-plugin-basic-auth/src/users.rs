@@ -1,4 +1,5 @@
-//! Reads `users` and `users_file`, which have the format of `htpasswd`: one line `name:hash` for each user.
+//! Reads `users` and `users_file`, which have the format of `htpasswd`: one line `name:hash` for
+//! each user.
 
 use crate::BasicAuthConfig;
 use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
@@ -33,7 +34,8 @@ impl LocalUsers {
                 let mut warnings = Vec::new();
                 let users = parse(text.clone().into_bytes(), &mut warnings);
                 for detail in warnings {
-                    // Warnings attached to a secret field are redacted. This warning quotes no input, so it is attached to the root instead.
+                    // Warnings attached to a secret field are redacted. This warning quotes no
+                    // input, so it is attached to the root instead.
                     setup.warn("", format!("`users`: {detail}"));
                 }
                 Ok(Some(Self::Inline(Arc::new(users))))

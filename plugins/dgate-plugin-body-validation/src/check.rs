@@ -19,7 +19,8 @@ pub(crate) struct CompiledSchema {
     pub(crate) source: Value,
 }
 
-/// Validates `body`. Unless `report_multiple` is set, stops at the first error, because a large body may produce millions.
+/// Validates `body`. Unless `report_multiple` is set, stops at the first error, because a large
+/// body may produce millions.
 pub(crate) fn check(
     schema: &CompiledSchema,
     body: &JsonBody,

@@ -30,7 +30,8 @@ use tokio::sync::Semaphore;
 
 /// Larger bodies are checked on another thread.
 const MAX_INLINE_SIZE: usize = 16 * 1024;
-/// Maximum number of large bodies validated concurrently. Parsed JSON uses many times the memory of its source.
+/// Maximum number of large bodies validated concurrently. Parsed JSON uses many times the memory of
+/// its source.
 const MAX_PARALLEL_CHECKS: usize = 4;
 
 /// Rejects request bodies that do not match a JSON Schema.
@@ -38,7 +39,8 @@ const MAX_PARALLEL_CHECKS: usize = 4;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BodyValidationConfig {
-    /// The JSON Schema for request bodies. It uses draft 2020-12 unless `$schema` selects another draft.
+    /// The JSON Schema for request bodies. It uses draft 2020-12 unless `$schema` selects another
+    /// draft.
     #[schemars(schema_with = "map")]
     pub body_schema: serde_json::Value,
     /// The accepted media types, all of which are parsed as JSON.
@@ -123,7 +125,8 @@ impl Plugin for BodyValidation {
 }
 
 impl BodyValidation {
-    /// Checks `Content-Type`, so that the upstream parses the body in the format that was validated.
+    /// Checks `Content-Type`, so that the upstream parses the body in the format that was
+    /// validated.
     fn check_type(&self, headers: &HeaderMap) -> Result<(), Error> {
         if media_type(headers).is_some_and(|declared| self.types.contains(&declared)) {
             return Ok(());
@@ -148,7 +151,8 @@ impl BodyValidation {
     }
 }
 
-/// Warns about field schemas placed outside `properties`, which JSON Schema ignores as unknown keywords.
+/// Warns about field schemas placed outside `properties`, which JSON Schema ignores as unknown
+/// keywords.
 fn warn_about_ineffective_settings(config: &BodyValidationConfig, setup: &Setup) {
     /// The keywords whose value is a schema, or any data.
     const KEYWORDS: [&str; 15] = [

@@ -1,4 +1,5 @@
-//! Decides whether a response can be stored, and which headers it varies by, when a module or request handler may perform authentication.
+//! Decides whether a response can be stored, and which headers it varies by, when a module or
+//! request handler may perform authentication.
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
@@ -10,7 +11,8 @@ use dgate_core::Next;
 use http::{HeaderMap, HeaderName, StatusCode};
 
 impl CacheableRequest {
-    /// Whether the next handler forwarded the request, in which case the inner lookup caches the response.
+    /// Whether the next handler forwarded the request, in which case the inner lookup caches the
+    /// response.
     pub(crate) fn was_forwarded(&self) -> bool {
         self.handler_report
             .as_ref()
@@ -28,7 +30,8 @@ impl CacheableRequest {
         self.has_reached_handler() && matches!(status.as_u16(), 401 | 403 | 407 | 429)
     }
 
-    /// Whether the response can still be stored, given how the request was processed after the lookup.
+    /// Whether the response can still be stored, given how the request was processed after the
+    /// lookup.
     pub(crate) fn may_store(&self, status: StatusCode) -> bool {
         // A layer inside the cache may have selected the upstream.
         if !self.shared.policy.covers_upstream(&self.ctx) {
@@ -72,7 +75,8 @@ impl CacheableRequest {
         names
     }
 
-    /// Preserves a revalidated entry's `Vary` list, because a handler may return 304 without reading the headers that the original response depended on.
+    /// Preserves a revalidated entry's `Vary` list, because a handler may return 304 without
+    /// reading the headers that the original response depended on.
     pub(crate) fn keep_checked_headers(&self, revalidated: &Entry) {
         let Some(handler_report) = &self.handler_report else {
             return;
@@ -92,7 +96,8 @@ impl CacheableRequest {
         audience: SenderKind,
         next: &Next,
     ) -> Option<HeaderName> {
-        // A hit skips the handler, so even a `public` response is restricted to the credentials that the handler accepted.
+        // A hit skips the handler, so even a `public` response is restricted to the credentials
+        // that the handler accepted.
         if self.has_reached_handler() {
             return Some(CREDENTIALS);
         }

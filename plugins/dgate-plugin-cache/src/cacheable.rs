@@ -1,4 +1,5 @@
-//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's cache keys and builds responses from cached entries.
+//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's
+//! cache keys and builds responses from cached entries.
 
 use crate::conditions;
 use crate::config::CacheConfig;
@@ -124,7 +125,8 @@ pub(crate) struct CacheableRequest {
     /// See [`Entry::origin`].
     pub(crate) origin: CacheKey,
     pub(crate) sender: SenderKind,
-    /// The sender kind, ignoring credentials added by the gateway. Determines whether a response can be stored.
+    /// The sender kind, ignoring credentials added by the gateway. Determines whether a response
+    /// can be stored.
     pub(crate) client: SenderKind,
     pub(crate) is_head: bool,
     /// Whether the response is compressed on its way out.
@@ -174,7 +176,8 @@ impl CacheableRequest {
             original_path,
             // `{request.sent_uri}` can expose this URI to the upstream or in the response.
             replaced_uri(ctx),
-            // A hit skips `require_auth`, so even a `public` response is not for clients that would fail it.
+            // A hit skips `require_auth`, so even a `public` response is not for clients that would
+            // fail it.
             may_require_auth && ctx.is_verified(),
         );
         let origin = match overrides {
@@ -200,7 +203,8 @@ impl CacheableRequest {
         }
     }
 
-    /// Resets [`Self::client`] to the original sender kind if plugins only added a static credential and did not identify the client.
+    /// Resets [`Self::client`] to the original sender kind if plugins only added a static
+    /// credential and did not identify the client.
     pub(crate) fn ignore_added_credentials(&mut self, before_plugins: SenderKind) {
         if before_plugins == self.sender || self.ctx.is_personal() {
             return;
@@ -250,7 +254,8 @@ impl CacheableRequest {
         handler_report: Arc<HandlerReport>,
         position: usize,
     ) {
-        // A handler's response can be stored if the handler saw an empty exchange state. Authentication may populate the state for other clients, so they need a separate key.
+        // A handler's response can be stored if the handler saw an empty exchange state.
+        // Authentication may populate the state for other clients, so they need a separate key.
         let has_state = !self.ctx.state().is_empty();
         let place = 2 * position + usize::from(has_state);
         self.origin = self.shared.seed.key((self.origin, place));
@@ -329,7 +334,8 @@ impl CacheableRequest {
         [original, rewritten].join(" ")
     }
 
-    /// Builds a response from a cached entry. If `age` is set, the `Age` header is calculated at that instant.
+    /// Builds a response from a cached entry. If `age` is set, the `Age` header is calculated at
+    /// that instant.
     pub(crate) fn respond(
         &self,
         entry: &Entry,
@@ -371,7 +377,8 @@ impl CacheableRequest {
         response
     }
 
-    /// Creates the storage for an entry's compressed bodies. Adding a body updates the entry's weight in the store.
+    /// Creates the storage for an entry's compressed bodies. Adding a body updates the entry's
+    /// weight in the store.
     fn new_encodings(&self, entry: &Entry) -> Arc<Encodings> {
         let store = Arc::downgrade(&self.shared.store);
         let url = self.url;

@@ -1,4 +1,5 @@
-//! Captures the client's original request before plugins and modules rename or remove its credentials.
+//! Captures the client's original request before plugins and modules rename or remove its
+//! credentials.
 
 use crate::cacheable::CacheState;
 use crate::policy::SenderKind;
@@ -10,7 +11,8 @@ use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, Request, Response, que
 use http::Uri;
 use std::sync::Arc;
 
-/// The original request, as captured by the innermost cache instance. Only that instance handles the request.
+/// The original request, as captured by the innermost cache instance. Only that instance handles
+/// the request.
 #[derive(Clone)]
 pub(crate) struct ClientRequest {
     /// The memory address that identifies the cache instance.
@@ -26,7 +28,8 @@ pub(crate) struct ClientRequest {
 
 impl ClientRequest {
     pub(crate) fn new(shared: &Arc<CacheState>, ctx: &Exchange, req: &Request) -> Self {
-        // Only the client's signature bypasses the cache. A module that signs requests for a private bucket does not.
+        // Only the client's signature bypasses the cache. A module that signs requests for a
+        // private bucket does not.
         let sender = if is_signed(req) {
             ctx.trace_note(|| "bypass: the request is signed");
             None

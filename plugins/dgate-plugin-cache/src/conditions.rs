@@ -1,4 +1,5 @@
-//! Evaluates conditional and range requests against a stored response (RFC 9111 §4.3.2, RFC 9110 §14).
+//! Evaluates conditional and range requests against a stored response (RFC 9111 §4.3.2, RFC 9110
+//! §14).
 
 use crate::directives::{date, number, split_list};
 use bytes::Bytes;

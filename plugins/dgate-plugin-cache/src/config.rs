@@ -11,15 +11,16 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CacheConfig {
-    /// How long to cache responses that specify no lifetime. Applies to `statuses` if set, and otherwise to 200, 203,
-    /// 204, 301 and 308. With `none`, such responses are not cached.
+    /// How long to cache responses that specify no lifetime. Applies to `statuses` if set, and
+    /// otherwise to 200, 203, 204, 301 and 308. With `none`, such responses are not cached.
     pub ttl: Limit<Duration>,
     /// Like `ttl`, but for individual status codes or ranges, such as `{404: 1m}`.
     pub ttl_by_status: BTreeMap<String, Duration>,
-    /// Whether `ttl` and `ttl_by_status` override the lifetime that a response specifies. Private responses remain
-    /// private.
+    /// Whether `ttl` and `ttl_by_status` override the lifetime that a response specifies. Private
+    /// responses remain private.
     pub force_ttl: bool,
-    /// Caches responses separately for each consumer. `ttl` applies to these responses, and they may be `private`.
+    /// Caches responses separately for each consumer. `ttl` applies to these responses, and they
+    /// may be `private`.
     pub per_consumer: bool,
     /// Caches only these status codes, plus any in `ttl_by_status`. An empty list allows all.
     pub statuses: Vec<Statuses>,
@@ -31,18 +32,21 @@ pub struct CacheConfig {
     pub methods: Vec<String>,
     /// Request headers to include in the cache key, in addition to the response's `Vary` headers.
     pub vary_headers: Vec<String>,
-    /// Request headers that do not identify a user. On routes with modules, the cache key includes all other headers,
-    /// except standard browser, proxy and tracing headers.
+    /// Request headers that do not identify a user. On routes with modules, the cache key includes
+    /// all other headers, except standard browser, proxy and tracing headers.
     pub ignore_headers: Vec<String>,
     /// Maximum size of a cached response body. Larger responses are forwarded without caching.
     pub max_body: Size,
     /// Maximum memory for this plugin instance's cached responses, per node.
     pub max_size: Size,
-    /// How long a coalesced request waits for another client's response before it goes to the upstream itself.
+    /// How long a coalesced request waits for another client's response before it goes to the
+    /// upstream itself.
     pub max_wait: Duration,
-    /// How long a stale response can be served while it is refreshed, unless the response sets its own value.
+    /// How long a stale response can be served while it is refreshed, unless the response sets its
+    /// own value.
     pub stale_while_revalidate: Duration,
-    /// How long a stale response can be served when the upstream fails, unless the response sets its own value.
+    /// How long a stale response can be served when the upstream fails, unless the response sets
+    /// its own value.
     pub stale_if_error: Duration,
 }
 
@@ -51,7 +55,8 @@ pub struct CacheConfig {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Bypass {
-    /// Bypasses the cache if the request has any of these cookies. A trailing `*` matches the rest of the name.
+    /// Bypasses the cache if the request has any of these cookies. A trailing `*` matches the rest
+    /// of the name.
     pub cookies: Vec<String>,
     /// Bypasses the cache if the request has any of these headers.
     pub headers: Vec<String>,

@@ -1,4 +1,5 @@
-//! Cache keys for `per_consumer`. Each consumer gets a separate URL key, because the number of variants per URL is limited.
+//! Cache keys for `per_consumer`. Each consumer gets a separate URL key, because the number of
+//! variants per URL is limited.
 
 use crate::policy::Policy;
 use crate::vary::{CacheKey, CacheKeyHasher, Seed};
@@ -9,7 +10,8 @@ use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A generation number per URL, included in every consumer's key. Removing the generation invalidates the URL for all consumers.
+/// A generation number per URL, included in every consumer's key. Removing the generation
+/// invalidates the URL for all consumers.
 pub(crate) struct UrlGenerations {
     by_url: Cache<CacheKey, u64, UnitWeighter, CacheKeyHasher>,
     next: AtomicU64,
@@ -49,7 +51,8 @@ impl UrlGenerations {
     }
 }
 
-/// Hashes the request's credentials. The consumer alone is not a sufficient key, because it may be an application that forwards its users' credentials.
+/// Hashes the request's credentials. The consumer alone is not a sufficient key, because it may be
+/// an application that forwards its users' credentials.
 pub(crate) fn credentials(
     seed: &Seed,
     policy: &Policy,

@@ -1,6 +1,9 @@
 //! Partitions cached responses by the request headers that a module might use for authentication.
 //!
-//! The gateway cannot know which header carries a module's credential or identifies the user to the upstream. On routes with modules, responses therefore vary by every header that might identify a user. Such entries have a synthetic header name in their `Vary` list, so other entries incur no overhead.
+//! The gateway cannot know which header carries a module's credential or identifies the user to the
+//! upstream. On routes with modules, responses therefore vary by every header that might identify a
+//! user. Such entries have a synthetic header name in their `Vary` list, so other entries incur no
+//! overhead.
 
 use dgate_core::Exchange;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -16,7 +19,8 @@ pub(crate) fn is_synthetic_header(name: &HeaderName) -> bool {
     name == CUSTOM || name == CREDENTIALS || name == ADDED_CREDENTIALS
 }
 
-/// Returns the request headers that a synthetic `name` represents, sorted by name, or `None` for a real header name.
+/// Returns the request headers that a synthetic `name` represents, sorted by name, or `None` for a
+/// real header name.
 pub(crate) fn represented_by<'a>(
     name: &HeaderName,
     ignored: &[HeaderName],
@@ -76,7 +80,8 @@ fn is_browser_header(name: &str) -> bool {
     )
 }
 
-/// Matches proxy and tracing headers that vary between requests. Constant headers are harmless in a key.
+/// Matches proxy and tracing headers that vary between requests. Constant headers are harmless in a
+/// key.
 fn is_proxy_header(name: &str) -> bool {
     matches!(
         name,

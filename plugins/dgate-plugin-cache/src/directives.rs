@@ -8,7 +8,8 @@ pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-ca
 /// The cap for delta-seconds values (RFC 9111 §1.2.2).
 pub(crate) const MAX_LIFETIME: Duration = Duration::from_secs(1 << 31);
 
-/// The cache directives of a request or response. `private` and `no-cache` apply to the whole response, even if they list fields.
+/// The cache directives of a request or response. `private` and `no-cache` apply to the whole
+/// response, even if they list fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Directives {
     pub(crate) max_age: Option<Duration>,
@@ -126,7 +127,8 @@ impl Directives {
     }
 }
 
-/// Splits at commas outside quotes. Some servers write semicolons, and `private` after one must not be lost.
+/// Splits at commas outside quotes. Some servers write semicolons, and `private` after one must not
+/// be lost.
 pub(crate) fn split_list(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     let mut is_escaped = false;
@@ -175,7 +177,8 @@ pub(crate) fn age(headers: &HeaderMap) -> Duration {
         .unwrap_or_default()
 }
 
-/// Parses a date header case-insensitively (RFC 9111 §4.2). Returns `None` if the header is repeated.
+/// Parses a date header case-insensitively (RFC 9111 §4.2). Returns `None` if the header is
+/// repeated.
 pub(crate) fn date(headers: &HeaderMap, name: HeaderName) -> Option<SystemTime> {
     let mut lines = headers.get_all(name).iter();
     let text = lines.next()?.to_str().ok()?;

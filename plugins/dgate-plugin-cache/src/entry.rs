@@ -1,4 +1,5 @@
-//! Cache entries: the compact representation of a stored response, its purge tags and its memory usage.
+//! Cache entries: the compact representation of a stored response, its purge tags and its memory
+//! usage.
 
 use crate::policy::ReusePolicy;
 use crate::vary::CacheKey;
@@ -13,12 +14,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub(crate) struct Entry {
-    /// Identifies the response's source: the route scope, the service and the upstream request target.
+    /// Identifies the response's source: the route scope, the service and the upstream request
+    /// target.
     pub(crate) origin: CacheKey,
     /// A hash of `origin` and the request's values for the `vary` headers.
     pub(crate) variant: CacheKey,
     pub(crate) vary: Box<[HeaderName]>,
-    /// The scope's memory address is part of `origin`. This reference prevents the address from being reused.
+    /// The scope's memory address is part of `origin`. This reference prevents the address from
+    /// being reused.
     pub(crate) route: Weak<CacheScope>,
     /// The consumer that the response was fetched for.
     pub(crate) consumer: Option<Box<ConsumerStamp>>,
@@ -55,7 +58,8 @@ impl EntryDraft {
     }
 }
 
-/// An entry's targets, tags and header values, copied into one allocation. The original values would keep the connection's entire read buffer alive.
+/// An entry's targets, tags and header values, copied into one allocation. The original values
+/// would keep the connection's entire read buffer alive.
 pub(crate) struct StoredHead {
     text: Bytes,
     /// The end of the targets in `text`. The tags follow, and then the values of the headers.

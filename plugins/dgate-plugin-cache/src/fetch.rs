@@ -1,4 +1,5 @@
-//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111 §4.3).
+//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111
+//! §4.3).
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::{PARTIAL_HEADERS, complete_length, etags_match};
@@ -51,7 +52,8 @@ enum FetchOutcome {
     Received(Response, Vec<u8>),
     /// A circuit breaker is open and its fallback responded.
     Fallback(Response),
-    /// A handler forwarded the request, so the inner cache lookup has already processed the response.
+    /// A handler forwarded the request, so the inner cache lookup has already processed the
+    /// response.
     Forwarded(Response),
 }
 
@@ -160,7 +162,8 @@ impl Fetch {
         }
     }
 
-    /// Runs the rest of the route. If a handler forwards the request, the coalesced requests are released immediately to run the handler themselves.
+    /// Runs the rest of the route. If a handler forwards the request, the coalesced requests are
+    /// released immediately to run the handler themselves.
     async fn run(&mut self, req: Request) -> Result<Response, BoxError> {
         let mut response = self.next.run(req);
         poll_fn(|cx| {
@@ -177,7 +180,8 @@ impl Fetch {
         .await
     }
 
-    /// Like [`Self::run`], but uses the handler's response to decide whether its subrequests are cached.
+    /// Like [`Self::run`], but uses the handler's response to decide whether its subrequests are
+    /// cached.
     async fn run_with_review(&mut self, req: Request) -> Result<Response, BoxError> {
         let review = self.cacheable.review.clone().map(ReviewGuard);
         let mut result = self.run(req).await;
@@ -227,7 +231,8 @@ impl Fetch {
         if response.status() == StatusCode::NOT_MODIFIED
             && let Some(stale) = self.stale.clone()
         {
-            // A fallback service can neither revalidate nor invalidate the primary service's response.
+            // A fallback service can neither revalidate nor invalidate the primary service's
+            // response.
             if self.cacheable.ctx.fallbacks() == fallbacks {
                 if !has_other_etag(&stale, response.headers()) {
                     return Ok(self.revalidate(stale, response.into_parts().0.headers));
@@ -357,7 +362,8 @@ impl Fetch {
         }
     }
 
-    /// Returns the entry and whether it was stored. A subrequest's response is stored only after review.
+    /// Returns the entry and whether it was stored. A subrequest's response is stored only after
+    /// review.
     fn store(
         &mut self,
         draft: EntryDraft,
@@ -428,12 +434,14 @@ impl Fetch {
                 vary.push(name);
             }
         }
-        // When the gateway adds a credential, a module may also identify the user in a cookie that `bypass.cookies` does not list.
+        // When the gateway adds a credential, a module may also identify the user in a cookie that
+        // `bypass.cookies` does not list.
         if reuse.audience < cacheable.sender && self.next.route_may_have_login() {
             vary.push(header::COOKIE);
         }
         vary.extend(cacheable.synthetic_vary_header(reuse.audience, &self.next));
-        // The audience only widens for gateway-added credentials, which the synthetic header adds to the key.
+        // The audience only widens for gateway-added credentials, which the synthetic header adds
+        // to the key.
         reuse.audience = reuse.audience.max(cacheable.sender);
         if status != StatusCode::NO_CONTENT {
             headers.insert(header::CONTENT_LENGTH, body.len().into());
@@ -504,7 +512,8 @@ impl Fetch {
         is_stored
     }
 
-    /// Records an uncacheable response and removes the stale entry, unless the response is specific to this request.
+    /// Records an uncacheable response and removes the stale entry, unless the response is specific
+    /// to this request.
     fn record_not_stored(&self, status: StatusCode) {
         let cacheable = &self.cacheable;
         let shared = &self.cacheable.shared;
@@ -552,7 +561,8 @@ impl Fetch {
         )
     }
 
-    /// Like [`Self::send`], but fails at `deadline` so that there is time to serve the stale entry. The request continues in the background until its own timeout.
+    /// Like [`Self::send`], but fails at `deadline` so that there is time to serve the stale entry.
+    /// The request continues in the background until its own timeout.
     async fn send_until(&mut self, req: Request, deadline: Instant) -> Result<FetchOutcome, Error> {
         let timeout = self.cacheable.ctx.response_deadline();
         let end = timeout.map_or(deadline, |timeout| timeout.at);
@@ -576,7 +586,8 @@ impl Fetch {
         Err(Error::new(ErrorKind::UpstreamTimeout))
     }
 
-    /// Fetches the response for a waiting client. `flight` ends when the response is stored or given up.
+    /// Fetches the response for a waiting client. `flight` ends when the response is stored or
+    /// given up.
     pub(crate) async fn for_client(
         mut self,
         req: Request,
@@ -683,7 +694,8 @@ impl Fetch {
         }
     }
 
-    /// Whether the whole response behind a 304 or a 206 could be stored, and would serve other requests.
+    /// Whether the whole response behind a 304 or a 206 could be stored, and would serve other
+    /// requests.
     fn is_worth_fetching_whole(&self, partial: &Response, tags: Vec<u8>) -> bool {
         let shared = &self.cacheable.shared;
         let max_body = shared.policy.max_body as u64;
@@ -698,7 +710,8 @@ impl Fetch {
         draft.reuse.age < draft.reuse.lifetime && !shared.flights.is_unshared(self.flight_key)
     }
 
-    /// Builds the response for the client that triggered the fetch, including headers that are not stored.
+    /// Builds the response for the client that triggered the fetch, including headers that are not
+    /// stored.
     fn first_response(&self, entry: &Entry, head: http::response::Parts) -> Response {
         let mut headers = head.headers;
         headers.remove(header::TRANSFER_ENCODING);
@@ -728,7 +741,8 @@ impl Fetch {
         }
     }
 
-    /// Fetches the whole response in a task, unless another request is fetching it or has stored it.
+    /// Fetches the whole response in a task, unless another request is fetching it or has stored
+    /// it.
     pub(crate) fn in_background(mut self) {
         let shared = &self.cacheable.shared;
         let Ok(permit) = shared.background.clone().try_acquire_owned() else {

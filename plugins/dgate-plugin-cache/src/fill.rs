@@ -1,4 +1,5 @@
-//! Buffers a response body for the cache while streaming it to the client, so that a slow client does not delay the cache fill.
+//! Buffers a response body for the cache while streaming it to the client, so that a slow client
+//! does not delay the cache fill.
 
 use bytes::Bytes;
 use dgate_core::{Body, BoxError};
@@ -13,7 +14,8 @@ use tokio::time::{Instant, timeout_at};
 /// A body that takes longer is not stored.
 pub(crate) const MAX_FILL_TIME: Duration = Duration::from_secs(60);
 
-/// Bytes per body that are exempt from the memory budget, so that large, slow downloads cannot prevent small responses from being cached.
+/// Bytes per body that are exempt from the memory budget, so that large, slow downloads cannot
+/// prevent small responses from being cached.
 const FREE_BYTES: usize = 32 * 1024;
 
 /// A body that is being copied for the store.
@@ -110,7 +112,8 @@ impl Fill {
         Bytes::copy_from_slice(&self.data)
     }
 
-    /// Returns a streaming body for the client. After [`FillStop::TimedOut`], a task continues reading. `on_stop` runs before the client receives the end of the body.
+    /// Returns a streaming body for the client. After [`FillStop::TimedOut`], a task continues
+    /// reading. `on_stop` runs before the client receives the end of the body.
     pub(crate) fn stream(
         mut self,
         mut stop: FillStop,
@@ -124,7 +127,8 @@ impl Fill {
             send(data(self.data()));
         }
         tokio::spawn(async move {
-            // A client that knows the length can send its next request right after the last byte, so the last chunk is held back until the response is stored.
+            // A client that knows the length can send its next request right after the last byte,
+            // so the last chunk is held back until the response is stored.
             let mut remaining = self.body.size_hint().exact();
             let mut last_chunk = None;
             if matches!(stop, FillStop::TimedOut) {

@@ -1,4 +1,5 @@
-//! Request coalescing (single flight). A flight is an upstream fetch in progress, which other requests for the same response wait for.
+//! Request coalescing (single flight). A flight is an upstream fetch in progress, which other
+//! requests for the same response wait for.
 
 use crate::vary::{CacheKey, CacheKeyHasher};
 use dgate_core::ErrorKind;
@@ -13,7 +14,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The running flights are spread over this many maps, so that requests seldom wait for the same lock.
+/// The running flights are spread over this many maps, so that requests seldom wait for the same
+/// lock.
 const SHARD_COUNT: usize = 32;
 /// How long coalescing stays disabled for a key after a response that could not be shared.
 const UNSHARED_TTL: Duration = Duration::from_secs(120);
@@ -47,7 +49,8 @@ impl Flight {
         self.flights.set_shared(self.key, false);
     }
 
-    /// Records a failure. Followers still wait for the flight to end, because the error page may be cached.
+    /// Records a failure. Followers still wait for the flight to end, because the error page may be
+    /// cached.
     pub(crate) fn fail(&self, failure: FailedRequest) {
         self.failure.send_replace(Some(failure));
     }

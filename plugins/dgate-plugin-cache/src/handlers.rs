@@ -4,7 +4,9 @@
 //! cache ─▶ handler ─▶ cache ─▶ service
 //! ```
 //!
-//! The outer lookup only caches responses that the handler generates without forwarding the request. The inner lookup caches all other responses, so the handler still sees every request for them. If there are several handlers, a lookup precedes each one.
+//! The outer lookup only caches responses that the handler generates without forwarding the
+//! request. The inner lookup caches all other responses, so the handler still sees every request
+//! for them. If there are several handlers, a lookup precedes each one.
 
 use crate::cacheable::{CacheState, CacheableRequest};
 use crate::client_request::ClientRequest;

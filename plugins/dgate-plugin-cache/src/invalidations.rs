@@ -1,11 +1,13 @@
-//! Tracks URLs recently invalidated by unsafe requests such as `POST`, so that the cache does not store a response fetched before the invalidation.
+//! Tracks URLs recently invalidated by unsafe requests such as `POST`, so that the cache does not
+//! store a response fetched before the invalidation.
 
 use crate::vary::CacheKey;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
 const STRIPES: usize = 64;
-/// Maximum number of URLs tracked per stripe. Evicting a URL outdates every fetch in the stripe that started before the URL was invalidated.
+/// Maximum number of URLs tracked per stripe. Evicting a URL outdates every fetch in the stripe
+/// that started before the URL was invalidated.
 const URLS_PER_STRIPE: usize = 32;
 
 pub(crate) struct Invalidations([Mutex<Stripe>; STRIPES]);

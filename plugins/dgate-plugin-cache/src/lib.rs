@@ -101,7 +101,8 @@ impl Plugin for Cache {
         Ok(Guard::Passed)
     }
 
-    /// A handler runs after all request modifiers, so no order of plugins lets a stored response bypass authentication.
+    /// A handler runs after all request modifiers, so no order of plugins lets a stored response
+    /// bypass authentication.
     async fn request_handler(&self, ctx: &Exchange, req: Request, next: Next) -> Flow<Response> {
         let client_request = ctx.call_var::<ClientRequest>().map(Arc::unwrap_or_clone);
         let client_request =

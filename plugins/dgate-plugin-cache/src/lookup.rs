@@ -1,4 +1,5 @@
-//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC 9111 §4).
+//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC
+//! 9111 §4).
 
 use crate::cacheable::{CacheState, CacheableRequest, host, path_and_query};
 use crate::client_request::{ClientRequest, without_dropped_parameters};
@@ -18,7 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum number of flights that a request waits for. The first may fetch a different variant, and the second may be cancelled.
+/// Maximum number of flights that a request waits for. The first may fetch a different variant, and
+/// the second may be cancelled.
 const MAX_WAITS: usize = 3;
 
 /// The handlers before and after a lookup that may perform authentication. See [`crate::handlers`].
@@ -130,7 +132,8 @@ pub(crate) async fn serve(
     // This result stays if the request ends without a response.
     ctx.set_cache_result(CacheResult::Miss);
 
-    // The sticky cookie of a service is for this client, and must not keep the response from being stored.
+    // The sticky cookie of a service is for this client, and must not keep the response from being
+    // stored.
     let is_outermost = cacheable.caller.is_none();
     if is_outermost {
         HoldCookies::begin(ctx);
@@ -165,7 +168,9 @@ fn explain_miss(cacheable: &CacheableRequest, found: Option<&Entry>, now: Instan
     }
 }
 
-/// Like [`CacheableRequest::find`], but restores the client's `Accept-Encoding` if the uncompressed response is not cacheable. The upstream's compressed response may be small enough to cache, and avoids compressing for every request.
+/// Like [`CacheableRequest::find`], but restores the client's `Accept-Encoding` if the uncompressed
+/// response is not cacheable. The upstream's compressed response may be small enough to cache, and
+/// avoids compressing for every request.
 fn find_in_any_encoding(
     cacheable: &mut CacheableRequest,
     headers: &mut HeaderMap,
@@ -208,7 +213,8 @@ fn is_fresh(entry: &Entry, directives: &Directives, now: Instant) -> bool {
         && accepts_age(directives, age)
 }
 
-/// Whether an entry that is not fresh may be served, by `stale-while-revalidate` or by the client's `max-stale`.
+/// Whether an entry that is not fresh may be served, by `stale-while-revalidate` or by the client's
+/// `max-stale`.
 fn may_serve_stale(entry: &Entry, directives: &Directives, age: Duration) -> bool {
     if !accepts_age(directives, age) || directives.min_fresh.is_some() {
         return false;
@@ -242,7 +248,8 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
     ))
 }
 
-/// Handles a miss by serving a stale entry, waiting for a concurrent request or fetching from the upstream.
+/// Handles a miss by serving a stale entry, waiting for a concurrent request or fetching from the
+/// upstream.
 async fn miss(
     cacheable: CacheableRequest,
     found: Option<Arc<Entry>>,
@@ -314,7 +321,8 @@ async fn wait_or_fetch(
     let started = Instant::now();
     let mut flight = None;
     for _ in 0..MAX_WAITS {
-        // Responses to HEAD, conditional and range requests are not stored, unless there is an entry to revalidate.
+        // Responses to HEAD, conditional and range requests are not stored, unless there is an
+        // entry to revalidate.
         let is_whole = !cacheable.is_head && !is_partial(req.headers());
         let can_store = is_whole || found.is_some();
         if !can_store
@@ -335,7 +343,8 @@ async fn wait_or_fetch(
                 failure = wait(waiter, started + shared.policy.max_wait, stale_fallback).await;
             }
         }
-        // Even the leader must look again, because another flight may have ended since the last lookup.
+        // Even the leader must look again, because another flight may have ended since the last
+        // lookup.
         let now = Instant::now();
         found = find_in_any_encoding(&mut cacheable, req.headers_mut());
         if let Some(entry) = &found
@@ -348,7 +357,8 @@ async fn wait_or_fetch(
                 format_args!("fwd=miss; collapsed"),
             ));
         }
-        // The `Vary` of a newly stored response changes the key, and other requests wait only under the new one.
+        // The `Vary` of a newly stored response changes the key, and other requests wait only under
+        // the new one.
         let previous_key = std::mem::replace(&mut key, flight_key(&cacheable, req.headers()));
         if key != previous_key {
             flight = None;
@@ -392,7 +402,9 @@ async fn wait(
     }))
 }
 
-/// Returns the error to share with followers if the upstream is unreachable or timed out. Other failures are not shared, because the leader's request may have caused them and an error page may reveal parts of it.
+/// Returns the error to share with followers if the upstream is unreachable or timed out. Other
+/// failures are not shared, because the leader's request may have caused them and an error page may
+/// reveal parts of it.
 fn shared_error(failure: Failure) -> Option<Error> {
     let Failure::Error(kind) = failure else {
         return None;
@@ -404,7 +416,8 @@ fn shared_error(failure: Failure) -> Option<Error> {
     Some(error.with_cause("the cache waited for a concurrent request, which failed"))
 }
 
-/// Bypasses the cache. A successful unsafe request invalidates the stored responses (RFC 9111 §4.4).
+/// Bypasses the cache. A successful unsafe request invalidates the stored responses (RFC 9111
+/// §4.4).
 async fn bypass(
     shared: &CacheState,
     ctx: &Exchange,
@@ -438,7 +451,8 @@ async fn bypass(
                 invalidate(&uri);
             }
         }
-        // Inner lookups only exist for safe client requests, so a handler's unsafe subrequest does not invalidate the client's target.
+        // Inner lookups only exist for safe client requests, so a handler's unsafe subrequest does
+        // not invalidate the client's target.
         if !auth_handlers.is_behind_handler() {
             invalidate(target);
         }

@@ -1,4 +1,5 @@
-//! Decides which requests use the cache, which responses are stored, and for how long (RFC 9111 §3, §4.2).
+//! Decides which requests use the cache, which responses are stored, and for how long (RFC 9111 §3,
+//! §4.2).
 
 use crate::config::CacheConfig;
 use crate::directives::{Directives, MAX_LIFETIME, age, date};
@@ -64,7 +65,8 @@ pub(crate) struct ReusePolicy {
 }
 
 impl ReusePolicy {
-    /// Returns the staleness that the client `requested`, or zero if the response must not be served stale.
+    /// Returns the staleness that the client `requested`, or zero if the response must not be
+    /// served stale.
     pub(crate) fn client_tolerance(&self, requested: Option<Duration>) -> Duration {
         if !self.may_be_stale {
             return Duration::ZERO;
@@ -105,7 +107,8 @@ fn parse_header_names(field: &str, list: &[String]) -> Result<Vec<HeaderName>, F
     list.iter().enumerate().map(name).collect()
 }
 
-/// Whether a `Cookie` header has only the sticky cookie of the service, which the upstream does not see.
+/// Whether a `Cookie` header has only the sticky cookie of the service, which the upstream does not
+/// see.
 fn is_only_sticky(ctx: &Exchange, line: &HeaderValue) -> bool {
     let sticky = ctx.route().and_then(|route| route.sticky_cookie.as_deref());
     sticky.is_some_and(|sticky| cookie_names(line).all(|name| name == sticky.as_bytes()))
@@ -269,7 +272,8 @@ impl Policy {
         }
     }
 
-    /// Returns the lifetime imposed by `force_ttl`, unless the response appears to be client-specific.
+    /// Returns the lifetime imposed by `force_ttl`, unless the response appears to be
+    /// client-specific.
     fn forced_lifetime(
         &self,
         status: StatusCode,
@@ -279,7 +283,8 @@ impl Policy {
         if !self.config.force_ttl {
             return None;
         }
-        // Check `Cache-Control` even if `CDN-Cache-Control` overrides it, because the override only permits its own lifetime.
+        // Check `Cache-Control` even if `CDN-Cache-Control` overrides it, because the override only
+        // permits its own lifetime.
         let directives = Directives::from_headers(headers);
         let is_private = directives.private || directives.no_cache_has_fields;
         if directives.no_store || (is_private && sender != SenderKind::Consumer) {
@@ -312,7 +317,8 @@ impl Policy {
         self.ttl(status).filter(|ttl| !ttl.is_zero())
     }
 
-    /// Returns the reuse policy for a response that took `delay` to arrive, or the reason it cannot be stored.
+    /// Returns the reuse policy for a response that took `delay` to arrive, or the reason it cannot
+    /// be stored.
     pub(crate) fn reuse_policy(
         &self,
         status: StatusCode,
@@ -337,7 +343,8 @@ impl Policy {
         let audience = if sender == SenderKind::Consumer {
             SenderKind::Consumer
         } else if forced_lifetime.is_some() && explicit_lifetime == Some(Duration::ZERO) {
-            // With `public, no-cache`, the upstream expects to check the credentials of each request.
+            // With `public, no-cache`, the upstream expects to check the credentials of each
+            // request.
             SenderKind::Anonymous
         } else {
             audience(&directives, explicit_lifetime)
@@ -370,12 +377,14 @@ impl Policy {
                 audience,
             });
         };
-        // `Date` has whole seconds, and a configured lifetime does not depend on the clock of the upstream.
+        // `Date` has whole seconds, and a configured lifetime does not depend on the clock of the
+        // upstream.
         let apparent_age = match explicit_lifetime {
             Some(_) => now.duration_since(sent_at).unwrap_or_default().as_secs(),
             None => 0,
         };
-        // With `s-maxage` or `max-age=0`, only the response's own directives can allow serving it stale.
+        // With `s-maxage` or `max-age=0`, only the response's own directives can allow serving it
+        // stale.
         let may_be_stale = !needs_validation
             && directives.s_maxage.is_none()
             && explicit_lifetime != Some(Duration::ZERO);

@@ -1,4 +1,5 @@
-//! Cluster-wide cache purging. Each purge is replicated as a plugin record, which every node applies to all of its cache instances.
+//! Cluster-wide cache purging. Each purge is replicated as a plugin record, which every node
+//! applies to all of its cache instances.
 
 use crate::selection::Selection;
 use crate::store::Store;
@@ -56,7 +57,8 @@ fn unique_id() -> String {
 }
 
 impl Caches {
-    /// Adds the store of an instance, and serves `POST /purge` and its dry run `POST /count` of the plugin's Admin API.
+    /// Adds the store of an instance, and serves `POST /purge` and its dry run `POST /count` of the
+    /// plugin's Admin API.
     pub(crate) fn register(store: &Arc<Store>, setup: &Setup) -> Result<Arc<Self>, BoxError> {
         let caches = setup.shared(|| Self::new(setup.records()))?;
         let mut stores = caches.stores.0.lock();
@@ -73,7 +75,8 @@ impl Caches {
         let id_prefix = unique_id();
         let thread_stores = stores.clone();
         let own_prefix = id_prefix.clone();
-        // The event callback blocks configuration changes, so a separate thread scans the stores. The thread exits when the subscription is dropped.
+        // The event callback blocks configuration changes, so a separate thread scans the stores.
+        // The thread exits when the subscription is dropped.
         let (sender, selections) = sync_channel(MAX_QUEUED_PURGES);
         let is_behind = Arc::new(AtomicBool::new(false));
         let has_begun = AtomicBool::new(false);

@@ -1,6 +1,9 @@
-//! Defers caching a request handler's subrequests until the handler's own response shows whether they can be shared. This check is called a review.
+//! Defers caching a request handler's subrequests until the handler's own response shows whether
+//! they can be shared. This check is called a review.
 //!
-//! The handler receives each response immediately. Coalesced requests wait for the review, unless the handler makes several subrequests, because it could then deadlock with itself or another handler.
+//! The handler receives each response immediately. Coalesced requests wait for the review, unless
+//! the handler makes several subrequests, because it could then deadlock with itself or another
+//! handler.
 
 use crate::flights::Flight;
 use crate::status;
@@ -13,7 +16,8 @@ use std::sync::Arc;
 /// Maximum number of pending responses per handler invocation.
 const MAX_PENDING: usize = 16;
 
-/// A callback that receives the verdicts, or `None` if caching was denied. Returns whether it stored the response.
+/// A callback that receives the verdicts, or `None` if caching was denied. Returns whether it
+/// stored the response.
 type StoreAfterReview = Box<dyn FnOnce(Option<&[Arc<Verdict>]>) -> bool + Send>;
 
 /// A complete response awaiting review by every enclosing handler.
@@ -55,7 +59,8 @@ impl Review {
         })
     }
 
-    /// Registers a subrequest and returns the review for its response. If the handler has already responded, the returned review denies caching.
+    /// Registers a subrequest and returns the review for its response. If the handler has already
+    /// responded, the returned review denies caching.
     pub(crate) fn begin_call(self: &Arc<Self>) -> Arc<Self> {
         let mut state = self.state.lock();
         if state.has_ended {

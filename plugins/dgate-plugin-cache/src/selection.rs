@@ -71,7 +71,8 @@ impl Selection {
 
     fn matches_route(&self, entry: &Entry) -> bool {
         let Some(route) = entry.route.upgrade() else {
-            // Entries from an earlier version of a route are unreachable, so route filters skip them.
+            // Entries from an earlier version of a route are unreachable, so route filters skip
+            // them.
             return self.namespace.is_none() && self.route.is_none();
         };
         let allows = |wanted: &Option<String>, name: &str| {

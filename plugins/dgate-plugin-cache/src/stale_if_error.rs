@@ -1,4 +1,5 @@
-//! Implements `stale-if-error`, which serves an expired response when the upstream fails (RFC 5861 §4).
+//! Implements `stale-if-error`, which serves an expired response when the upstream fails (RFC 5861
+//! §4).
 
 use crate::cacheable::CacheableRequest;
 use crate::directives::Directives;

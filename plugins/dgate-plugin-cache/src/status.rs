@@ -1,4 +1,5 @@
-//! Reports what the cache has done with a request: in `Cache-Status` (RFC 9211), in the access log and in the metrics.
+//! Reports what the cache has done with a request: in `Cache-Status` (RFC 9211), in the access log
+//! and in the metrics.
 
 use dgate_core::exchange::CacheResult;
 use dgate_core::metrics::Counter;

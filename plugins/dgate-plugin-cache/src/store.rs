@@ -1,4 +1,5 @@
-//! The size-bounded response store of one cache instance, indexed by URL. A hit only takes a read lock on one shard.
+//! The size-bounded response store of one cache instance, indexed by URL. A hit only takes a read
+//! lock on one shard.
 
 use crate::custom_headers::is_synthetic_header;
 use crate::entry::Entry;
@@ -61,7 +62,8 @@ pub(crate) struct Store {
     reported_size: AtomicI64,
 }
 
-/// The invalidation and purge counters before a fetch, used to detect that its response is already outdated.
+/// The invalidation and purge counters before a fetch, used to detect that its response is already
+/// outdated.
 #[derive(Clone, Copy)]
 pub(crate) struct Checkpoint {
     invalidations: u64,
@@ -140,7 +142,8 @@ impl Store {
                 .any(|purge| purge.matches(entry))
     }
 
-    /// Stores a response and removes the entries that match `replaces`. Returns false if the response is outdated.
+    /// Stores a response and removes the entries that match `replaces`. Returns false if the
+    /// response is outdated.
     pub(crate) fn put(
         &self,
         url: CacheKey,
@@ -220,7 +223,8 @@ impl Store {
         self.report_size(self.urls.weight());
     }
 
-    /// Adds this store's size delta to the gauge, which is shared by instances with the same labels.
+    /// Adds this store's size delta to the gauge, which is shared by instances with the same
+    /// labels.
     fn report_size(&self, bytes: u64) {
         let bytes = bytes.cast_signed();
         let previous = self.reported_size.swap(bytes, SeqCst);

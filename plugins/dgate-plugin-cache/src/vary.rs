@@ -1,4 +1,5 @@
-//! Computes cache keys, including `Vary` handling. Keys are 128-bit hashes with a secret random seed.
+//! Computes cache keys, including `Vary` handling. Keys are 128-bit hashes with a secret random
+//! seed.
 
 use dgate_core::Exchange;
 use dgate_core::authenticate::shown;
@@ -21,12 +22,14 @@ impl Seed {
         let mut hasher = self.0.build_hasher();
         parts.hash(&mut hasher);
         let high = hasher.finish();
-        // Like the 128-bit variant of SipHash: continues with the same state, which is twice as wide.
+        // Like the 128-bit variant of SipHash: continues with the same state, which is twice as
+        // wide.
         hasher.write_u8(0xee);
         CacheKey::from(high) << 64 | CacheKey::from(hasher.finish())
     }
 
-    /// Computes the variant key from the request's values for the headers in `names` (RFC 9111 §4.1).
+    /// Computes the variant key from the request's values for the headers in `names` (RFC 9111
+    /// §4.1).
     pub(crate) fn variant(
         &self,
         origin: CacheKey,
@@ -74,7 +77,8 @@ fn normalized<'a>(
     Some(items.join(&b','))
 }
 
-/// Returns the `configured` names followed by the names in `Vary`, or `None` if no request can match, as with `*`.
+/// Returns the `configured` names followed by the names in `Vary`, or `None` if no request can
+/// match, as with `*`.
 pub(crate) fn names(headers: &HeaderMap, configured: &[HeaderName]) -> Option<Box<[HeaderName]>> {
     let mut names = configured.to_vec();
     let lists_encoding = || {

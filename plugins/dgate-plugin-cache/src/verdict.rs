@@ -1,4 +1,5 @@
-//! Uses a request handler's response headers to decide whether, and for how long, the responses to its subrequests can be cached.
+//! Uses a request handler's response headers to decide whether, and for how long, the responses to
+//! its subrequests can be cached.
 
 use crate::directives::CDN_CACHE_CONTROL;
 use crate::entry::{EntryDraft, read_tags};
@@ -59,7 +60,8 @@ pub(crate) struct Verdict {
     /// The `Vary` headers, with their values in the handler's request.
     vary: Vec<(HeaderName, Vec<HeaderValue>)>,
     tags: Vec<u8>,
-    /// Whether the handler's response is derived from its only subrequest. Any other subrequest might be an authentication check.
+    /// Whether the handler's response is derived from its only subrequest. Any other subrequest
+    /// might be an authentication check.
     uses_only_call: bool,
 }
 
@@ -100,7 +102,8 @@ impl Verdict {
         })
     }
 
-    /// Applies the constraints to the response of a subrequest with the headers `sent`. Returns `None` if the response must not be stored.
+    /// Applies the constraints to the response of a subrequest with the headers `sent`. Returns
+    /// `None` if the response must not be stored.
     pub(crate) fn amend(
         &self,
         mut draft: EntryDraft,
@@ -132,7 +135,8 @@ impl Verdict {
     }
 }
 
-/// Merges two policies. A handler can shorten the service's lifetime or supply a missing one, but cannot widen the audience. Stale responses require both policies to allow them.
+/// Merges two policies. A handler can shorten the service's lifetime or supply a missing one, but
+/// cannot widen the audience. Stale responses require both policies to allow them.
 fn combined(service_policy: ReusePolicy, handler_policy: ReusePolicy) -> ReusePolicy {
     let is_shorter = handler_policy.source == LifetimeSource::Response
         && handler_policy.lifetime <= service_policy.lifetime;

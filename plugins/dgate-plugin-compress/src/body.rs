@@ -1,4 +1,5 @@
-//! Compresses response bodies. Short and cached bodies are compressed in one piece, and all others as a stream.
+//! Compresses response bodies. Short and cached bodies are compressed in one piece, and all others
+//! as a stream.
 
 use crate::capacity;
 use crate::config::Encoding;
@@ -18,9 +19,11 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// How long to wait for more input before flushing, so that small upstream frames are compressed together.
+/// How long to wait for more input before flushing, so that small upstream frames are compressed
+/// together.
 const FLUSH_DELAY: Duration = Duration::from_millis(5);
-/// Maximum number of bytes buffered before sending the headers. A fully buffered body gets a `Content-Length`.
+/// Maximum number of bytes buffered before sending the headers. A fully buffered body gets a
+/// `Content-Length`.
 const MAX_BUFFERED: usize = 64 * 1024;
 /// The amount of compressed output that triggers a frame.
 const MIN_FRAME: usize = 16 * 1024;
@@ -117,7 +120,8 @@ pub(crate) async fn compress(
     ))
 }
 
-/// Compresses a complete body, or reuses the cached result in `stored`. Returns `None` if the worker is overloaded.
+/// Compresses a complete body, or reuses the cached result in `stored`. Returns `None` if the
+/// worker is overloaded.
 async fn compress_or_reuse(
     rules: &CompressionRules,
     encoding: Encoding,
@@ -147,7 +151,8 @@ async fn compress_or_reuse(
     stored.get_or_make(form, make).await.map(Some)
 }
 
-/// Selects the encoding of a streaming body and reserves its encoder. `None` if the worker has no capacity.
+/// Selects the encoding of a streaming body and reserves its encoder. `None` if the worker has no
+/// capacity.
 async fn admit_stream(negotiated: Negotiated) -> Option<(Encoding, OwnedSemaphorePermit)> {
     if !capacity::wait_for_cpu().await {
         return None;

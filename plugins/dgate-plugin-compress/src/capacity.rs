@@ -1,8 +1,9 @@
-//! Limits the CPU backlog and the memory of the encoders on a worker thread, across all instances of the plugin.
+//! Limits the CPU backlog and the memory of the encoders on a worker thread, across all instances
+//! of the plugin.
 //!
-//! Encoders take turns, so each additional one delays all others. Without a limit, an overloaded worker would finish
-//! every response late. Started responses therefore go first, and a response that cannot start soon is sent
-//! uncompressed, which needs a fraction of the CPU time.
+//! Encoders take turns, so each additional one delays all others. Without a limit, an overloaded
+//! worker would finish every response late. Started responses therefore go first, and a response
+//! that cannot start soon is sent uncompressed, which needs a fraction of the CPU time.
 
 use crate::config::Encoding;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
-/// New responses wait while this many encoders need the CPU. Encoders that wait for I/O do not count.
+/// New responses wait while this many encoders need the CPU. Encoders that wait for I/O do not
+/// count.
 const MAX_BUSY_ENCODERS: usize = 16;
 /// The longest wait. It lets a short burst, such as the assets of a page, be compressed completely.
 const MAX_WAIT: Duration = Duration::from_millis(200);
@@ -21,7 +23,8 @@ const MAX_LARGE_ENCODERS: usize = 32;
 /// The number of streaming gzip encoders, which need about 0.4 MiB each.
 const MAX_GZIP_ENCODERS: usize = 128;
 
-// The values are reference-counted because a multi-threaded runtime may move a response to another thread.
+// The values are reference-counted because a multi-threaded runtime may move a response to another
+// thread.
 thread_local! {
     /// Each encoder in [`yield_cpu`] holds a reference.
     static BUSY: Arc<()> = Arc::default();

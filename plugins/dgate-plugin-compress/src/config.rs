@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CompressConfig {
-    /// The encodings to offer. If the client prefers several equally, the first is used. An empty list disables
-    /// compression.
+    /// The encodings to offer. If the client prefers several equally, the first is used. An empty
+    /// list disables compression.
     pub encodings: Vec<Encoding>,
     /// Minimum body size to compress.
     pub min_bytes: Size,
@@ -18,8 +18,8 @@ pub struct CompressConfig {
     pub content_types: Vec<String>,
     /// Compression levels. Higher levels produce smaller bodies but take more time.
     pub levels: Levels,
-    /// Removes the `W/` prefix from ETags in `If-Match` before forwarding. Disable this if the upstream's own ETags are
-    /// weak, as in OData and FHIR.
+    /// Removes the `W/` prefix from ETags in `If-Match` before forwarding. Disable this if the
+    /// upstream's own ETags are weak, as in OData and FHIR.
     pub restore_if_match: bool,
     /// Whether to compress responses to proxied requests, which are identified by a `Via` header.
     pub proxied: bool,

@@ -1,4 +1,5 @@
-//! A common interface for the Brotli, Zstandard and gzip encoders. Input is compressed in slices, yielding to other tasks between them.
+//! A common interface for the Brotli, Zstandard and gzip encoders. Input is compressed in slices,
+//! yielding to other tasks between them.
 
 use crate::capacity;
 use crate::config::{Encoding, Levels};
@@ -12,13 +13,16 @@ use zstd::stream::raw::CParameter;
 
 /// Input bytes compressed between yields, which takes about a millisecond.
 pub(crate) const BYTES_PER_YIELD: usize = 32 * 1024;
-/// The largest window of Brotli and Zstandard is 512 KiB. It determines the memory of the encoder and the decoder.
+/// The largest window of Brotli and Zstandard is 512 KiB. It determines the memory of the encoder
+/// and the decoder.
 const WINDOW_BITS: u32 = 19;
-/// A slow client keeps a streaming encoder alive, so its window is 128 KiB. Text becomes about 2 % larger.
+/// A slow client keeps a streaming encoder alive, so its window is 128 KiB. Text becomes about 2 %
+/// larger.
 const STREAM_WINDOW_BITS: u32 = 17;
 
 thread_local! {
-    /// A reusable gzip encoder and its level. Creating an encoder costs more than compressing a small body.
+    /// A reusable gzip encoder and its level. Creating an encoder costs more than compressing a
+    /// small body.
     static SPARE_GZIP: Cell<Option<(u8, Compress)>> = const { Cell::new(None) };
 }
 

@@ -1,6 +1,8 @@
 //! `compress`: compresses responses with Brotli, Zstandard or gzip.
 //!
-//! The plugin calls the codecs directly because tower-http's compression layer cannot share its output with a cache, does not yield during a long compression, and does not limit the number of encoders.
+//! The plugin calls the codecs directly because tower-http's compression layer cannot share its
+//! output with a cache, does not yield during a long compression, and does not limit the number of
+//! encoders.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Pipeline};
@@ -77,7 +79,8 @@ impl Plugin for CompressLayer {
         Ok(layer)
     }
 
-    /// Modifies the request in plugin order, so that an earlier plugin can still verify a signature.
+    /// Modifies the request in plugin order, so that an earlier plugin can still verify a
+    /// signature.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         if is_innermost(ctx, &self.rules) {
             self.rules.prepare_request(ctx, req);
@@ -113,7 +116,8 @@ fn is_innermost(ctx: &Exchange, rules: &Arc<CompressionRules>) -> bool {
         .is_some_and(|innermost| innermost.0 == Arc::as_ptr(rules).addr())
 }
 
-/// Whether the response is a rendered gateway error. Errors are only compressed once they have been replaced by an error page.
+/// Whether the response is a rendered gateway error. Errors are only compressed once they have been
+/// replaced by an error page.
 fn is_plain_error(response: &Response) -> bool {
     is_relayed_error(response)
         || is_early(response) && response.headers().get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
@@ -158,7 +162,8 @@ impl Answer for Compress {
     }
 }
 
-/// Warns about types that are never compressed, and about the levels of encodings that are not used.
+/// Warns about types that are never compressed, and about the levels of encodings that are not
+/// used.
 fn warn_about_ineffective_settings(config: &CompressConfig, setup: &Setup) {
     for (index, name) in config.content_types.iter().enumerate() {
         if name.parse().is_ok_and(|media| is_stream(&media)) {

@@ -19,7 +19,8 @@ pub(crate) struct CompressionRules {
     compresses_proxied: bool,
     pub(crate) min_bytes: u64,
     pub(crate) levels: Levels,
-    /// Counts the responses that are sent uncompressed for lack of capacity. `None` outside a gateway.
+    /// Counts the responses that are sent uncompressed for lack of capacity. `None` outside a
+    /// gateway.
     pub(crate) skipped: Option<Counter>,
 }
 
@@ -70,7 +71,8 @@ impl CompressionRules {
     /// Adjusts request preconditions that may refer to a compressed response.
     pub(crate) fn prepare_request(self: &Arc<Self>, ctx: &Exchange, req: &mut Request) {
         self.restore_tags(req.headers_mut());
-        // Only a strong ETag proves that the client is resuming the uncompressed body, because both representations have the same date.
+        // Only a strong ETag proves that the client is resuming the uncompressed body, because both
+        // representations have the same date.
         let condition = req.headers().get(header::IF_RANGE);
         if condition.is_some_and(|known| !known.as_bytes().starts_with(b"\""))
             && self.negotiate(req.headers()).is_some()
@@ -99,7 +101,8 @@ impl CompressionRules {
             && !status.is_informational()
     }
 
-    /// Restores strong ETags in `If-Match`. The plugin only weakens ETags for clients that accept compression.
+    /// Restores strong ETags in `If-Match`. The plugin only weakens ETags for clients that accept
+    /// compression.
     fn restore_tags(&self, headers: &mut HeaderMap) {
         if self.restores_if_match
             && headers.contains_key(header::IF_MATCH)
@@ -118,7 +121,8 @@ impl CompressionRules {
         }
     }
 
-    /// Selects the client's preferred encoding (RFC 9110 §12.5.3). Selects none without `Accept-Encoding`, because many such clients cannot decompress.
+    /// Selects the client's preferred encoding (RFC 9110 §12.5.3). Selects none without
+    /// `Accept-Encoding`, because many such clients cannot decompress.
     fn negotiate(&self, headers: &HeaderMap) -> Option<Negotiated> {
         if !self.compresses_proxied && headers.contains_key(header::VIA) {
             return None;
@@ -145,7 +149,8 @@ impl CompressionRules {
         })
     }
 
-    /// Sets the headers that do not depend on the body. Returns the encoding if there may be a body to compress.
+    /// Sets the headers that do not depend on the body. Returns the encoding if there may be a body
+    /// to compress.
     pub(crate) fn prepare(
         &self,
         request_info: &RequestInfo,

@@ -50,7 +50,8 @@ use tower_service::Service;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConcurrencyLimitConfig {
-    /// Maximum number of concurrent requests per key. A request counts until its response body ends.
+    /// Maximum number of concurrent requests per key. A request counts until its response body
+    /// ends.
     pub max_inflight: NonZeroU32,
     /// Maximum number of waiting requests per key. Default 0.
     #[serde(default)]
@@ -58,8 +59,9 @@ pub struct ConcurrencyLimitConfig {
     /// Maximum time that a request waits in the queue. Default 1s.
     #[serde(default = "default_queue_timeout")]
     pub queue_timeout: Duration,
-    /// The key to limit by: `global` (one limit for all requests), `client_ip` (the /64 network for IPv6), `consumer`,
-    /// `header:NAME` or `route`. Requests without the consumer or header are limited by IP address. Default `global`.
+    /// The key to limit by: `global` (one limit for all requests), `client_ip` (the /64 network for
+    /// IPv6), `consumer`, `header:NAME` or `route`. Requests without the consumer or header are
+    /// limited by IP address. Default `global`.
     #[serde(default = "default_key")]
     pub by: Key,
 }
@@ -191,7 +193,8 @@ impl<S: Inner> Service<Request> for ConcurrencyLimit<S> {
 }
 
 fn overloaded_error(limit: u32) -> Error {
-    // The wait for a free slot is unknown. One second is longer than most requests, but short for a client.
+    // The wait for a free slot is unknown. One second is longer than most requests, but short for a
+    // client.
     Error::new(ErrorKind::Overloaded)
         .with_plugin("concurrency-limit")
         .with_detail(format!(

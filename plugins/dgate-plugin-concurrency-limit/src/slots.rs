@@ -1,4 +1,5 @@
-//! Per-key concurrency limiters. Each in-flight request holds a permit, excess requests wait in a bounded queue, and idle keys are removed.
+//! Per-key concurrency limiters. Each in-flight request holds a permit, excess requests wait in a
+//! bounded queue, and idle keys are removed.
 
 use dgate_core::Key;
 use dgate_core::key::{Bits, Keys};
@@ -13,7 +14,8 @@ const SHARDS: usize = 64;
 
 type Shard = HashMap<u128, Arc<Places>, BuildHasherDefault<Bits>>;
 
-/// The limiters for all keys. Only keys with an active or queued request are stored, which bounds memory usage.
+/// The limiters for all keys. Only keys with an active or queued request are stored, which bounds
+/// memory usage.
 #[derive(Debug)]
 pub(crate) struct Slots {
     pub(crate) keys: Keys,
@@ -113,7 +115,8 @@ impl Drop for EntryRef {
         if let Some(slot) = self.slot.take()
             && let Some(shard) = self.slots.shard(self.key)
         {
-            // The reference count only changes under this lock, so the last user sees exactly two references: its own and the map's.
+            // The reference count only changes under this lock, so the last user sees exactly two
+            // references: its own and the map's.
             let mut shard = shard.lock();
             if Arc::strong_count(&slot) == 2 {
                 shard.remove(&self.key);
@@ -126,7 +129,8 @@ impl Drop for EntryRef {
 /// A permit for one key, released on drop.
 #[derive(Debug)]
 pub(crate) struct KeyedPermit {
-    /// References the key's limiter, so it must be dropped before `_entry` checks the reference count.
+    /// References the key's limiter, so it must be dropped before `_entry` checks the reference
+    /// count.
     _permit: places::Place,
     _entry: EntryRef,
 }

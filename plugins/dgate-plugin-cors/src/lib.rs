@@ -1,5 +1,5 @@
-//! `cors`: defines which other origins may read responses in a browser (Cross-Origin Resource Sharing, Fetch standard
-//! §3.3).
+//! `cors`: defines which other origins may read responses in a browser (Cross-Origin Resource
+//! Sharing, Fetch standard §3.3).
 //!
 //! The plugin's [`CorsLayer`] adapts tower-http's layer for a gateway. It forwards `OPTIONS`
 //! requests that are not preflights, removes the upstream's CORS headers, and adds CORS headers to
@@ -45,13 +45,15 @@ use tower_http::cors;
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Enables cross-origin resource sharing (CORS), so that web pages on other origins can call the API.
+/// Enables cross-origin resource sharing (CORS), so that web pages on other origins can call the
+/// API.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CorsConfig {
-    /// Allowed origins: `https://app.example.com`, `*.example.com` for all subdomains over HTTP and HTTPS,
-    /// `https://*.example.com` for HTTPS only, `/regex/` to match the whole origin, or `*` for any origin.
+    /// Allowed origins: `https://app.example.com`, `*.example.com` for all subdomains over HTTP and
+    /// HTTPS, `https://*.example.com` for HTTPS only, `/regex/` to match the whole origin, or `*`
+    /// for any origin.
     #[schemars(length(min = 1))]
     pub allow_origins: Vec<String>,
     /// Allowed methods (case-insensitive), or `*`. Default GET, HEAD, POST.
@@ -60,8 +62,8 @@ pub struct CorsConfig {
     /// Allows any method that a preflight requests, even with `allow_credentials`. Default false.
     #[serde(default)]
     pub allow_any_method: bool,
-    /// Allowed request headers in addition to the CORS-safelisted ones. `*` allows all except `Authorization`, which
-    /// must be listed by name.
+    /// Allowed request headers in addition to the CORS-safelisted ones. `*` allows all except
+    /// `Authorization`, which must be listed by name.
     #[serde(default)]
     pub allow_headers: Vec<String>,
     /// Allows any header that a preflight requests, even with `allow_credentials`. Default false.
@@ -73,10 +75,12 @@ pub struct CorsConfig {
     /// Allows cookies and credentials. None of the lists can then be `*`. Default false.
     #[serde(default)]
     pub allow_credentials: bool,
-    /// Time for which browsers cache a preflight response, in whole seconds. By default, browsers use 5s.
+    /// Time for which browsers cache a preflight response, in whole seconds. By default, browsers
+    /// use 5s.
     #[serde(default)]
     pub max_age: Option<Duration>,
-    /// Allows public pages to reach a private network, if their preflight asks for it. Default false.
+    /// Allows public pages to reach a private network, if their preflight asks for it. Default
+    /// false.
     #[serde(default)]
     pub allow_private_network: bool,
     /// Treats preflights like other `OPTIONS` requests, instead of answering them. Default false.
@@ -117,7 +121,8 @@ impl CorsConfig {
 #[derive(Clone, Debug)]
 pub struct CorsLayer {
     policy: cors::CorsLayer,
-    /// `expose_headers` for preflight responses, where Gateway API requires it but tower-http omits it.
+    /// `expose_headers` for preflight responses, where Gateway API requires it but tower-http omits
+    /// it.
     exposed: Option<Arc<HeaderValue>>,
     ignores_preflights: bool,
 }
@@ -158,7 +163,8 @@ impl CorsLayer {
         let mut layer = cors::CorsLayer::new()
             .allow_credentials(config.allow_credentials)
             .allow_private_network(config.allow_private_network)
-            // Responses differ only by this header. Responses to preflights are not cached by proxies.
+            // Responses differ only by this header. Responses to preflights are not cached by
+            // proxies.
             .vary([header::ORIGIN]);
         layer = if config.allow_origins.iter().any(|entry| entry == "*") {
             layer.allow_origin(cors::Any).vary([])
@@ -207,7 +213,8 @@ impl CorsLayer {
     }
 }
 
-/// Records a disallowed origin in the access log, because otherwise only the browser would notice it.
+/// Records a disallowed origin in the access log, because otherwise only the browser would notice
+/// it.
 fn log_disallowed_origin(ctx: &Exchange, origin: &str) {
     // Browsers also send `Origin` to the page's own site, which needs no permission.
     let address = ctx.client().address.as_ref();
@@ -216,7 +223,8 @@ fn log_disallowed_origin(ctx: &Exchange, origin: &str) {
     }
 }
 
-/// Parses a list, or returns `None` if it contains only `*`. Entries alongside `*` are preserved, because the wildcard does not cover `Authorization`.
+/// Parses a list, or returns `None` if it contains only `*`. Entries alongside `*` are preserved,
+/// because the wildcard does not cover `Authorization`.
 fn parse_list<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, FieldError> {
     if !list.is_empty() && list.iter().all(|entry| entry == "*") {
         return Ok(None);
@@ -238,7 +246,8 @@ fn parse_list<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>
     parsed.collect::<Result<_, _>>().map(Some)
 }
 
-/// Returns the case variants of a method that browsers may send. Browsers uppercase six standard methods and send all others as written (Fetch standard, "normalize a method").
+/// Returns the case variants of a method that browsers may send. Browsers uppercase six standard
+/// methods and send all others as written (Fetch standard, "normalize a method").
 fn case_variants(method: Method) -> impl Iterator<Item = Method> {
     const NORMALIZED: [Method; 6] = [
         Method::DELETE,
@@ -259,8 +268,8 @@ fn case_variants(method: Method) -> impl Iterator<Item = Method> {
 impl Plugin for CorsLayer {
     const NAME: &'static str = "cors";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
-    // Browsers send preflights without credentials, so other plugins must not reject them. Two policies would
-    // contradict each other.
+    // Browsers send preflights without credentials, so other plugins must not reject them. Two
+    // policies would contradict each other.
     const DECIDES_ALONE: bool = true;
     type Config = CorsConfig;
 

@@ -1,5 +1,5 @@
-//! Explains in a live trace why a browser will reject a preflight. The gateway only sends its policy,
-//! so this repeats the browser's check (Fetch standard, "CORS-preflight fetch").
+//! Explains in a live trace why a browser will reject a preflight. The gateway only sends its
+//! policy, so this repeats the browser's check (Fetch standard, "CORS-preflight fetch").
 
 use dgate_core::{Exchange, Request};
 use http::{HeaderMap, HeaderName, header};

@@ -1,7 +1,8 @@
 //! The `csrf` plugin rejects requests that other websites make on a user's behalf (cross-site
 //! request forgery).
 //!
-//! It relies on the headers `Sec-Fetch-Site` and `Origin`, which browsers set and pages cannot change.
+//! It relies on the headers `Sec-Fetch-Site` and `Origin`, which browsers set and pages cannot
+//! change.
 
 use dgate_core::origin_pattern::OriginPattern;
 use dgate_core::plugin::{Behavior, CacheRole, Fact};
@@ -14,14 +15,14 @@ use serde::Deserialize;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Protects against cross-site request forgery (CSRF) by rejecting requests that other websites make on a user's
-/// behalf.
+/// Protects against cross-site request forgery (CSRF) by rejecting requests that other websites
+/// make on a user's behalf.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CsrfConfig {
-    /// Other origins whose pages may send requests: `https://app.example.com`, `https://*.example.com`, or `/regex/` for
-    /// the whole origin.
+    /// Other origins whose pages may send requests: `https://app.example.com`,
+    /// `https://*.example.com`, or `/regex/` for the whole origin.
     pub allow_origins: Vec<String>,
 }
 

@@ -1,6 +1,8 @@
-//! Content negotiation between a JSON error and a custom error page, based on `Accept` (RFC 9110 §12.5.1).
+//! Content negotiation between a JSON error and a custom error page, based on `Accept` (RFC 9110
+//! §12.5.1).
 
-/// Whether the client prefers JSON to the page's media type, by quality value and then by specificity.
+/// Whether the client prefers JSON to the page's media type, by quality value and then by
+/// specificity.
 pub(crate) fn prefers_json(accept: &[u8], page: &[u8]) -> bool {
     let accept = String::from_utf8_lossy(accept).to_ascii_lowercase();
     let page = &*media_type(page);

@@ -41,7 +41,8 @@ use tower_layer::Layer;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ErrorPagesConfig {
-    /// Maps status codes, such as `404`, to pages. `4xx` and `5xx` cover all codes without their own page.
+    /// Maps status codes, such as `404`, to pages. `4xx` and `5xx` cover all codes without their
+    /// own page.
     pub pages: BTreeMap<String, Page>,
     /// Also replaces error responses from the upstream.
     #[serde(default)]

@@ -36,7 +36,8 @@ const BODY_HEADERS: [&str; 14] = [
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
 pub struct Page {
-    /// Path to the page, relative to the configuration file. Edits to the page take effect within a second.
+    /// Path to the page, relative to the configuration file. Edits to the page take effect within a
+    /// second.
     pub file: Option<PathBuf>,
     /// The page's content, given inline.
     pub body: Option<String>,
@@ -44,8 +45,8 @@ pub struct Page {
     pub url: Option<String>,
     /// Sends the client's `Host` to `url`.
     pub preserve_host: bool,
-    /// The page's `Content-Type`. Default: inferred from the `file` extension or the `url` response, and otherwise
-    /// HTML.
+    /// The page's `Content-Type`. Default: inferred from the `file` extension or the `url`
+    /// response, and otherwise HTML.
     pub content_type: Option<String>,
     /// Additional response headers.
     pub headers: BTreeMap<String, String>,
@@ -196,7 +197,9 @@ impl PreparedPage {
         }
     }
 
-    /// Replaces the body but preserves unrelated headers, because clients need `WWW-Authenticate`, `Retry-After` and the CORS headers. If the file or URL cannot be read, the response is unchanged.
+    /// Replaces the body but preserves unrelated headers, because clients need `WWW-Authenticate`,
+    /// `Retry-After` and the CORS headers. If the file or URL cannot be read, the response is
+    /// unchanged.
     pub(crate) async fn apply(
         &self,
         ctx: &Exchange,

@@ -17,10 +17,12 @@ const LOG_TARGET: &str = "dgate::plugins::error_pages";
 /// The timeout for receiving the page's response headers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The client headers forwarded to the page's server. Credentials are excluded, and the last two enable loop detection.
+/// The client headers forwarded to the page's server. Credentials are excluded, and the last two
+/// enable loop detection.
 const FORWARDED_HEADERS: [&str; 3] = ["accept-language", "cdn-loop", "via"];
 
-/// The `Via` pseudonym for loop detection. It differs from the gateway's, because this gateway may also serve the page.
+/// The `Via` pseudonym for loop detection. It differs from the gateway's, because this gateway may
+/// also serve the page.
 static VIA: LazyLock<Via> = LazyLock::new(|| {
     let name = random_id()
         .to_str()
@@ -126,7 +128,8 @@ pub(crate) fn headers_for_page(req: &Request) -> HeaderMap {
     headers
 }
 
-/// Validates `Host`, which may itself have caused the error. An invalid value is replaced by the page server's host name.
+/// Validates `Host`, which may itself have caused the error. An invalid value is replaced by the
+/// page server's host name.
 fn is_valid_host(host: &HeaderValue) -> bool {
     let Ok(text) = host.to_str() else {
         return false;

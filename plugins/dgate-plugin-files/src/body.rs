@@ -1,4 +1,5 @@
-//! Streams a byte range of a file as a response body. Data in the page cache is read inline, and all other data on a blocking thread.
+//! Streams a byte range of a file as a response body. Data in the page cache is read inline, and
+//! all other data on a blocking thread.
 
 use crate::root::OpenFile;
 use bytes::{Bytes, BytesMut};
@@ -97,7 +98,8 @@ impl Body for FileBody {
     }
 }
 
-/// Reads from the page cache. Returns `None` if the read would block or the file system does not support non-blocking reads.
+/// Reads from the page cache. Returns `None` if the read would block or the file system does not
+/// support non-blocking reads.
 #[cfg(target_os = "linux")]
 fn read_cached(opened: &OpenFile, buffer: &mut [u8], offset: u64) -> Option<usize> {
     use rustix::io::{ReadWriteFlags, preadv2};

@@ -1,4 +1,5 @@
-//! Implements `accel_redirect`: the upstream authorizes a download and specifies the file in `X-Accel-Redirect`, and the gateway serves it.
+//! Implements `accel_redirect`: the upstream authorizes a download and specifies the file in
+//! `X-Accel-Redirect`, and the gateway serves it.
 
 use crate::Files;
 use crate::names::sanitize_path;
@@ -25,7 +26,8 @@ static SELECTING_HEADERS: [HeaderName; 7] = [
     RANGE,
 ];
 
-/// Marks a request that passed through an outer instance with `accel_redirect`. Inner instances leave unmatched paths to that instance.
+/// Marks a request that passed through an outer instance with `accel_redirect`. Inner instances
+/// leave unmatched paths to that instance.
 #[derive(Clone, Copy)]
 struct HasEarlierPrefix;
 
@@ -86,7 +88,8 @@ impl Files {
     }
 }
 
-/// Builds the request used to serve the file. Methods other than GET and HEAD become an unconditional GET, because their preconditions are meant for the upstream.
+/// Builds the request used to serve the file. Methods other than GET and HEAD become an
+/// unconditional GET, because their preconditions are meant for the upstream.
 fn request_for_file(req: &Request) -> Parts {
     let (mut head, ()) = http::Request::new(()).into_parts();
     if !matches!(*req.method(), Method::GET | Method::HEAD) {

@@ -61,45 +61,49 @@ pub struct FilesConfig {
     /// Index file names to try when a directory is requested. The first that exists is served.
     #[serde(default = "index_html")]
     pub index: Vec<String>,
-    /// Additional files to try in order, such as `$uri.html`, where `$uri` is the path below `root`. Unless you list
-    /// them explicitly, `$uri` is tried first and `$uri/` (the directory index) last.
+    /// Additional files to try in order, such as `$uri.html`, where `$uri` is the path below
+    /// `root`. Unless you list them explicitly, `$uri` is tried first and `$uri/` (the directory
+    /// index) last.
     #[serde(default)]
     pub try_files: Vec<String>,
-    /// Fallback file for a single-page application (SPA), such as `/index.html`. It is served when no file matches and
-    /// the route has no service. Default `none`.
+    /// Fallback file for a single-page application (SPA), such as `/index.html`. It is served when
+    /// no file matches and the route has no service. Default `none`.
     #[serde(default)]
     pub fallback: Option<String>,
-    /// Value of the `Cache-Control` header, such as `public, max-age=3600`. The `fallback` file is served with
-    /// `no-cache`. Default `none`.
+    /// Value of the `Cache-Control` header, such as `public, max-age=3600`. The `fallback` file is
+    /// served with `no-cache`. Default `none`.
     #[serde(default)]
     pub cache_control: Option<String>,
-    /// Additional headers for the files that this plugin serves. The route's other responses are not affected.
+    /// Additional headers for the files that this plugin serves. The route's other responses are
+    /// not affected.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
     /// Additional headers for this plugin's 403 and 405 responses.
     #[serde(default)]
     pub error_headers: BTreeMap<String, String>,
-    /// Serves a file's precompressed `.br`, `.zst` or `.gz` sibling to clients that accept that encoding.
+    /// Serves a file's precompressed `.br`, `.zst` or `.gz` sibling to clients that accept that
+    /// encoding.
     #[serde(default = "default_precompressed")]
     pub precompressed: bool,
-    /// Responds as nginx does, even on a route with a service: 405 for methods other than GET and HEAD, 301 for a
-    /// directory without a trailing slash, and 403 for a directory without an index file, unless `index` is empty and
-    /// `try_files` omits `$uri/`. `fallback` is also served for scripts, images and hidden files, and without
-    /// `no-cache`. `try_files` can contain fixed paths; if it omits `$uri`, only its entries are tried.
+    /// Responds as nginx does, even on a route with a service: 405 for methods other than GET and
+    /// HEAD, 301 for a directory without a trailing slash, and 403 for a directory without an index
+    /// file, unless `index` is empty and `try_files` omits `$uri/`. `fallback` is also served for
+    /// scripts, images and hidden files, and without `no-cache`. `try_files` can contain fixed
+    /// paths; if it omits `$uri`, only its entries are tried.
     #[serde(default)]
     pub strict: bool,
     /// `Content-Type` of files without a known extension. Default `application/octet-stream`.
     #[serde(default)]
     pub default_type: Option<String>,
-    /// Serves only files that the upstream names in `X-Accel-Redirect`. The value is the path prefix in that header
-    /// that maps to `root`, such as `/protected/`.
+    /// Serves only files that the upstream names in `X-Accel-Redirect`. The value is the path
+    /// prefix in that header that maps to `root`, such as `/protected/`.
     #[serde(default)]
     pub accel_redirect: Option<String>,
     /// Enables directory listings for directories without an `index` file.
     #[serde(default)]
     pub listing: bool,
-    /// Scheme and host for the redirect that adds a directory's trailing slash, such as `https://{request.host}`. By
-    /// default, the redirect contains only a path.
+    /// Scheme and host for the redirect that adds a directory's trailing slash, such as
+    /// `https://{request.host}`. By default, the redirect contains only a path.
     #[serde(default)]
     pub redirect_origin: Option<String>,
 }
@@ -307,12 +311,14 @@ impl Plugin for Files {
 }
 
 impl Files {
-    /// Whether to search for a file. Without `strict`, methods other than GET and HEAD go straight to the route's service.
+    /// Whether to search for a file. Without `strict`, methods other than GET and HEAD go straight
+    /// to the route's service.
     fn needs_lookup(&self, method: &Method, has_service: bool) -> bool {
         is_read(method) || !has_service || self.is_strict
     }
 
-    /// Whether the path is evaluated before the method is checked. nginx looks for a file before it rejects POST, but rejects other methods immediately.
+    /// Whether the path is evaluated before the method is checked. nginx looks for a file before it
+    /// rejects POST, but rejects other methods immediately.
     fn checks_path_first(&self, method: &Method) -> bool {
         is_read(method) || (self.is_strict && *method == Method::POST)
     }
@@ -344,7 +350,8 @@ impl Files {
         }
     }
 
-    /// Whether a missing file results in 405 instead of 404. nginx sends 405 if the location has a fallback, or if it did not search for the file.
+    /// Whether a missing file results in 405 instead of 404. nginx sends 405 if the location has a
+    /// fallback, or if it did not search for the file.
     fn rejects_method_for_missing_file(&self, method: &Method) -> bool {
         if !self.is_strict || is_read(method) {
             return false;
@@ -368,7 +375,8 @@ impl Files {
         if self.is_strict {
             return Some(fallback);
         }
-        // A path that is not a valid file name, such as one with `%2F`, may still be an application page.
+        // A path that is not a valid file name, such as one with `%2F`, may still be an application
+        // page.
         let requested = name.unwrap_or(path);
         let is_page = !has_hidden_name(path) && !is_asset(requested, &head.headers);
         is_page.then_some(fallback)
@@ -393,7 +401,8 @@ impl Files {
         self.with_error_headers(error)
     }
 
-    /// Warns about problems with `root` and `fallback`. Missing paths are not errors, because they may be created before the first request.
+    /// Warns about problems with `root` and `fallback`. Missing paths are not errors, because they
+    /// may be created before the first request.
     fn warn(&self, setup: &Setup) {
         let root = self.root.path();
         let Some(canonical) = root
@@ -620,7 +629,8 @@ fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }
 
-/// Whether to redirect to the directory path with a trailing slash, so that relative links in the index work. The route must also match the redirected request.
+/// Whether to redirect to the directory path with a trailing slash, so that relative links in the
+/// index work. The route must also match the redirected request.
 fn needs_slash(ctx: &Exchange, head: &Parts) -> bool {
     let path = path_of_client(head);
     let is_catch_all = |pattern: &String| {
@@ -632,7 +642,8 @@ fn needs_slash(ctx: &Exchange, head: &Parts) -> bool {
     !path.ends_with('/') && ctx.route().is_none_or(|route| covers(&route.paths))
 }
 
-/// Whether the request is for a script, image, JSON or similar asset, for which an HTML fallback is useless.
+/// Whether the request is for a script, image, JSON or similar asset, for which an HTML fallback is
+/// useless.
 fn is_asset(name: &str, headers: &HeaderMap) -> bool {
     let accept = headers
         .get(header::ACCEPT)

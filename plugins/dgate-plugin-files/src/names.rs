@@ -1,4 +1,5 @@
-//! Maps request paths to file names relative to the document root. Parses `try_files`, and rejects hidden files and path traversal.
+//! Maps request paths to file names relative to the document root. Parses `try_files`, and rejects
+//! hidden files and path traversal.
 
 use dgate_core::FieldError;
 use dgate_core::content::is_hidden_name;
@@ -74,7 +75,8 @@ impl Candidate {
     }
 }
 
-/// Parses `try_files`, prepending `$uri` and appending `$uri/` if they are missing. With `strict`, a list without `$uri` is used unchanged.
+/// Parses `try_files`, prepending `$uri` and appending `$uri/` if they are missing. With `strict`,
+/// a list without `$uri` is used unchanged.
 pub(crate) fn candidates(
     try_files: &[String],
     is_strict: bool,
@@ -115,7 +117,8 @@ pub(crate) fn decode_name(path: &str) -> Option<String> {
     sanitize_path(&decoded)
 }
 
-/// Removes empty segments and surrounding slashes from a decoded path. Returns `None` if it contains a hidden name or a dot segment.
+/// Removes empty segments and surrounding slashes from a decoded path. Returns `None` if it
+/// contains a hidden name or a dot segment.
 pub(crate) fn sanitize_path(path: &str) -> Option<String> {
     let mut name = String::with_capacity(path.len());
     for segment in path.split('/').filter(|segment| !segment.is_empty()) {

@@ -1,4 +1,5 @@
-//! Implements `redirect_origin`, which turns a trailing-slash redirect such as `/docs/` into an absolute URL.
+//! Implements `redirect_origin`, which turns a trailing-slash redirect such as `/docs/` into an
+//! absolute URL.
 
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::{Error, Exchange, FieldError, Setup};

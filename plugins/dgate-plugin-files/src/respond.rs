@@ -1,4 +1,5 @@
-//! Builds the response for an open file: its encoding, validators and range. [`FileBody`] is the body.
+//! Builds the response for an open file: its encoding, validators and range. [`FileBody`] is the
+//! body.
 
 use crate::body::FileBody;
 use crate::conditions::Conditions;
@@ -13,7 +14,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Room for a file's headers and for the headers that the gateway adds, so that the map does not grow.
+/// Room for a file's headers and for the headers that the gateway adds, so that the map does not
+/// grow.
 const HEADER_CAPACITY: usize = 12;
 
 /// The part of a file that a request asks for.
@@ -142,7 +144,9 @@ fn header_value(text: String) -> io::Result<HeaderValue> {
     HeaderValue::try_from(text).map_err(io::Error::other)
 }
 
-/// Builds a 304 or 412 with the headers that caches need. The remaining headers are stored in an extension, so that `response-transform` can inspect the representation that the client has cached.
+/// Builds a 304 or 412 with the headers that caches need. The remaining headers are stored in an
+/// extension, so that `response-transform` can inspect the representation that the client has
+/// cached.
 fn without_content(status: StatusCode, mut full: HeaderMap) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -155,7 +159,8 @@ fn without_content(status: StatusCode, mut full: HeaderMap) -> Response {
     response
 }
 
-/// Evaluates `Range` and `If-Range` (RFC 9110 §13.1.5, §14.2). Only GET has ranges, and unknown units are ignored.
+/// Evaluates `Range` and `If-Range` (RFC 9110 §13.1.5, §14.2). Only GET has ranges, and unknown
+/// units are ignored.
 fn requested_extent(request: &Parts, response: &HeaderMap, length: u64) -> Extent {
     let Some(Ok(text)) = request.headers.get(header::RANGE).map(HeaderValue::to_str) else {
         return Extent::Whole;
@@ -175,13 +180,15 @@ fn requested_extent(request: &Parts, response: &HeaderMap, length: u64) -> Exten
     match ranges.first() {
         Some(_) if length == 0 => Extent::Whole,
         Some(range) => Extent::Part(*range.start()..*range.end() + 1),
-        // The parser rejects a suffix that is longer than the file, although it is valid (RFC 9110 §14.1.2).
+        // The parser rejects a suffix that is longer than the file, although it is valid (RFC 9110
+        // §14.1.2).
         None if text.starts_with("bytes=-") && text != "bytes=-0" => Extent::Whole,
         None => Extent::Unsatisfiable,
     }
 }
 
-/// Returns the media type, adding a charset for text that browsers would otherwise read as Latin-1. HTML, XML and CSS can declare their own encoding.
+/// Returns the media type, adding a charset for text that browsers would otherwise read as Latin-1.
+/// HTML, XML and CSS can declare their own encoding.
 fn content_type(name: &str) -> Option<HeaderValue> {
     Some(HeaderValue::from_static(match media_type(name)? {
         "text/plain" => "text/plain; charset=utf-8",

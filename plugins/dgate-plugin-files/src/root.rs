@@ -1,8 +1,11 @@
 //! Opens files inside the document root, and prevents escapes through symbolic links.
 //!
-//! Worker threads must not block on disk I/O, but a handoff to another thread costs more than the whole request. On Linux, paths in the kernel's lookup cache are therefore opened inline, and all other paths on a blocking thread.
+//! Worker threads must not block on disk I/O, but a handoff to another thread costs more than the
+//! whole request. On Linux, paths in the kernel's lookup cache are therefore opened inline, and all
+//! other paths on a blocking thread.
 //!
-//! Each request opens its file again. A cached descriptor or copy could be stale, even after a `stat` on NFS.
+//! Each request opens its file again. A cached descriptor or copy could be stale, even after a
+//! `stat` on NFS.
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -17,7 +20,8 @@ const FLAGS: OFlags = OFlags::RDONLY
     .union(OFlags::NOCTTY)
     .union(OFlags::CLOEXEC);
 
-/// The document root. Its path is resolved for each file, because deployments may swap a symbolic link.
+/// The document root. Its path is resolved for each file, because deployments may swap a symbolic
+/// link.
 #[derive(Clone, Debug)]
 pub(crate) struct Root(Arc<Path>);
 
@@ -82,7 +86,8 @@ impl Root {
     }
 }
 
-/// Opens a file without blocking. Returns `None` if the kernel's lookup cache cannot resolve the path.
+/// Opens a file without blocking. Returns `None` if the kernel's lookup cache cannot resolve the
+/// path.
 #[cfg(target_os = "linux")]
 fn open_cached(root: &Path, name: &str) -> Option<io::Result<File>> {
     use rustix::fs::{CWD, ResolveFlags, openat2};

@@ -1,6 +1,9 @@
-//! Computes a file's `ETag` from its modification time, unless that time does not distinguish its versions.
+//! Computes a file's `ETag` from its modification time, unless that time does not distinguish its
+//! versions.
 //!
-//! Reproducible builds give all files a fixed timestamp, and an edited file often keeps its size. Such files use a content hash as their ETag, which is consistent across nodes. Each node hashes a file version once.
+//! Reproducible builds give all files a fixed timestamp, and an edited file often keeps its size.
+//! Such files use a content hash as their ETag, which is consistent across nodes. Each node hashes
+//! a file version once.
 
 use crate::root::OpenFile;
 use dgate_core::expiring::{Entry, ExpiringCache};
@@ -18,7 +21,8 @@ use tokio::sync::Semaphore;
 const MAX_TAGS: u64 = 65_536;
 /// Larger files are not hashed, because the first request would take too long.
 const MAX_HASHED_BYTES: u64 = 256 << 20;
-/// Only [`MAX_LARGE_READS`] files above this size are read at a time. Smaller files never wait for them.
+/// Only [`MAX_LARGE_READS`] files above this size are read at a time. Smaller files never wait for
+/// them.
 const LARGE_BYTES: u64 = 1 << 20;
 const MAX_LARGE_READS: usize = 2;
 /// The first Unix time that an HTTP date cannot express.
@@ -26,7 +30,9 @@ const YEAR_10000: i64 = 253_402_300_800;
 
 /// Returns the modification time, unless it looks artificial.
 ///
-/// Build tools and archives set whole seconds, which a real clock rarely produces. The year is no indicator, because `SOURCE_DATE_EPOCH` is arbitrary. Comparing with the inode's ctime would give different results on different nodes.
+/// Build tools and archives set whole seconds, which a real clock rarely produces. The year is no
+/// indicator, because `SOURCE_DATE_EPOCH` is arbitrary. Comparing with the inode's ctime would give
+/// different results on different nodes.
 pub(crate) fn reliable_time(metadata: &Metadata) -> Option<SystemTime> {
     if metadata.mtime_nsec() == 0 || !(2..YEAR_10000).contains(&metadata.mtime()) {
         return None;
@@ -34,7 +40,8 @@ pub(crate) fn reliable_time(metadata: &Metadata) -> Option<SystemTime> {
     metadata.modified().ok()
 }
 
-/// The tag of a file with a [`reliable_time`]. Changing this format would invalidate every client's cache.
+/// The tag of a file with a [`reliable_time`]. Changing this format would invalidate every client's
+/// cache.
 pub(crate) fn tag_from_time(metadata: &Metadata) -> String {
     // `format!` would reallocate twice.
     let mut tag = String::with_capacity(32);
@@ -45,7 +52,8 @@ pub(crate) fn tag_from_time(metadata: &Metadata) -> String {
     tag
 }
 
-/// Identifies a file version on this node. Every write updates the inode's ctime, which applications cannot set.
+/// Identifies a file version on this node. Every write updates the inode's ctime, which
+/// applications cannot set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct FileVersion {
     device: u64,
@@ -66,13 +74,15 @@ impl FileVersion {
         }
     }
 
-    /// Whether another write would produce a different ctime. Some file systems have one-second resolution.
+    /// Whether another write would produce a different ctime. Some file systems have one-second
+    /// resolution.
     fn is_settled(&self) -> bool {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         self.changed_seconds.abs_diff(now as i64) > 1
     }
 
-    /// Computes a node-specific ETag. The device number is excluded because it can change after a restart.
+    /// Computes a node-specific ETag. The device number is excluded because it can change after a
+    /// restart.
     fn local_tag(&self) -> HeaderValue {
         let mut hash = Sha256::new();
         hash.update(self.inode.to_le_bytes());
@@ -89,7 +99,8 @@ pub(crate) struct EtagCache {
     large_reads: Arc<Semaphore>,
 }
 
-// These traits are part of the public API of `Files`. Insertion is atomic, so a panic cannot leave inconsistent state.
+// These traits are part of the public API of `Files`. Insertion is atomic, so a panic cannot leave
+// inconsistent state.
 impl std::panic::UnwindSafe for EtagCache {}
 impl std::panic::RefUnwindSafe for EtagCache {}
 
@@ -116,7 +127,8 @@ impl EtagCache {
         };
         let tags = self.clone();
         let file = file.clone();
-        // The blocking task holds the permit and caches the ETag, because it keeps running if the client disconnects.
+        // The blocking task holds the permit and caches the ETag, because it keeps running if the
+        // client disconnects.
         let reading = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             tags.compute(version, &file)

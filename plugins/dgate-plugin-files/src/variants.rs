@@ -13,7 +13,8 @@ pub(crate) struct Variant {
     pub(crate) file: Arc<OpenFile>,
 }
 
-/// Opens the variant that the client prefers. Returns `None` if the uncompressed file should be sent.
+/// Opens the variant that the client prefers. Returns `None` if the uncompressed file should be
+/// sent.
 pub(crate) async fn open_preferred(
     root: &Root,
     name: &str,

@@ -12,7 +12,8 @@ pub(crate) fn split(address: &str, setup: &Setup) -> Result<(String, Uri), Field
         let url = parse(address)?;
         return Ok((url.origin().to_owned(), url.path_and_query().clone()));
     };
-    // Existing configurations may use this deprecated form, which refers to a socket in the root directory.
+    // Existing configurations may use this deprecated form, which refers to a socket in the root
+    // directory.
     let detail = format!("`address` names a Unix socket: write a URL such as `{EXAMPLE}`");
     setup.warn_outdated("/address", &detail);
     let url = parse(&format!("http://{socket_and_path}"))?;

@@ -46,16 +46,16 @@ pub struct ForwardAuthConfig {
     /// HTTP method of the authentication request, which never has a body. Default `GET`.
     #[serde(default)]
     pub method: Option<String>,
-    /// Allowlist of request headers to send to the authentication service. By default, all headers except
-    /// `upstream_headers` are sent.
+    /// Allowlist of request headers to send to the authentication service. By default, all headers
+    /// except `upstream_headers` are sent.
     #[serde(default)]
     pub request_headers: Option<Vec<String>>,
-    /// Headers to set on the authentication request, with placeholders. They replace existing headers with the same
-    /// name, including `Host`.
+    /// Headers to set on the authentication request, with placeholders. They replace existing
+    /// headers with the same name, including `Host`.
     #[serde(default)]
     pub set_headers: BTreeMap<String, String>,
-    /// Headers to copy from a 2xx authentication response to the upstream request. Client-supplied values for these
-    /// headers are always removed.
+    /// Headers to copy from a 2xx authentication response to the upstream request. Client-supplied
+    /// values for these headers are always removed.
     #[serde(default = "upstream_headers")]
     pub upstream_headers: Vec<String>,
     /// Headers to copy from a 2xx authentication response to the client's response.
@@ -67,8 +67,8 @@ pub struct ForwardAuthConfig {
     /// Allows requests when the authentication service does not respond.
     #[serde(default)]
     pub fail_open: bool,
-    /// The conventions that the authentication service follows. Use `auth_request` for services built for
-    /// ingress-nginx.
+    /// The conventions that the authentication service follows. Use `auth_request` for services
+    /// built for ingress-nginx.
     #[serde(default)]
     pub style: Style,
     /// Login URL to redirect to when the authentication service returns 401. Supports placeholders.
@@ -88,8 +88,8 @@ pub enum Style {
     /// Rejections from the authentication service are returned to the client unchanged.
     #[default]
     Forward,
-    /// The authentication service also receives `X-Original-URL` and related headers, and rejects requests with 401
-    /// or 403.
+    /// The authentication service also receives `X-Original-URL` and related headers, and rejects
+    /// requests with 401 or 403.
     AuthRequest,
 }
 
@@ -107,7 +107,8 @@ fn sign_in_cookies() -> bool {
     true
 }
 
-/// The default is generous because the service may refresh a session with its identity provider, and losing that response loses the session.
+/// The default is generous because the service may refresh a session with its identity provider,
+/// and losing that response loses the session.
 fn timeout() -> Duration {
     Duration::from_secs(15)
 }
@@ -234,7 +235,8 @@ impl Plugin for ForwardAuth {
     }
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
-        // The service might renew the session for a shadow request, and the client would never receive the new cookie.
+        // The service might renew the session for a shadow request, and the client would never
+        // receive the new cookie.
         if ctx.is_shadow() {
             ctx.discard_shadow();
             return Err(Error::new(ErrorKind::AuthUnavailable).into());
@@ -389,7 +391,8 @@ impl ForwardAuth {
     }
 }
 
-/// Drains a body so that its connection can be reused. Errors are ignored because only the status matters.
+/// Drains a body so that its connection can be reused. Errors are ignored because only the status
+/// matters.
 async fn discard(body: Body, deadline: Instant) {
     let _ = timeout_at(deadline, Limited::new(body, MAX_DISCARDED).collect()).await;
 }
@@ -416,7 +419,8 @@ fn take_client_headers(ctx: &Exchange, instance: Option<usize>) -> Vec<(HeaderNa
     taken
 }
 
-/// The `Via` pseudonym for loop detection. It differs from the gateway's, because the service may be behind this gateway.
+/// The `Via` pseudonym for loop detection. It differs from the gateway's, because the service may
+/// be behind this gateway.
 static VIA: LazyLock<Via> = LazyLock::new(|| {
     let name = random_id()
         .to_str()

@@ -1,4 +1,5 @@
-//! Matches header names against configured lists, which support prefix wildcards such as `Remote-*`.
+//! Matches header names against configured lists, which support prefix wildcards such as
+//! `Remote-*`.
 
 use dgate_core::authenticate::{drop_all, is_same_name};
 use dgate_core::transform::is_framing;
@@ -64,7 +65,8 @@ impl HeaderPatterns {
         is_listed && !is_message_specific(name)
     }
 
-    /// Removes the listed headers from a request, and from its trailers, which some servers treat as headers.
+    /// Removes the listed headers from a request, and from its trailers, which some servers treat
+    /// as headers.
     pub(crate) fn remove_from(&self, req: &mut Request) {
         drop_all(req.headers_mut(), |name| self.contains(name));
         if !req.body().is_end_stream() {

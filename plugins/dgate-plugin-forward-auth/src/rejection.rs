@@ -25,7 +25,8 @@ pub(crate) enum SignIn {
     FromHeader(HeaderName),
     Configured {
         start: Template,
-        /// Each response header placeholder in the query, with the template that follows it. The template is prefixed with `?` so that its values are query-encoded.
+        /// Each response header placeholder in the query, with the template that follows it. The
+        /// template is prefixed with `?` so that its values are query-encoded.
         rest: Vec<(HeaderName, Template)>,
     },
 }
@@ -34,7 +35,8 @@ fn invalid(detail: &str) -> FieldError {
     FieldError::new("/sign_in", detail)
 }
 
-/// Splits the text after [`RESPONSE_HEADER`] into the name of the header and what follows the placeholder.
+/// Splits the text after [`RESPONSE_HEADER`] into the name of the header and what follows the
+/// placeholder.
 fn split_header(text: &str) -> Result<(HeaderName, &str), FieldError> {
     let error = || invalid("expected the name of a header, as in `{response.header.location}`");
     let (name, after) = text.split_once('}').ok_or_else(error)?;
@@ -101,7 +103,8 @@ impl SignIn {
         Ok(Some(HeaderValue::try_from(url)?))
     }
 
-    /// Builds the redirect, including the 401 response's cookies, which may start the login flow. Returns `None` if there is no URL.
+    /// Builds the redirect, including the 401 response's cookies, which may start the login flow.
+    /// Returns `None` if there is no URL.
     pub(crate) fn redirect(
         &self,
         ctx: &Exchange,

@@ -35,7 +35,8 @@ impl SetHeaders {
         self.0.iter().any(|(name, _)| name == header::HOST)
     }
 
-    /// Replaces each header, including variants with different separators. An empty value removes the header.
+    /// Replaces each header, including variants with different separators. An empty value removes
+    /// the header.
     pub(crate) fn apply(&self, ctx: &Exchange, req: &Request, headers: &mut HeaderMap) {
         for (name, template) in &self.0 {
             template.keep(ctx, req);

@@ -41,7 +41,8 @@ pub(crate) fn method(name: Option<&str>) -> Result<Method, FieldError> {
     })
 }
 
-/// Builds the subrequest's headers. `allowed` is the allowlist of client headers, and `reserved` lists the headers that the service sets.
+/// Builds the subrequest's headers. `allowed` is the allowlist of client headers, and `reserved`
+/// lists the headers that the service sets.
 pub(crate) fn headers(
     ctx: &Exchange,
     req: &Request,
@@ -88,14 +89,15 @@ pub(crate) fn headers(
     headers.insert(METHOD, req.method().as_str().parse()?);
     headers.insert(PROTO, HeaderValue::from_static(scheme));
     headers.insert(URI, target.parse()?);
-    // The host that chose the route. Many load balancers pass on a client's `X-Forwarded-Host`, and the service would
-    // then apply the rules of another site.
+    // The host that chose the route. Many load balancers pass on a client's `X-Forwarded-Host`, and
+    // the service would then apply the rules of another site.
     let host = host(req);
     match &host {
         Some(host) => headers.insert(HOST, host.parse()?),
         None => headers.remove(HOST),
     };
-    // Send a single IP address, because services trust the first list entry, which the client can spoof.
+    // Send a single IP address, because services trust the first list entry, which the client can
+    // spoof.
     match ctx.client_ip() {
         Some(ip) => headers.insert(FOR, ip.to_string().parse()?),
         None => headers.remove(FOR),
@@ -127,7 +129,8 @@ fn host(req: &Request) -> Option<String> {
     })
 }
 
-/// Whether any server might see a `..` segment in the path, including `..%2F`, `..\`, `..;a` and double-encoded forms.
+/// Whether any server might see a `..` segment in the path, including `..%2F`, `..\`, `..;a` and
+/// double-encoded forms.
 fn has_parent_segment(path: &str) -> bool {
     if !path.contains("..") && !path.contains('%') {
         return false;
@@ -138,7 +141,8 @@ fn has_parent_segment(path: &str) -> bool {
     segments.any(|segment| matches!(segment, b".." | [b'.', b'.', b';', ..]))
 }
 
-/// Whether a header would make the service wait for a body, open a WebSocket, respond with 304, or authorize a different URL.
+/// Whether a header would make the service wait for a body, open a WebSocket, respond with 304, or
+/// authorize a different URL.
 fn is_misleading(name: &HeaderName) -> bool {
     let text = name.as_str();
     is_framing(name)

@@ -1,4 +1,5 @@
-//! Compares a request body with its signed digest. The upstream never gets the end of a body that does not match.
+//! Compares a request body with its signed digest. The upstream never gets the end of a body that
+//! does not match.
 
 use crate::signed::{Message, UnverifiedSignature};
 use crate::standard::{bytes, dictionary};
@@ -85,7 +86,8 @@ impl Digest {
         }
     }
 
-    /// Verifies a small body immediately. A larger body is streamed, and fails at the end if the digest does not match.
+    /// Verifies a small body immediately. A larger body is streamed, and fails at the end if the
+    /// digest does not match.
     pub(crate) async fn verify(mut self, mut rest: Body) -> Result<Body, Error> {
         let mut start = Vec::new();
         let mut trailers = None;

@@ -34,12 +34,13 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HmacAuthConfig {
-    /// Maximum difference between a signature's timestamp and the gateway's clock. At least 1s. Default 5m.
+    /// Maximum difference between a signature's timestamp and the gateway's clock. At least 1s.
+    /// Default 5m.
     pub max_age: Duration,
     /// Removes the signature from the request. Default true.
     pub hide_credentials: bool,
-    /// The consumer to use for unsigned requests. If unset, such requests are rejected. Invalid signatures are always
-    /// rejected.
+    /// The consumer to use for unsigned requests. If unset, such requests are rejected. Invalid
+    /// signatures are always rejected.
     #[schemars(length(min = 1))]
     pub anonymous: Option<String>,
 }

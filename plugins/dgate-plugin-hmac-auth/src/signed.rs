@@ -1,4 +1,5 @@
-//! Code shared by both signature formats: access to the request's components, and checks of a signature's coverage and age.
+//! Code shared by both signature formats: access to the request's components, and checks of a
+//! signature's coverage and age.
 
 use dgate_core::Exchange;
 use dgate_core::authenticate::{shown, shown_path, shown_target};
@@ -98,7 +99,8 @@ impl UnverifiedSignature {
         self.parts.iter().any(|part| part == name)
     }
 
-    /// Checks that the signature covers at least one name from each list. The error reports the first name of each uncovered list.
+    /// Checks that the signature covers at least one name from each list. The error reports the
+    /// first name of each uncovered list.
     pub(crate) fn require(&self, lists: &[&[&str]]) -> Result<(), String> {
         let missing = lists
             .iter()

@@ -7,7 +7,8 @@ use sfv::{BareItem, Dictionary, InnerList, ListEntry, ListSerializer, Parser};
 pub(crate) const SIGNATURE: HeaderName = HeaderName::from_static("signature");
 pub(crate) const SIGNATURE_INPUT: HeaderName = HeaderName::from_static("signature-input");
 
-/// Parses the first signature whose key `is_known`, or else the first one. Proxies may add their own signatures.
+/// Parses the first signature whose key `is_known`, or else the first one. Proxies may add their
+/// own signatures.
 pub(crate) fn parse(
     message: &Message<'_>,
     input: &[u8],

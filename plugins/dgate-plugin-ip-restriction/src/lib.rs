@@ -37,7 +37,8 @@ use std::net::IpAddr;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct IpRestrictionConfig {
-    /// Allowlist of IP addresses and CIDR ranges. An empty list allows every address that is not in `deny`.
+    /// Allowlist of IP addresses and CIDR ranges. An empty list allows every address that is not in
+    /// `deny`.
     pub allow: Vec<Network>,
     /// Denylist of IP addresses and CIDR ranges. It takes precedence over `allow`.
     pub deny: Vec<Network>,
@@ -103,7 +104,8 @@ impl IpRestriction {
         })
     }
 
-    /// Requests without an address are rejected. This happens if the gateway is embedded without `ConnectInfo`.
+    /// Requests without an address are rejected. This happens if the gateway is embedded without
+    /// `ConnectInfo`.
     fn allows(&self, ip: Option<IpAddr>) -> bool {
         ip.is_some_and(|ip| {
             !self.deny.contains(ip) && (self.allow.is_empty() || self.allow.contains(ip))

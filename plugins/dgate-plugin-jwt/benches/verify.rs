@@ -1,5 +1,5 @@
-//! Measures the cost of a token: a new one, whose signature is verified, and a cached one. The stack consists of the
-//! plugin and a service that does nothing.
+//! Measures the cost of a token: a new one, whose signature is verified, and a cached one. The
+//! stack consists of the plugin and a service that does nothing.
 //!
 //! `cargo bench -p dgate-plugin-jwt --bench verify`
 

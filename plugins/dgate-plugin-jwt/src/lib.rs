@@ -1,8 +1,8 @@
 //! The `jwt` plugin authenticates requests with a JSON Web Token (RFC 7519) in
 //! `Authorization: Bearer` (RFC 6750), a query parameter or a cookie.
 //!
-//! Consumers sign tokens with their own keys, or an issuer signs them and publishes its key set. [`dgate_core::jwt`]
-//! verifies the tokens, and this crate determines the consumer.
+//! Consumers sign tokens with their own keys, or an issuer signs them and publishes its key set.
+//! [`dgate_core::jwt`] verifies the tokens, and this crate determines the consumer.
 //!
 //! ```
 //! use dgate_core::consumer::{Consumer, Consumers, Credential};
@@ -53,19 +53,19 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct JwtConfig {
-    /// URL of the issuer's JSON Web Key Set (JWKS, RFC 7517). If set, every valid token from `issuer` is accepted.
-    /// Otherwise, tokens are verified against consumers' `jwt` credentials.
+    /// URL of the issuer's JSON Web Key Set (JWKS, RFC 7517). If set, every valid token from
+    /// `issuer` is accepted. Otherwise, tokens are verified against consumers' `jwt` credentials.
     #[schemars(length(min = 1))]
     pub jwks_uri: Option<String>,
-    /// Required value of the `iss` claim when `jwks_uri` is set. If unset, tokens from any issuer that shares the key
-    /// set are accepted.
+    /// Required value of the `iss` claim when `jwks_uri` is set. If unset, tokens from any issuer
+    /// that shares the key set are accepted.
     #[schemars(length(min = 1))]
     pub issuer: Option<String>,
-    /// Accepted values of the `aud` claim. An empty list accepts any audience, including tokens issued for other
-    /// applications.
+    /// Accepted values of the `aud` claim. An empty list accepts any audience, including tokens
+    /// issued for other applications.
     pub audiences: Vec<String>,
-    /// Accepted signature algorithms. An empty list accepts each key's own algorithm. With `jwks_uri`, `HS…` is never
-    /// accepted.
+    /// Accepted signature algorithms. An empty list accepts each key's own algorithm. With
+    /// `jwks_uri`, `HS…` is never accepted.
     pub algorithms: Vec<Algorithm>,
     /// The claim that is matched against the `key` of a consumer's credential. `kid` may also be
     /// in the token's header. Default `iss`.
@@ -81,12 +81,12 @@ pub struct JwtConfig {
     pub cookie_names: Vec<String>,
     /// Removes the token from the request. Default true.
     pub hide_credentials: bool,
-    /// The consumer to use for requests without a token. If unset, such requests are rejected. Invalid tokens are
-    /// always rejected.
+    /// The consumer to use for requests without a token. If unset, such requests are rejected.
+    /// Invalid tokens are always rejected.
     #[schemars(length(min = 1))]
     pub anonymous: Option<String>,
-    /// URL of this API's protected resource metadata (RFC 9728), advertised in `WWW-Authenticate` on 401 responses. MCP
-    /// clients use it to discover how to authenticate.
+    /// URL of this API's protected resource metadata (RFC 9728), advertised in `WWW-Authenticate`
+    /// on 401 responses. MCP clients use it to discover how to authenticate.
     pub resource_metadata: Option<String>,
 }
 
@@ -316,7 +316,8 @@ impl Jwt {
         }
     }
 
-    /// Fetches the key set, unless the last fetch was too recent, and checks the token of an issuer with it.
+    /// Fetches the key set, unless the last fetch was too recent, and checks the token of an issuer
+    /// with it.
     async fn verify_with_new_keys(&self, token: Option<&[u8]>) -> Result<Proof, Refused> {
         let text = token.ok_or(Rejected::Malformed)?;
         match &self.keys {

@@ -35,8 +35,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct KeyAuthConfig {
-    /// Names of the headers and query parameters that can carry the API key. In `Authorization`, the key can have a
-    /// `Bearer` prefix. Default `[apikey]`.
+    /// Names of the headers and query parameters that can carry the API key. In `Authorization`,
+    /// the key can have a `Bearer` prefix. Default `[apikey]`.
     #[schemars(length(min = 1))]
     pub key_names: Vec<String>,
     /// Where to look for the API key: `header`, `query` or both. Default both.
@@ -44,8 +44,8 @@ pub struct KeyAuthConfig {
     pub r#in: Vec<Place>,
     /// Removes the key from the request. Default true.
     pub hide_credentials: bool,
-    /// The consumer to use for requests without a key. If unset, such requests are rejected. Invalid keys are always
-    /// rejected.
+    /// The consumer to use for requests without a key. If unset, such requests are rejected.
+    /// Invalid keys are always rejected.
     pub anonymous: Option<String>,
 }
 
@@ -235,8 +235,8 @@ fn missing_key_message(name: &str, places: &[Place]) -> String {
     format!("the API key is missing: send it in the {place} `{name}`")
 }
 
-/// Finds the key in the value of a header. In `Authorization`, the key is the whole value or follows `Bearer`. Other
-/// schemes are ignored.
+/// Finds the key in the value of a header. In `Authorization`, the key is the whole value or
+/// follows `Bearer`. Other schemes are ignored.
 fn key_in<'a>(name: &HeaderName, value: &'a HeaderValue) -> Option<&'a [u8]> {
     let value = value.as_bytes();
     if *name != header::AUTHORIZATION {

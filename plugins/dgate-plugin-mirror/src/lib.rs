@@ -100,7 +100,8 @@ impl Plugin for Mirror {
         })
     }
 
-    /// Runs after all request modifiers, so the mirrored request is authenticated and matches the upstream request.
+    /// Runs after all request modifiers, so the mirrored request is authenticated and matches the
+    /// upstream request.
     async fn request_handler(
         &self,
         ctx: &Exchange,

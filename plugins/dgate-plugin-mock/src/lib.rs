@@ -145,7 +145,8 @@ impl Plugin for Mock {
                 }
             }
         }
-        // JSON's structural braces never form a placeholder, so every substituted value is inside a string.
+        // JSON's structural braces never form a placeholder, so every substituted value is inside a
+        // string.
         let escape = if is_json { Escape::Json } else { escape };
         let plugin = Self {
             status,

@@ -1,4 +1,5 @@
-//! Authorizes signed-in users. Enforces the `emails` allowlist and rejects users whose groups are unknown.
+//! Authorizes signed-in users. Enforces the `emails` allowlist and rejects users whose groups are
+//! unknown.
 
 use crate::user::{Email, User};
 use dgate_core::FieldError;

@@ -1,4 +1,6 @@
-//! Verifies that a login meets the strength (`acr`) and recency (`max_age`) requested in `parameters`. The provider may ignore these parameters, and users can remove them from the URL (OpenID Connect Core 1.0 §3.1.3.7).
+//! Verifies that a login meets the strength (`acr`) and recency (`max_age`) requested in
+//! `parameters`. The provider may ignore these parameters, and users can remove them from the URL
+//! (OpenID Connect Core 1.0 §3.1.3.7).
 
 use dgate_core::jwt::Claims;
 use serde_json::Value;
@@ -36,7 +38,8 @@ impl Assurance {
         }
     }
 
-    /// Checks the ID token of a login that began `elapsed` seconds ago. The error message is shown to the user.
+    /// Checks the ID token of a login that began `elapsed` seconds ago. The error message is shown
+    /// to the user.
     pub(crate) fn check_login(&self, claims: &Claims, elapsed: u64) -> Result<(), &'static str> {
         self.check_level(claims)?;
         let max_age = if self.forces_reauthentication {

@@ -1,4 +1,5 @@
-//! Handles logout notifications sent directly by the provider (OpenID Connect Back-Channel Logout 1.0).
+//! Handles logout notifications sent directly by the provider (OpenID Connect Back-Channel Logout
+//! 1.0).
 
 use crate::client::{Client, Clients};
 use crate::failure::Failure;
@@ -21,7 +22,8 @@ const LONGEST_BEARER_TOKEN: Duration = Duration::from_secs(7 * 86_400);
 /// Allowed clock skew with the provider, in seconds.
 const LEEWAY: f64 = 60.0;
 
-/// Ends the sessions identified by the posted logout token, in every namespace that uses the token's client.
+/// Ends the sessions identified by the posted logout token, in every namespace that uses the
+/// token's client.
 pub(crate) async fn serve(clients: &Clients, body: Body) -> Result<Response, Error> {
     let token = read_token(body).await?;
     let addressed = addressed_clients(clients, &token)?;

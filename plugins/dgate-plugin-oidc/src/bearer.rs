@@ -1,4 +1,5 @@
-//! Implements `bearer_audiences`, which lets API clients authenticate with a bearer token instead of a session cookie.
+//! Implements `bearer_audiences`, which lets API clients authenticate with a bearer token instead
+//! of a session cookie.
 
 use crate::client::Client;
 use crate::user::User;
@@ -13,7 +14,8 @@ use serde_json::Value;
 const STEP_UP_CHALLENGE: HeaderValue =
     HeaderValue::from_static("Bearer realm=\"dgate\", error=\"insufficient_user_authentication\"");
 
-/// Returns the user identified by the bearer token, or `None` if there is no token or bearer tokens are disabled.
+/// Returns the user identified by the bearer token, or `None` if there is no token or bearer tokens
+/// are disabled.
 pub(crate) async fn user(
     client: &Client,
     ctx: &Exchange,
@@ -35,7 +37,8 @@ pub(crate) async fn user(
         .bearer_token(token)
         .await
         .map_err(|reason| provider.verifier.bearer_error(reason))?;
-    // `iat` has one-second resolution, so a token issued in the same second as a logout may belong to the next login.
+    // `iat` has one-second resolution, so a token issued in the same second as a logout may belong
+    // to the next login.
     let issued_second = claims.get("iat").and_then(Value::as_f64).unwrap_or(0.0);
     let issued_at = ((issued_second + 1.0) * 1000.0) as u64;
     if client

@@ -1,4 +1,5 @@
-//! Collects the request data that the login and logout flows need: the site's public URL and the browser's cookies.
+//! Collects the request data that the login and logout flows need: the site's public URL and the
+//! browser's cookies.
 
 use crate::client::Client;
 use crate::cookies::CookieJar;

@@ -1,11 +1,13 @@
-//! Merges claims from ID tokens, the userinfo endpoint and access tokens, and extracts the user's email address and groups.
+//! Merges claims from ID tokens, the userinfo endpoint and access tokens, and extracts the user's
+//! email address and groups.
 
 use dgate_core::authenticate::omits_claim;
 use dgate_core::jwt::Claims;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Returns the lowercase email address if the provider verified it. Only ASCII is lowercased, because the Kelvin sign (U+212A) would otherwise become `k`.
+/// Returns the lowercase email address if the provider verified it. Only ASCII is lowercased,
+/// because the Kelvin sign (U+212A) would otherwise become `k`.
 pub(crate) fn verified_email(claims: &Claims) -> Option<String> {
     // Cognito sends a string. Entra ID has only `xms_edov`, which can be "1".
     let verified = claims
@@ -27,7 +29,8 @@ fn is_verification(name: &str) -> bool {
     matches!(name, "email_verified" | "xms_edov")
 }
 
-/// Returns the `extra` claims that `claims` lacks, excluding verification flags for a different email address.
+/// Returns the `extra` claims that `claims` lacks, excluding verification flags for a different
+/// email address.
 pub(crate) fn additional_claims(mut extra: Claims, claims: &Claims) -> Claims {
     let has_other_email = claims
         .get("email")
@@ -42,7 +45,9 @@ pub(crate) fn additional_claims(mut extra: Claims, claims: &Claims) -> Claims {
     extra
 }
 
-/// Returns the claims to keep from earlier ID tokens, because some providers only include the profile at login. If the new token includes a profile, any missing claim was revoked, such as the user's last group.
+/// Returns the claims to keep from earlier ID tokens, because some providers only include the
+/// profile at login. If the new token includes a profile, any missing claim was revoked, such as
+/// the user's last group.
 pub(crate) fn carried_over(earlier: Claims, new: &Claims) -> Claims {
     let has_profile = |claims: &Claims| {
         ["email", "name", "preferred_username"]
@@ -70,7 +75,8 @@ pub(crate) fn supersede(earlier: &mut Claims, extra: &Claims) {
     });
 }
 
-/// Looks up a claim by its literal name, then as a dotted path. Literal names can contain dots, as Auth0's URL claims do.
+/// Looks up a claim by its literal name, then as a dotted path. Literal names can contain dots, as
+/// Auth0's URL claims do.
 fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
     let nested = || {
         let mut steps = name.split('.');
@@ -96,7 +102,8 @@ pub(crate) fn put_groups(claims: &mut Claims, name: &str) {
     };
 }
 
-/// The group claims from an access token, which is the only place where Keycloak lists roles. Other claims are dropped to keep the cookie small.
+/// The group claims from an access token, which is the only place where Keycloak lists roles. Other
+/// claims are dropped to keep the cookie small.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct AccessGroups {
     /// The `groups_claim` of each route that shares the session.
@@ -118,7 +125,8 @@ impl AccessGroups {
         Self { names, claims }
     }
 
-    /// Adds the claim `name` to `claims`. Returns `None` if its value is unknown because no route used it when the token was received.
+    /// Adds the claim `name` to `claims`. Returns `None` if its value is unknown because no route
+    /// used it when the token was received.
     pub(crate) fn add_to(&self, claims: &mut Claims, name: &str) -> Option<()> {
         if find(claims, name).is_some() {
             return Some(());

@@ -1,6 +1,8 @@
 //! An OIDC client (relying party) and its sessions.
 //!
-//! Plugin instances with identical settings share a client, so a login or refresh applies to all their routes. Clients that would receive identical tokens also share a session cookie and refresh history.
+//! Plugin instances with identical settings share a client, so a login or refresh applies to all
+//! their routes. Clients that would receive identical tokens also share a session cookie and
+//! refresh history.
 
 use crate::assurance::Assurance;
 use crate::config::OidcConfig;
@@ -28,12 +30,14 @@ use std::sync::{Arc, Weak};
 const SESSION_CACHE_BYTES: u64 = 32 * 1024 * 1024;
 const SESSION: &str = "session";
 
-/// This node's clients, keyed by a digest of their settings. Requests with a valid session never take the lock.
+/// This node's clients, keyed by a digest of their settings. Requests with a valid session never
+/// take the lock.
 #[derive(Default)]
 pub(crate) struct Clients(Mutex<HashMap<Vec<u8>, Weak<Client>>>);
 
 pub(crate) struct Client {
-    /// The first instance's configuration. `emails` can differ between instances and is not used here.
+    /// The first instance's configuration. `emails` can differ between instances and is not used
+    /// here.
     pub(crate) config: OidcConfig,
     /// The session cookie's name without its prefix. Also prefixes the `state` parameter.
     pub(crate) name: String,
@@ -44,7 +48,8 @@ pub(crate) struct Client {
     cookie_domain: Option<Arc<str>>,
     pub(crate) seal: CookieCipher,
     pub(crate) provider: Provider,
-    /// Whether the provider requires a different client authentication method than its discovery document suggests.
+    /// Whether the provider requires a different client authentication method than its discovery
+    /// document suggests.
     pub(crate) uses_other_auth_method: AtomicBool,
     pub(crate) history: Arc<RefreshHistory>,
     pub(crate) refresher: Arc<Refresher>,
@@ -79,7 +84,9 @@ impl Endpoint {
     }
 }
 
-/// Returns the settings that determine which tokens a client receives. Clients with equal values can share a cookie. The cookie key is derived from this value, so changing its format would invalidate all sessions.
+/// Returns the settings that determine which tokens a client receives. Clients with equal values
+/// can share a cookie. The cookie key is derived from this value, so changing its format would
+/// invalidate all sessions.
 fn token_settings(config: &OidcConfig, namespace: &str) -> Value {
     let mut settings = vec![
         json!(namespace),
@@ -165,7 +172,8 @@ impl Clients {
         Ok(client)
     }
 
-    /// Selects the client for the `/login` endpoint. Routes may add `parameters` for step-up authentication, which a plain login link should not trigger.
+    /// Selects the client for the `/login` endpoint. Routes may add `parameters` for step-up
+    /// authentication, which a plain login link should not trigger.
     pub(crate) fn with_fewest_parameters(&self, client: &Arc<Client>) -> Arc<Client> {
         let config = &client.config;
         let candidates = self.matching(|other| {
@@ -204,7 +212,8 @@ impl Client {
             .find(|endpoint| endpoint.suffix() == suffix)
     }
 
-    /// Applies this client's cookie domain to `site`. The other methods expect a site prepared this way.
+    /// Applies this client's cookie domain to `site`. The other methods expect a site prepared this
+    /// way.
     pub(crate) fn site(&self, site: Site) -> Site {
         site.with_cookie_domain(self.cookie_domain.as_ref())
     }
@@ -236,7 +245,8 @@ impl Client {
             .find_map(|cookie| self.open(&cookie, site.scope()).filter(is_alive))
     }
 
-    /// Returns the session's expiry, capped because a client with a longer `session` may have issued the cookie.
+    /// Returns the session's expiry, capped because a client with a longer `session` may have
+    /// issued the cookie.
     fn session_end(&self, content: &SessionData) -> u64 {
         let max_duration = self.config.session.get().as_millis() as u64;
         content

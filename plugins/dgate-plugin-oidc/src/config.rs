@@ -51,21 +51,22 @@ const RESERVED_PARAMETERS: [&str; 9] = [
 #[derive(Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OidcConfig {
-    /// The provider's issuer URL, as it appears in the `iss` claim. `http://` is allowed only for loopback addresses.
+    /// The provider's issuer URL, as it appears in the `iss` claim. `http://` is allowed only for
+    /// loopback addresses.
     pub issuer: String,
     /// The application's client ID, as registered with the provider.
     #[schemars(length(min = 1))]
     pub client_id: String,
-    /// The client secret, usually given as `${secret:NAME}`. Without a secret, only PKCE protects the authorization
-    /// code.
+    /// The client secret, usually given as `${secret:NAME}`. Without a secret, only PKCE protects
+    /// the authorization code.
     #[serde(default)]
     #[schemars(with = "Option<Sensitive<String>>", length(min = 1))]
     pub client_secret: Option<String>,
     /// The scopes to request. Some providers require `offline_access` to issue refresh tokens.
     #[serde(default = "scopes")]
     pub scopes: Vec<String>,
-    /// Allowlist of verified email addresses, such as `ann@example.com` or `*@example.com`. If unset, anyone with an
-    /// account at the provider is allowed.
+    /// Allowlist of verified email addresses, such as `ann@example.com` or `*@example.com`. If
+    /// unset, anyone with an account at the provider is allowed.
     #[serde(default)]
     pub emails: Vec<String>,
     /// Maximum session lifetime. Users must then log in again, even if their tokens were refreshed.
@@ -77,12 +78,13 @@ pub struct OidcConfig {
     /// Path prefix for the `/login`, `/callback`, `/logout` and `/backchannel-logout` endpoints.
     #[serde(default = "path")]
     pub path: String,
-    /// The claim that lists the user's groups, in the ID token, userinfo response or access token. Use dots for nested
-    /// claims, as in `realm_access.roles`.
+    /// The claim that lists the user's groups, in the ID token, userinfo response or access token.
+    /// Use dots for nested claims, as in `realm_access.roles`.
     #[serde(default = "groups_claim")]
     #[schemars(length(min = 1))]
     pub groups_claim: String,
-    /// Additional query parameters for the authorization request, such as `audience` or `acr_values`.
+    /// Additional query parameters for the authorization request, such as `audience` or
+    /// `acr_values`.
     #[serde(default)]
     pub parameters: BTreeMap<String, String>,
     /// The provider's full logout URL, if its discovery document does not list a working one.
@@ -91,14 +93,16 @@ pub struct OidcConfig {
     /// The path or URL to redirect to after logout. It must be registered with the provider.
     #[serde(default)]
     pub after_logout: Option<String>,
-    /// The address at which the gateway reaches the provider, such as `http://keycloak:8080`. Browsers still use `issuer`.
+    /// The address at which the gateway reaches the provider, such as `http://keycloak:8080`.
+    /// Browsers still use `issuer`.
     #[serde(default)]
     pub internal_url: Option<String>,
-    /// A domain whose hosts share one session, such as `example.com`. All its subdomains receive the cookie.
+    /// A domain whose hosts share one session, such as `example.com`. All its subdomains receive
+    /// the cookie.
     #[serde(default)]
     pub cookie_domain: Option<String>,
-    /// The single host within `cookie_domain` that the provider redirects back to. A route with this plugin must match
-    /// that host.
+    /// The single host within `cookie_domain` that the provider redirects back to. A route with
+    /// this plugin must match that host.
     #[serde(default)]
     pub callback_host: Option<String>,
     /// Also accepts the provider's tokens for one of these audiences in `Authorization: Bearer`.

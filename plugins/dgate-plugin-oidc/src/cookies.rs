@@ -1,4 +1,5 @@
-//! Reads, writes and strips the plugin's cookies, splitting large values across several cookies. Their names contain [`PREFIX`].
+//! Reads, writes and strips the plugin's cookies, splitting large values across several cookies.
+//! Their names contain [`PREFIX`].
 
 use crate::site::Site;
 use dgate_core::Exchange;
@@ -8,12 +9,15 @@ use http::{HeaderMap, HeaderValue, header};
 use std::borrow::Cow;
 
 const PREFIX: &str = "dgate_oidc_";
-/// Browsers accept a cookie with this prefix only from its own host, so a subdomain cannot plant a session.
+/// Browsers accept a cookie with this prefix only from its own host, so a subdomain cannot plant a
+/// session.
 const HOST_ONLY: &str = "__Host-";
-/// Browsers accept a cookie with this prefix only over HTTPS. Unlike [`HOST_ONLY`], it can have a domain.
+/// Browsers accept a cookie with this prefix only over HTTPS. Unlike [`HOST_ONLY`], it can have a
+/// domain.
 const SECURE: &str = "__Secure-";
 
-/// Maximum value length, which keeps a cookie with its name and attributes below 4096 bytes (RFC 6265 §6.1).
+/// Maximum value length, which keeps a cookie with its name and attributes below 4096 bytes (RFC
+/// 6265 §6.1).
 pub(crate) const MAX_VALUE: usize = 3900;
 
 /// The `Cookie` headers of a request, as the client has sent them.
@@ -73,7 +77,9 @@ impl CookieJar {
         Some(value)
     }
 
-    /// Reassembles values written by [`set_chunked`], ignoring chunks left over from a longer value. There can be several candidates, because another site can set a cookie with the same name.
+    /// Reassembles values written by [`set_chunked`], ignoring chunks left over from a longer
+    /// value. There can be several candidates, because another site can set a cookie with the same
+    /// name.
     pub(crate) fn get_chunked<'a>(
         &'a self,
         site: &'a Site,
@@ -104,7 +110,8 @@ const MAX_SAME_NAME: usize = 4;
 /// The number of parts is written as one digit.
 const MAX_CHUNKS: usize = 9;
 
-/// Maximum value length for [`set_chunked`]. Leaves room for other headers within the typical 64 KiB limit.
+/// Maximum value length for [`set_chunked`]. Leaves room for other headers within the typical 64
+/// KiB limit.
 pub(crate) const MAX_CHUNKED_VALUE: usize = MAX_CHUNKS * MAX_VALUE;
 
 fn chunk_name(name: &str, index: usize) -> String {
@@ -115,7 +122,8 @@ fn chunk_name(name: &str, index: usize) -> String {
     }
 }
 
-/// Returns `Set-Cookie` values that store `value` in chunks and delete unused chunks. The first chunk starts with the chunk count.
+/// Returns `Set-Cookie` values that store `value` in chunks and delete unused chunks. The first
+/// chunk starts with the chunk count.
 pub(crate) fn set_chunked(
     site: &Site,
     jar: &CookieJar,
@@ -141,7 +149,8 @@ pub(crate) fn set_chunked(
     headers
 }
 
-/// Builds a `Set-Cookie` value. `SameSite=Lax` lets the browser send the cookie when it returns from the provider.
+/// Builds a `Set-Cookie` value. `SameSite=Lax` lets the browser send the cookie when it returns
+/// from the provider.
 pub(crate) fn set(site: &Site, name: &str, value: &str, max_age: u64) -> Option<HeaderValue> {
     let prefix = browser_prefix(site);
     let domain = match &site.cookie_domain {
@@ -161,7 +170,8 @@ pub(crate) fn remove(site: &Site, name: &str) -> Option<HeaderValue> {
     set(site, name, "", 0)
 }
 
-/// Strips the plugin's cookies from the upstream request. Other plugin instances can still read them.
+/// Strips the plugin's cookies from the upstream request. Other plugin instances can still read
+/// them.
 pub(crate) fn hide(ctx: &Exchange, headers: &mut HeaderMap) {
     let is_own =
         |cookie: &Cookie<'_>| without_browser_prefix(cookie.name).starts_with(PREFIX.as_bytes());

@@ -1,4 +1,5 @@
-//! Dispatches requests to the login, callback and logout endpoints, which the plugin serves without a route.
+//! Dispatches requests to the login, callback and logout endpoints, which the plugin serves without
+//! a route.
 
 use crate::browser::BrowserRequest;
 use crate::client::{Client, Clients, Endpoint};

@@ -60,7 +60,8 @@ impl ProviderError {
         matches!(&*self.code, "server_error" | "temporarily_unavailable")
     }
 
-    /// Whether a callback error is caused by the gateway's request or client registration, which the user cannot fix.
+    /// Whether a callback error is caused by the gateway's request or client registration, which
+    /// the user cannot fix.
     pub(crate) fn is_configuration_error(&self) -> bool {
         matches!(
             &*self.code,

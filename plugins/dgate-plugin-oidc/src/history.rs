@@ -1,4 +1,5 @@
-//! Caches the results of token refreshes on this node, so that requests with an old session cookie do not reuse its refresh token.
+//! Caches the results of token refreshes on this node, so that requests with an old session cookie
+//! do not reuse its refresh token.
 
 use crate::session::SessionId;
 use dgate_core::expiring::{Entry, ExpiringCache};
@@ -10,7 +11,8 @@ use std::time::Duration;
 
 /// How long a refresh result is kept after the new cookie was sent to the browser.
 const DELIVERED_TTL: Duration = Duration::from_secs(60);
-/// How long an undelivered result is kept. The browser still has the old cookie, whose refresh token was consumed.
+/// How long an undelivered result is kept. The browser still has the old cookie, whose refresh
+/// token was consumed.
 const UNDELIVERED_TTL: Duration = Duration::from_secs(86_400);
 /// The size of the refresh cache, in bytes.
 const MAX_RECENT: u64 = 64 * 1024 * 1024;

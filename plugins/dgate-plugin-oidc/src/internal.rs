@@ -1,4 +1,5 @@
-//! Implements `internal_url`, for providers that the gateway reaches at a different URL than browsers do.
+//! Implements `internal_url`, for providers that the gateway reaches at a different URL than
+//! browsers do.
 
 use crate::config::OidcConfig;
 use http::{HeaderMap, HeaderValue, header};
@@ -7,7 +8,8 @@ use http::{HeaderMap, HeaderValue, header};
 pub(crate) struct InternalAddress {
     /// Equivalent URL prefixes, longest first.
     prefixes: [UrlPair; 2],
-    /// Headers with the public host and scheme, from which many providers derive the issuer in their tokens.
+    /// Headers with the public host and scheme, from which many providers derive the issuer in
+    /// their tokens.
     headers: HeaderMap,
 }
 
@@ -85,7 +87,8 @@ fn origin(url: &str) -> &str {
     }
 }
 
-/// Replaces the prefix `old` with `new`. Returns `None` unless the prefix ends at a segment boundary.
+/// Replaces the prefix `old` with `new`. Returns `None` unless the prefix ends at a segment
+/// boundary.
 fn replace_prefix(url: &str, old: &str, new: &str) -> Option<String> {
     let rest = url.strip_prefix(old)?;
     if !rest.is_empty() && !rest.starts_with(['/', '?']) {

@@ -4,7 +4,8 @@
 //!
 //! - `config`, `claims`, `user`, `admission`, `assurance`: settings and access control
 //! - `site`, `cookies`, `seal`, `session`, `browser`: browser-side state
-//! - `provider`, `internal`, `verifier`, `requests`, `tokens`, `failure`: the provider and its tokens
+//! - `provider`, `internal`, `verifier`, `requests`, `tokens`, `failure`: the provider and its
+//!   tokens
 //! - `client`, `refresh`, `history`: the sessions of one registered OIDC client
 //! - `refresher`, `logouts`: state shared across a cluster
 //! - `endpoints`, `login`, `logout`, `back_channel`, `pages`: the plugin's HTTP endpoints
@@ -72,7 +73,8 @@ pub struct Oidc {
     access: Access,
 }
 
-/// Marks a browser request, so that a 403 is rendered as a page with this logout link. Also applies to later plugins such as `acl`.
+/// Marks a browser request, so that a 403 is rendered as a page with this logout link. Also applies
+/// to later plugins such as `acl`.
 #[derive(Clone)]
 struct ForbiddenPage(Link);
 
@@ -177,7 +179,8 @@ impl Oidc {
         }
     }
 
-    /// Returns the request's session, refreshing it if necessary and queuing the new cookie for the response.
+    /// Returns the request's session, refreshing it if necessary and queuing the new cookie for the
+    /// response.
     async fn current_session(
         &self,
         ctx: &Exchange,

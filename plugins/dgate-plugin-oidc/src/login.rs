@@ -1,4 +1,6 @@
-//! The authorization code flow: redirects the browser to the identity provider and handles the callback. Each login attempt has its own cookie, which binds the callback to the browser that started it.
+//! The authorization code flow: redirects the browser to the identity provider and handles the
+//! callback. Each login attempt has its own cookie, which binds the callback to the browser that
+//! started it.
 
 use crate::CHALLENGE;
 use crate::browser::BrowserRequest;
@@ -35,7 +37,8 @@ const UNKNOWN_ATTEMPT: &str =
 const MISSING_ISSUER: &str = "the response lacks the parameter `iss`, which the provider announces. At Keycloak, the \
     operator has to turn off \"Exclude Issuer From Authentication Response\"";
 
-/// The contents of the `state` parameter, serialized as an array because providers limit its length.
+/// The contents of the `state` parameter, serialized as an array because providers limit its
+/// length.
 struct StateParameter {
     /// The name of the attempt's cookie.
     attempt_name: String,
@@ -82,12 +85,14 @@ struct Attempt {
     /// A path, or a URL if the callback may be on another host.
     target: String,
     ends_at: u64,
-    /// Whether the callback failed. The code may have been consumed, so a reload starts a new login.
+    /// Whether the callback failed. The code may have been consumed, so a reload starts a new
+    /// login.
     #[serde(default)]
     has_failed: bool,
 }
 
-/// Serves `/login`, starting a login unless the browser has a session. The `next` parameter is the redirect target.
+/// Serves `/login`, starting a login unless the browser has a session. The `next` parameter is the
+/// redirect target.
 pub(crate) async fn serve_login(
     client: &Client,
     browser: &BrowserRequest<'_>,
@@ -233,7 +238,8 @@ pub(crate) async fn callback(
         .get(site, name)
         .and_then(|sealed| client.seal.open::<Attempt>(name, site.scope(), sealed));
     let Some(mut attempt) = attempt.filter(|attempt| now() < attempt.ends_at) else {
-        // Redirecting without a session would start another login, which loops forever if cookies are disabled.
+        // Redirecting without a session would start another login, which loops forever if cookies
+        // are disabled.
         let url = site.target_url(&state.target);
         return match client.session(site, jar) {
             Some(_) => redirect(&url, []),
@@ -272,13 +278,15 @@ pub(crate) async fn callback(
     ))
 }
 
-/// Whether logins in other tabs may have evicted this attempt's cookie. If so, the browser accepts cookies and can safely retry. The retry becomes the newest attempt, so it cannot loop.
+/// Whether logins in other tabs may have evicted this attempt's cookie. If so, the browser accepts
+/// cookies and can safely retry. The retry becomes the newest attempt, so it cannot loop.
 fn has_newer_attempt(site: &Site, jar: &CookieJar, name: &str) -> bool {
     let mut names = jar.plugin_cookies(site).map(|(other, _)| other);
     names.any(|other| other.starts_with(ATTEMPT_PREFIX) && other > name)
 }
 
-/// Returns `Set-Cookie` values that delete sessions from earlier configurations. Small amounts are left alone, because they may belong to a gateway on another port of this host.
+/// Returns `Set-Cookie` values that delete sessions from earlier configurations. Small amounts are
+/// left alone, because they may belong to a gateway on another port of this host.
 fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &CookieJar) -> Vec<HeaderValue> {
     let is_unknown = |name: &str| {
         let client_name = name.split('_').next().unwrap_or(name);
@@ -306,7 +314,8 @@ async fn finish(
     query: &HashMap<String, String>,
     attempt: &Attempt,
 ) -> Result<Arc<Session>, Failure> {
-    // Prevents mix-up attacks (RFC 9207): another provider's code must not be sent to this provider.
+    // Prevents mix-up attacks (RFC 9207): another provider's code must not be sent to this
+    // provider.
     let issuer = query.get("iss");
     if issuer.is_some_and(|issuer| issuer.trim_end_matches('/') != client.config.issuer) {
         return Err(Failure::Invalid("the response comes from another provider"));

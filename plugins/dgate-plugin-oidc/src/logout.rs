@@ -1,4 +1,5 @@
-//! Serves the `/logout` endpoint, which revokes the user's sessions, deletes their cookies and redirects to the provider.
+//! Serves the `/logout` endpoint, which revokes the user's sessions, deletes their cookies and
+//! redirects to the provider.
 
 use crate::browser::BrowserRequest;
 use crate::client::{Client, Clients};
@@ -28,7 +29,8 @@ pub(crate) async fn serve(
 ) -> Result<Response, Error> {
     let names: BTreeSet<_> = browser.jar.names().take(MAX_COOKIES).collect();
     let mut owners = clients.matching(|client| names.contains(&*client.name));
-    // The browser can only be redirected to one provider, so prefer the client that serves this path.
+    // The browser can only be redirected to one provider, so prefer the client that serves this
+    // path.
     owners.sort_by_key(|client| !Arc::ptr_eq(client, fallback));
     let mut sessions: Vec<(Arc<Session>, &Arc<Client>)> = Vec::new();
     for client in &owners {

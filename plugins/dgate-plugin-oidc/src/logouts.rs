@@ -1,4 +1,6 @@
-//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so every request is checked against this list. Each logout is stored as a plugin record until all affected sessions have expired.
+//! The cluster-wide session revocation list. A session cookie remains decryptable after logout, so
+//! every request is checked against this list. Each logout is stored as a plugin record until all
+//! affected sessions have expired.
 
 use crate::config::OidcConfig;
 use crate::seal::{RecordId, record_id};
@@ -18,7 +20,8 @@ const MAX_KNOWN: u64 = 150_000;
 /// The timeout for persisting a logout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Identifies a client by namespace, issuer and client ID, so that one namespace's provider cannot revoke another's sessions.
+/// Identifies a client by namespace, issuer and client ID, so that one namespace's provider cannot
+/// revoke another's sessions.
 #[derive(PartialEq)]
 pub(crate) struct Registration(Value);
 
@@ -31,7 +34,8 @@ enum Subject<'a> {
     ProviderSession(&'a Value),
     /// All of a user's sessions.
     Person(&'a Value),
-    /// A user's sessions whose ID token has no `sid`. Some providers only include it in logout tokens.
+    /// A user's sessions whose ID token has no `sid`. Some providers only include it in logout
+    /// tokens.
     PersonWithoutSid(&'a Value),
 }
 
@@ -171,7 +175,8 @@ impl Logouts {
         false
     }
 
-    /// Returns a new session's start time, which follows all known logouts even if another node's clock is ahead.
+    /// Returns a new session's start time, which follows all known logouts even if another node's
+    /// clock is ahead.
     pub(crate) fn start_time(&self, subjects: &Subjects) -> u64 {
         let after_logouts = self.latest(subjects).map_or(0, |at| at.saturating_add(1));
         now().max(after_logouts)
@@ -185,7 +190,8 @@ impl Logouts {
         logouts.map(|logout| logout.at).max()
     }
 
-    /// Revokes a subject's sessions, which last at most `ttl`. On error, the revocation only applies on this node.
+    /// Revokes a subject's sessions, which last at most `ttl`. On error, the revocation only
+    /// applies on this node.
     pub(crate) async fn add(
         &self,
         subject: RecordId,

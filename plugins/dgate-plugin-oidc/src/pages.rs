@@ -5,7 +5,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
-/// Whether the request is a GET navigation. Other requests cannot follow a login redirect, and a form would lose its data.
+/// Whether the request is a GET navigation. Other requests cannot follow a login redirect, and a
+/// form would lose its data.
 pub(crate) fn is_navigation(req: &Request) -> bool {
     let headers = req.headers();
     let navigates = match headers.get("sec-fetch-mode") {
@@ -40,7 +41,8 @@ pub(crate) struct Link {
     pub(crate) url: String,
 }
 
-/// Attaches an HTML page to an error. It remains an error for logging, error handlers and `error-pages`.
+/// Attaches an HTML page to an error. It remains an error for logging, error handlers and
+/// `error-pages`.
 pub(crate) fn as_page(error: Error, ctx: &Exchange, link: &Link) -> Error {
     let mut letters = error.public_detail().chars();
     let first: String = letters

@@ -1,4 +1,5 @@
-//! The HTTP client for the identity provider. Fetches and caches the discovery document (OpenID Connect Discovery 1.0), and reports outages.
+//! The HTTP client for the identity provider. Fetches and caches the discovery document (OpenID
+//! Connect Discovery 1.0), and reports outages.
 
 use crate::config::{DISCOVERY_PATH, OidcConfig, is_secure};
 use crate::failure::Failure;
@@ -147,7 +148,8 @@ impl Provider {
             .unwrap_or_default()
     }
 
-    /// Returns the discovery document. A stale document is used while the provider is unavailable or another request is fetching it.
+    /// Returns the discovery document. A stale document is used while the provider is unavailable
+    /// or another request is fetching it.
     pub(crate) async fn discovered(
         &self,
         config: &OidcConfig,
@@ -247,7 +249,8 @@ impl Provider {
         }
     }
 
-    /// Rewrites each endpoint to its public or internal URL. Returns the first insecure URL, if any.
+    /// Rewrites each endpoint to its public or internal URL. Returns the first insecure URL, if
+    /// any.
     fn resolve_endpoints(&self, document: &mut Document) -> Option<String> {
         for url in document.browser_endpoints() {
             if let Some(internal) = &self.internal {

@@ -1,4 +1,5 @@
-//! Refreshes session tokens. Refresh tokens are often single-use, so concurrent requests share one refresh and the node caches the result.
+//! Refreshes session tokens. Refresh tokens are often single-use, so concurrent requests share one
+//! refresh and the node caches the result.
 
 use crate::client::Client;
 use crate::failure::Failure;
@@ -14,9 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long requests wait, in milliseconds from the start of a refresh, before proceeding with the old tokens.
+/// How long requests wait, in milliseconds from the start of a refresh, before proceeding with the
+/// old tokens.
 const MAX_WAIT_MS: u64 = 5_000;
-/// Maximum length of the refresh chain that one request follows. Short-lived tokens are refreshed several times a minute.
+/// Maximum length of the refresh chain that one request follows. Short-lived tokens are refreshed
+/// several times a minute.
 const MAX_STEPS: usize = 64;
 
 /// The state of a session after any due refresh.
@@ -63,7 +66,8 @@ pub(crate) async fn refresh_if_due(
                 break;
             }
         };
-        // Reopen the cookie, because the refresh may have run on a client that uses different claims.
+        // Reopen the cookie, because the refresh may have run on a client that uses different
+        // claims.
         let Some(new) = client.open(cookie.as_bytes(), &session.scope) else {
             return SessionStatus::Ended;
         };
@@ -79,7 +83,8 @@ pub(crate) async fn refresh_if_due(
     }
 }
 
-/// Starts a refresh in its own task, so that cancelling the request cannot lose the result after the token was consumed. Every step has a timeout.
+/// Starts a refresh in its own task, so that cancelling the request cannot lose the result after
+/// the token was consumed. Every step has a timeout.
 fn begin(client: Arc<Client>, session: Arc<Session>) -> SharedRefresh {
     let weight = session.weight;
     let task = tokio::spawn(async move {
@@ -153,7 +158,8 @@ impl PendingRenewals {
         renewals.push(renewal);
     }
 
-    /// Takes the request's pending cookies. Skips sessions that were refreshed again or logged out, which a slow response must not restore.
+    /// Takes the request's pending cookies. Skips sessions that were refreshed again or logged out,
+    /// which a slow response must not restore.
     pub(crate) fn deliver(ctx: &Exchange) -> Option<Vec<HeaderValue>> {
         let Self(renewals) = ctx.vars().remove()?;
         let mut cookies = Vec::new();

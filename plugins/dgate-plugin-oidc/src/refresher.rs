@@ -1,4 +1,6 @@
-//! Ensures that only one node in a cluster refreshes a session. A node claims the refresh by atomically creating a record, and then stores the outcome there for the other nodes. A standalone gateway stores nothing.
+//! Ensures that only one node in a cluster refreshes a session. A node claims the refresh by
+//! atomically creating a record, and then stores the outcome there for the other nodes. A
+//! standalone gateway stores nothing.
 
 use crate::history::RefreshOutcome;
 use crate::seal::{CookieCipher, RecordId, record_id};
@@ -14,7 +16,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const COLLECTION: &str = "oidc.refreshes";
-/// The encryption context for a stored cookie, which prevents anyone who reads the storage from using the value as a session cookie.
+/// The encryption context for a stored cookie, which prevents anyone who reads the storage from
+/// using the value as a session cookie.
 const SEALED_COOKIE: &str = "refresh";
 
 /// If the refreshing node fails, another node takes over after this time.
@@ -176,7 +179,8 @@ impl Refresher {
         serde_json::from_value(stored.ok()??.data).ok()
     }
 
-    /// Returns whether this node should refresh. Without a quorum it proceeds anyway, because the upstream needs valid tokens.
+    /// Returns whether this node should refresh. Without a quorum it proceeds anyway, because the
+    /// upstream needs valid tokens.
     async fn claim(&self, id: &str) -> bool {
         let created = self.records.create(id, Progress::Running, CLAIM_TTL);
         let error = match timeout(CLAIM_TIMEOUT, created).await {

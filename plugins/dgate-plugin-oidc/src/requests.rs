@@ -24,7 +24,9 @@ pub(crate) struct Tokens {
     pub(crate) expires_in: Value,
 }
 
-/// Calls the token endpoint. A provider may advertise both client authentication methods but accept only one per client, so a rejected request is retried with the other method, which is then remembered.
+/// Calls the token endpoint. A provider may advertise both client authentication methods but accept
+/// only one per client, so a rejected request is retried with the other method, which is then
+/// remembered.
 pub(crate) async fn tokens(
     client: &Client,
     provider: &ProviderMetadata,
@@ -152,7 +154,9 @@ async fn post(
     ))
 }
 
-/// Fetches the userinfo claims that the ID token lacks, often the email address and groups. Returns `None` if there are no usable claims, for example because the access token is meant for another API.
+/// Fetches the userinfo claims that the ID token lacks, often the email address and groups. Returns
+/// `None` if there are no usable claims, for example because the access token is meant for another
+/// API.
 pub(crate) async fn userinfo(
     client: &Client,
     provider: &ProviderMetadata,
@@ -190,7 +194,8 @@ pub(crate) async fn userinfo(
     }
 }
 
-/// Parses JSON or JWT claims (OpenID Connect Core 1.0 §5.3.2). Both come directly from the provider, so they are equally trusted.
+/// Parses JSON or JWT claims (OpenID Connect Core 1.0 §5.3.2). Both come directly from the
+/// provider, so they are equally trusted.
 fn parse_userinfo(body: &[u8]) -> Option<Claims> {
     if let Ok(claims) = serde_json::from_slice(body) {
         return Some(claims);

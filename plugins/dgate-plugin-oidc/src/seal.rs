@@ -1,4 +1,5 @@
-//! Encrypts values stored in the browser. Values are serialized as JSON, compressed, encrypted with AES-256-GCM-SIV and encoded as URL-safe Base64.
+//! Encrypts values stored in the browser. Values are serialized as JSON, compressed, encrypted with
+//! AES-256-GCM-SIV and encoded as URL-safe Base64.
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};

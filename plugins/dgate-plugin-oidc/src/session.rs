@@ -58,7 +58,8 @@ impl SessionData {
     }
 }
 
-/// A JWT: its header, its claims as JSON, and its signature. JSON compresses much better than its Base64.
+/// A JWT: its header, its claims as JSON, and its signature. JSON compresses much better than its
+/// Base64.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Jwt(String, String, String);
 
@@ -82,7 +83,8 @@ impl Jwt {
     }
 }
 
-/// Identifies a cookie: the Base64 of its nonce and of its authentication tag. It is as secret as the cookie.
+/// Identifies a cookie: the Base64 of its nonce and of its authentication tag. It is as secret as
+/// the cookie.
 pub(crate) type SessionId = [u8; 36];
 
 pub(crate) fn session_id(cookie: &[u8]) -> Option<SessionId> {
@@ -114,7 +116,8 @@ fn bearer_header(token: &str) -> Option<HeaderValue> {
 }
 
 impl Session {
-    /// Returns `None` if the user name or token is not a valid header value, or if `content` lacks data that the configuration requires.
+    /// Returns `None` if the user name or token is not a valid header value, or if `content` lacks
+    /// data that the configuration requires.
     pub(crate) fn new(
         cookie: String,
         scope: &str,

@@ -49,7 +49,8 @@ impl Site {
         })
     }
 
-    /// Scopes cookies to `domain`. A host outside the domain keeps host-only cookies, because browsers would reject the `Domain` attribute.
+    /// Scopes cookies to `domain`. A host outside the domain keeps host-only cookies, because
+    /// browsers would reject the `Domain` attribute.
     pub(crate) fn with_cookie_domain(mut self, domain: Option<&Arc<str>>) -> Self {
         self.cookie_domain = domain
             .filter(|domain| is_in_domain(self.host(), domain))
@@ -92,7 +93,8 @@ impl Site {
         self.url(target)
     }
 
-    /// Prevents open redirects. The target must be a path, or a URL on a host that receives the session cookie.
+    /// Prevents open redirects. The target must be a path, or a URL on a host that receives the
+    /// session cookie.
     pub(crate) fn is_safe_redirect(&self, target: &str) -> bool {
         if target.contains(char::is_control) {
             return false;

@@ -1,4 +1,5 @@
-//! Exchanges an authorization code or refresh token for tokens, and builds the session data from them.
+//! Exchanges an authorization code or refresh token for tokens, and builds the session data from
+//! them.
 
 use crate::claims::{AccessGroups, additional_claims, carried_over, supersede};
 use crate::client::Client;
@@ -11,11 +12,13 @@ use crate::time::now;
 use dgate_core::jwt::Claims;
 use serde_json::Value;
 
-/// Maximum time before expiry at which tokens are refreshed, in milliseconds. They must still be valid when they reach the upstream.
+/// Maximum time before expiry at which tokens are refreshed, in milliseconds. They must still be
+/// valid when they reach the upstream.
 const REFRESH_MARGIN_MS: u64 = 30_000;
 /// The refresh interval if the provider specifies no lifetime.
 const DEFAULT_LIFETIME_MS: u64 = 300_000;
-/// Minimum session lifetime. A session that expired during the post-login redirect would cause a login loop.
+/// Minimum session lifetime. A session that expired during the post-login redirect would cause a
+/// login loop.
 const MIN_SESSION_MS: u64 = 5_000;
 
 /// An authorization code and the values needed to redeem it.
@@ -51,7 +54,8 @@ pub(crate) async fn redeem(client: &Client, grant: &Grant<'_>) -> Result<Session
         .assurance
         .check_login(&claims, elapsed)
         .map_err(Failure::Invalid)?;
-    // Fail the login if userinfo is unavailable, because missing claims would cause 403 for the whole session.
+    // Fail the login if userinfo is unavailable, because missing claims would cause 403 for the
+    // whole session.
     let more_claims = userinfo(client, &provider, &tokens, &claims).await?;
     let login = random().map_err(|error| Failure::Unavailable(error.to_string()))?;
     let mut content = SessionData {
@@ -121,7 +125,8 @@ pub(crate) async fn refresh(
     Ok(with_tokens(client, content, tokens, new_claims.as_ref()))
 }
 
-/// Stores the tokens and updates the session's refresh and expiry times. `claims` is set if there is a new ID token.
+/// Stores the tokens and updates the session's refresh and expiry times. `claims` is set if there
+/// is a new ID token.
 fn with_tokens(
     client: &Client,
     mut content: SessionData,
@@ -170,7 +175,8 @@ fn with_tokens(
     content
 }
 
-/// Extracts groups from a JWT access token. The signature is not checked because the token came directly from the provider.
+/// Extracts groups from a JWT access token. The signature is not checked because the token came
+/// directly from the provider.
 fn access_groups(client: &Client, token: &str, content: &SessionData) -> Option<AccessGroups> {
     let claims = Jwt::parse(token)?.claims();
     let names = client

@@ -17,7 +17,8 @@ pub(crate) struct User {
 pub(crate) enum Email {
     /// A verified address, in lowercase.
     Verified(String),
-    /// A verified address on an account that the domain's owner does not manage. An employee can register a personal Google account with a work address and keep it after leaving.
+    /// A verified address on an account that the domain's owner does not manage. An employee can
+    /// register a personal Google account with a work address and keep it after leaving.
     Private(String),
     Unverified,
     /// The claims contain no verification status.
@@ -25,7 +26,8 @@ pub(crate) enum Email {
 }
 
 impl User {
-    /// Returns `None` if the user name is not a valid header value. `lacks_userinfo` means that the claims may be incomplete.
+    /// Returns `None` if the user name is not a valid header value. `lacks_userinfo` means that the
+    /// claims may be incomplete.
     pub(crate) fn from_claims(
         mut claims: Claims,
         config: &OidcConfig,
@@ -33,7 +35,8 @@ impl User {
     ) -> Option<Self> {
         let has_unknown_groups = omits_claim(&claims, &config.groups_claim);
         put_groups(&mut claims, &config.groups_claim);
-        // Most such users have no groups, so mark the groups as omitted, which only fails deny rules.
+        // Most such users have no groups, so mark the groups as omitted, which only fails deny
+        // rules.
         if lacks_userinfo && !claims.contains_key("groups") {
             claims.insert("_claim_names".to_owned(), json!({"groups": "userinfo"}));
         }
@@ -58,7 +61,8 @@ impl Email {
     }
 }
 
-/// Whether a custom address belongs to a personal Google account. Only Google Workspace accounts have the `hd` claim.
+/// Whether a custom address belongs to a personal Google account. Only Google Workspace accounts
+/// have the `hd` claim.
 fn is_private_at_google(address: &str, claims: &Claims) -> bool {
     let is_gmail = address.ends_with("@gmail.com") || address.ends_with("@googlemail.com");
     !is_gmail && !claims.contains_key("hd")

@@ -1,4 +1,5 @@
-//! Verifies a provider's ID tokens, bearer tokens and logout tokens. The same keys sign all three types, so each check also guards against token type confusion.
+//! Verifies a provider's ID tokens, bearer tokens and logout tokens. The same keys sign all three
+//! types, so each check also guards against token type confusion.
 
 use crate::config::OidcConfig;
 use crate::failure::Failure;
@@ -19,7 +20,8 @@ const KEYS_TTL: Duration = Duration::from_secs(3600);
 const LEEWAY: units::Duration = units::Duration::from_secs(60);
 /// How many seconds `iat` may be in the future.
 const MAX_ISSUED_AHEAD: f64 = 300.0;
-/// Maximum age in seconds of a logout token without `exp`, which Keycloak omitted before version 24.
+/// Maximum age in seconds of a logout token without `exp`, which Keycloak omitted before
+/// version 24.
 const MAX_LOGOUT_AGE: f64 = 600.0;
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
@@ -38,9 +40,11 @@ pub(crate) struct KeySource<'a> {
 
 pub(crate) struct Verifier {
     client_id: String,
-    /// Verifies tokens received directly from the provider. An unknown key always triggers a key set fetch.
+    /// Verifies tokens received directly from the provider. An unknown key always triggers a key
+    /// set fetch.
     id_tokens: Issuer,
-    /// Verifies untrusted tokens, so key set fetches are rate-limited. Does not check `aud` or require `exp`.
+    /// Verifies untrusted tokens, so key set fetches are rate-limited. Does not check `aud` or
+    /// require `exp`.
     untrusted_tokens: Issuer,
     by_secret: Option<Issuer>,
     client_rules: Rules,
@@ -92,7 +96,8 @@ impl Verifier {
         })
     }
 
-    /// Verifies an ID token (OpenID Connect Core 1.0 §3.1.3.7). The caller checks login-specific claims such as `nonce`.
+    /// Verifies an ID token (OpenID Connect Core 1.0 §3.1.3.7). The caller checks login-specific
+    /// claims such as `nonce`.
     pub(crate) async fn id_token(&self, token: &str) -> Result<Claims, Failure> {
         let claims = self.verify(&self.id_tokens, token).await?;
         let has_other_audiences = claims

@@ -1,4 +1,5 @@
-//! Compiles an OpenAPI document into operations, and finds a request's operation by path and method.
+//! Compiles an OpenAPI document into operations, and finds a request's operation by path and
+//! method.
 
 use crate::body::BodyRules;
 use crate::document::{Document, entries, items};

@@ -170,7 +170,8 @@ impl BodyRules {
         ))
     }
 
-    /// Validates a body. Media types that differ only in parameters, such as `version`, are treated as alternatives.
+    /// Validates a body. Media types that differ only in parameters, such as `version`, are treated
+    /// as alternatives.
     pub(crate) fn check(&self, schemas: &Schemas, index: usize, body: &Bytes) -> Result<(), Error> {
         let first = &self.contents[index];
         let result = first.check(schemas, body);

@@ -1,4 +1,5 @@
-//! Navigates a parsed OpenAPI document during compilation. Resolves `$ref` and collects warnings about parts that cannot be validated.
+//! Navigates a parsed OpenAPI document during compilation. Resolves `$ref` and collects warnings
+//! about parts that cannot be validated.
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;

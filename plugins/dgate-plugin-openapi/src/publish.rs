@@ -54,7 +54,8 @@ impl Publication {
     }
 }
 
-/// The objects that can lead to a `servers` list. Elsewhere, `servers` may be an ordinary property name.
+/// The objects that can lead to a `servers` list. Elsewhere, `servers` may be an ordinary property
+/// name.
 #[derive(Clone, Copy)]
 enum Level {
     Root,

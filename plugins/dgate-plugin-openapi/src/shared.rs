@@ -1,4 +1,5 @@
-//! Resources shared by all `openapi` instances on a node: compiled documents, and the concurrency limit for validating large bodies.
+//! Resources shared by all `openapi` instances on a node: compiled documents, and the concurrency
+//! limit for validating large bodies.
 
 use crate::api::Api;
 use dgate_core::{Error, ErrorKind};

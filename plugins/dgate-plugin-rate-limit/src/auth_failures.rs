@@ -1,6 +1,10 @@
-//! Limits authentication failures per IP address, for rate limits that the gateway reorders to run after authentication.
+//! Limits authentication failures per IP address, for rate limits that the gateway reorders to run
+//! after authentication.
 //!
-//! Once an IP address exhausts the limit, even valid credentials are rejected, because a different response would confirm a guess. The limit is checked again after authentication, during which many parallel guesses may have failed. Reserving a token up front would instead reject concurrent valid requests.
+//! Once an IP address exhausts the limit, even valid credentials are rejected, because a different
+//! response would confirm a guess. The limit is checked again after authentication, during which
+//! many parallel guesses may have failed. Reserving a token up front would instead reject
+//! concurrent valid requests.
 
 use crate::Limiter;
 use crate::counter::Counter;
@@ -18,7 +22,8 @@ use tower_layer::layer_fn;
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// Returns the layers to place around authentication, or `None` for a limit that is never reordered.
+/// Returns the layers to place around authentication, or `None` for a limit that is never
+/// reordered.
 pub(crate) fn watch(limiter: &Arc<Limiter>) -> Option<LoginWatch> {
     let failures = Arc::new(FailureLimit {
         counter: limiter.auth_failures.clone()?,
@@ -63,7 +68,8 @@ struct Admission {
     outer: Option<Arc<Admission>>,
 }
 
-/// An authentication attempt in progress. It counts as failed if the client disconnects, because the delay alone can reveal a wrong guess.
+/// An authentication attempt in progress. It counts as failed if the client disconnects, because
+/// the delay alone can reveal a wrong guess.
 struct Attempt {
     failures: Arc<FailureLimit>,
     ctx: Exchange,
@@ -84,7 +90,8 @@ impl Attempt {
         }
         let ending = Ending::from_result(&self.ctx, &result);
         let result = result.map_err(Error::classify);
-        // Outages do not count as failures. A service's own 500 response does, because some services return it for wrong credentials.
+        // Outages do not count as failures. A service's own 500 response does, because some
+        // services return it for wrong credentials.
         let error_status = match &result {
             Ok(_) => ending.error.map(ErrorKind::status),
             Err(error) => Some(error.status()),

@@ -1,4 +1,5 @@
-//! Configuration for the `rate-limit` plugin. [`Fields`] is the deserialized form, which accepts fractional and larger limits than the public fields of [`RateLimitConfig`] can hold.
+//! Configuration for the `rate-limit` plugin. [`Fields`] is the deserialized form, which accepts
+//! fractional and larger limits than the public fields of [`RateLimitConfig`] can hold.
 
 use dgate_core::quota::Period;
 use dgate_core::units::Duration;
@@ -60,50 +61,55 @@ pub struct RateLimitConfig {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename = "RateLimitConfig")]
 struct Fields {
-    /// The allowance per key in each window or period, in the unit selected by `count`. At most 1000000 requests per
-    /// second.
+    /// The allowance per key in each window or period, in the unit selected by `count`. At most
+    /// 1000000 requests per second.
     #[schemars(with = "f64", range(min = MIN_AMOUNT, max = MAX_AMOUNT))]
     limit: Amount,
     /// Time window of `limit`. The allowance refills continuously, not all at once. Default 1m.
     #[schemars(with = "Duration", default = "minute")]
     window: Option<Duration>,
-    /// Makes the limit a quota that resets at the start of each `minute`, `hour`, `day` or `month`, in UTC. Excludes `window` and `burst`.
+    /// Makes the limit a quota that resets at the start of each `minute`, `hour`, `day` or `month`,
+    /// in UTC. Excludes `window` and `burst`.
     period: Option<Period>,
-    /// With `false`, requests above the limit pass, and the access log and a metric report them. Default true.
+    /// With `false`, requests above the limit pass, and the access log and a metric report them.
+    /// Default true.
     #[serde(default = "enabled")]
     enforce: bool,
     /// Maximum burst size: how much of the allowance can be used at one time. By default, `limit`.
     #[schemars(with = "Option<f64>", range(min = MIN_AMOUNT, max = MAX_AMOUNT))]
     burst: Option<Amount>,
-    /// The key to limit by: `client_ip` (the /64 network for IPv6), `consumer`, `header:NAME`, `route` or `global` (one
-    /// limit for all requests). Requests without the consumer or header are limited by IP address. Default `client_ip`.
+    /// The key to limit by: `client_ip` (the /64 network for IPv6), `consumer`, `header:NAME`,
+    /// `route` or `global` (one limit for all requests). Requests without the consumer or header
+    /// are limited by IP address. Default `client_ip`.
     #[serde(default)]
     by: Key,
-    /// With `node`, each gateway has its own counter. With `cluster`, all gateways in a cluster, or with the same
-    /// `counters` server, share one counter. By default, `cluster` if `period` is set, and otherwise `node`.
+    /// With `node`, each gateway has its own counter. With `cluster`, all gateways in a cluster, or
+    /// with the same `counters` server, share one counter. By default, `cluster` if `period` is
+    /// set, and otherwise `node`.
     scope: Option<Scope>,
     /// Status code for throttled requests. Default 429.
     #[serde(default = "too_many")]
     #[schemars(range(min = 400, max = 599))]
     status: u16,
-    /// Also sends `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`, for clients that use earlier drafts.
-    /// Default false.
+    /// Also sends `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`, for clients that
+    /// use earlier drafts. Default false.
     #[serde(default)]
     legacy_headers: bool,
-    /// What to count: `requests`, or the `tokens` or `cost` reported by the `token-usage` plugin. Default `requests`.
+    /// What to count: `requests`, or the `tokens` or `cost` reported by the `token-usage` plugin.
+    /// Default `requests`.
     #[serde(default)]
     count: Count,
     /// A numeric field in the consumer's `metadata` that overrides `limit`, for per-consumer tiers.
     #[serde(default)]
     #[schemars(length(min = 1))]
     limit_from: Option<String>,
-    /// Name of a shared counter. Plugin entries in a namespace share the counter if their zone and other settings are
-    /// the same.
+    /// Name of a shared counter. Plugin entries in a namespace share the counter if their zone and
+    /// other settings are the same.
     #[serde(default)]
     #[schemars(length(min = 1, max = 512))]
     zone: Option<String>,
-    /// Number of requests in `burst` that this entry reserves for other entries in its `zone`. Each entry can have a
-    /// different value.
+    /// Number of requests in `burst` that this entry reserves for other entries in its `zone`. Each
+    /// entry can have a different value.
     #[serde(default)]
     reserve: u32,
 }
@@ -292,7 +298,8 @@ impl RateLimitConfig {
         !self.is_fixed_window() || self.by == Key::Consumer && self.has_long_window()
     }
 
-    /// A suffix for the counter name, so that an unenforced limit never consumes an enforced limit's tokens.
+    /// A suffix for the counter name, so that an unenforced limit never consumes an enforced
+    /// limit's tokens.
     pub(crate) fn unenforced_suffix(&self) -> &'static str {
         if self.enforce { "" } else { " trial" }
     }
@@ -312,7 +319,8 @@ impl RateLimitConfig {
         }
     }
 
-    /// Checks constraints that the schema cannot express. Returns the status code for rejected requests.
+    /// Checks constraints that the schema cannot express. Returns the status code for rejected
+    /// requests.
     pub(crate) fn validate(&self) -> Result<StatusCode, FieldError> {
         if self.window.is_zero() {
             let detail = "the window must be longer than 0s";

@@ -1,4 +1,5 @@
-//! Counts the requests of one rate limit: in the cluster if the limit is shared, and otherwise on this node.
+//! Counts the requests of one rate limit: in the cluster if the limit is shared, and otherwise on
+//! this node.
 
 use crate::gcra::{Buckets, Rate, Verdict};
 use crate::lease::{Decision, Leases};
@@ -18,7 +19,8 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// Creates a counter. A rollout candidate inherits the counts of `live`, which must use the same keys.
+    /// Creates a counter. A rollout candidate inherits the counts of `live`, which must use the
+    /// same keys.
     pub(crate) fn new(
         config: &RateLimitConfig,
         rate: Rate,
@@ -122,7 +124,8 @@ impl Counter {
         }
     }
 
-    /// Counts locally and then in the cluster, so that [`Self::exhausted`] sees the request while the cluster call is pending.
+    /// Counts locally and then in the cluster, so that [`Self::exhausted`] sees the request while
+    /// the cluster call is pending.
     pub(crate) async fn count_everywhere(&self, ctx: &Exchange, headers: &HeaderMap) -> Verdict {
         let local = self.count_locally(ctx, headers);
         if !local.allowed() || self.in_cluster().is_none() {
@@ -131,7 +134,8 @@ impl Counter {
         self.verdict(ctx, headers).await
     }
 
-    /// Returns the rejecting verdict if this node knows that the limit is exhausted. Does not count the request.
+    /// Returns the rejecting verdict if this node knows that the limit is exhausted. Does not count
+    /// the request.
     pub(crate) fn exhausted(&self, ctx: &Exchange, headers: &HeaderMap) -> Option<Verdict> {
         let local = self.buckets.peek(self.keys.of(ctx, headers));
         if !local.allowed() {

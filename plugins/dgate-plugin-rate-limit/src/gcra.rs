@@ -1,8 +1,8 @@
 //! The generic cell rate algorithm (GCRA, ITU-T I.371), with one number per key.
 //!
-//! The number is the time at which the key's bucket will be full again. Each request moves it ahead by one interval,
-//! and is rejected if it would be further ahead than a burst allows. There is no background task, and at most 114,688
-//! keys are stored.
+//! The number is the time at which the key's bucket will be full again. Each request moves it ahead
+//! by one interval, and is rejected if it would be further ahead than a burst allows. There is no
+//! background task, and at most 114,688 keys are stored.
 
 use dgate_core::key::Bits;
 use parking_lot::{Mutex, MutexGuard};
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 /// Number of shards, so that requests with different keys rarely need the same lock.
 pub(crate) const SHARDS: usize = 64;
 
-/// Maximum number of keys per shard: the capacity of a hash map with 2048 buckets. All shards together need at most 4.5
-/// MiB.
+/// Maximum number of keys per shard: the capacity of a hash map with 2048 buckets. All shards
+/// together need at most 4.5 MiB.
 pub(crate) const KEYS_PER_SHARD: usize = 1792;
 
 type Shard = HashMap<u128, u64, BuildHasherDefault<Bits>>;
@@ -71,14 +71,17 @@ impl Rate {
         self.capacity / self.interval
     }
 
-    /// Returns the reset time to report. If no requests remain, this is the time until the next one is allowed, as in `Retry-After`. Otherwise, it is the time until the whole burst is available.
+    /// Returns the reset time to report. If no requests remain, this is the time until the next one
+    /// is allowed, as in `Retry-After`. Otherwise, it is the time until the whole burst is
+    /// available.
     pub(crate) fn reset(self, verdict: Verdict) -> Duration {
         match verdict.wait {
             Some(wait) => wait,
             None if verdict.remaining > 0 => verdict.full,
             None => {
                 let rest_of_burst = Duration::from_nanos(self.capacity - self.interval);
-                // Clamp because a cluster's verdict is an estimate, and a rollout's verdict may use another rate.
+                // Clamp because a cluster's verdict is an estimate, and a rollout's verdict may use
+                // another rate.
                 let next = verdict.full.saturating_sub(rest_of_burst);
                 next.clamp(Duration::from_nanos(1), Duration::from_nanos(self.interval))
             }
@@ -103,13 +106,15 @@ impl Rate {
         }
     }
 
-    /// Rescales `used` nanoseconds from the `other` rate to this one, preserving the request count up to a whole burst.
+    /// Rescales `used` nanoseconds from the `other` rate to this one, preserving the request count
+    /// up to a whole burst.
     pub(crate) fn converted(self, used: u64, other: Self) -> u64 {
         let used = u128::from(used) * u128::from(self.interval) / u128::from(other.interval);
         used.min(u128::from(self.capacity)) as u64
     }
 
-    /// Evaluates a request at `now` for a bucket that is full at `full_at`. Returns the new `full_at` and the verdict.
+    /// Evaluates a request at `now` for a bucket that is full at `full_at`. Returns the new
+    /// `full_at` and the verdict.
     fn decide(self, full_at: u64, now: u64) -> (u64, Verdict) {
         let full_at = full_at.max(now);
         let next = full_at.saturating_add(self.interval);
@@ -147,7 +152,8 @@ enum Storage {
     Sharded(Shards),
 }
 
-/// The shards take 2.5 KiB and are allocated lazily, because most authentication failure counters are never used.
+/// The shards take 2.5 KiB and are allocated lazily, because most authentication failure counters
+/// are never used.
 #[derive(Debug, Default)]
 struct Shards(OnceLock<Box<[Mutex<Shard>]>>);
 
@@ -290,8 +296,8 @@ fn shard_index(key: u128) -> usize {
     (key >> 64) as usize % SHARDS
 }
 
-/// Removes keys with full buckets, which are equivalent to unknown keys. If there are too few, also removes the quarter
-/// that is closest to full, because this changes the limit least.
+/// Removes keys with full buckets, which are equivalent to unknown keys. If there are too few, also
+/// removes the quarter that is closest to full, because this changes the limit least.
 fn make_room(shard: &mut Shard, now: u64) {
     shard.retain(|_, full_at| *full_at > now);
     if shard.len() > KEYS_PER_SHARD / 4 * 3 {

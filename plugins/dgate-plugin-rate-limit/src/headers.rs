@@ -6,7 +6,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::Duration;
 
-/// The headers from draft-ietf-httpapi-ratelimit-headers. They are lists, so outer limits can append their own values.
+/// The headers from draft-ietf-httpapi-ratelimit-headers. They are lists, so outer limits can
+/// append their own values.
 #[derive(Debug)]
 pub(crate) struct RateLimitHeaders {
     name: String,
@@ -16,7 +17,8 @@ pub(crate) struct RateLimitHeaders {
     configured: (AdvertisedPolicy, HeaderValue),
 }
 
-/// The numbers in `RateLimit-Policy`. They vary with `limit_from`, and with the length of the month.
+/// The numbers in `RateLimit-Policy`. They vary with `limit_from`, and with the length of the
+/// month.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AdvertisedPolicy {
     pub(crate) limit: u64,
@@ -90,7 +92,8 @@ pub(crate) fn retry_headers(wait_seconds: u64, can_succeed: bool) -> HeaderMap {
     headers
 }
 
-/// Builds the name that distinguishes this policy from others in a response. For compatibility, an enforced window uses just its key, such as `consumer`.
+/// Builds the name that distinguishes this policy from others in a response. For compatibility, an
+/// enforced window uses just its key, such as `consumer`.
 fn policy_name(config: &RateLimitConfig) -> String {
     let mut words = vec![config.by.word()];
     if let Some(period) = config.period {
@@ -105,7 +108,8 @@ fn policy_name(config: &RateLimitConfig) -> String {
     words.join("-")
 }
 
-/// The value of `RateLimit-Policy`. A window that is not a whole number of seconds cannot be expressed there.
+/// The value of `RateLimit-Policy`. A window that is not a whole number of seconds cannot be
+/// expressed there.
 fn policy_header(name: &str, count: Count, policy: AdvertisedPolicy) -> HeaderValue {
     let mut digits = itoa::Buffer::new();
     let mut text = String::with_capacity(64);

@@ -1,6 +1,9 @@
-//! Implements `scope: cluster`. Each node leases batches of tokens from a cluster-wide bucket and spends them locally.
+//! Implements `scope: cluster`. Each node leases batches of tokens from a cluster-wide bucket and
+//! spends them locally.
 //!
-//! Tokens leave the bucket before they are spent, so the average rate never exceeds the limit. A single window can exceed it by the tokens that nodes held when it began: at most a tenth of the limit, and at most three seconds of refill.
+//! Tokens leave the bucket before they are spent, so the average rate never exceeds the limit. A
+//! single window can exceed it by the tokens that nodes held when it began: at most a tenth of the
+//! limit, and at most three seconds of refill.
 
 use crate::RateLimitConfig;
 use crate::gcra::{KEYS_PER_SHARD, Rate, SHARDS, Verdict};
@@ -14,13 +17,16 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Minimum wait before claiming from an empty bucket again, in nanoseconds, so that a flood causes few claims.
+/// Minimum wait before claiming from an empty bucket again, in nanoseconds, so that a flood causes
+/// few claims.
 const MIN_REFILL_WAIT: u64 = 20_000_000;
 
-/// Spare tokens are lost when a node stops, so nodes hold only what refills in this many nanoseconds.
+/// Spare tokens are lost when a node stops, so nodes hold only what refills in this many
+/// nanoseconds.
 const MAX_RESERVED_TIME: u64 = 3_000_000_000;
 
-/// A released token stays on its node for this time, so that a flood of rejected requests reuses it without claims.
+/// A released token stays on its node for this time, so that a flood of rejected requests reuses it
+/// without claims.
 const RETURN_DELAY: Duration = Duration::from_millis(100);
 
 /// If nodes can return tokens, an empty bucket is checked again after this many nanoseconds.
@@ -44,7 +50,8 @@ pub(crate) struct Leases {
     has_returns: bool,
 }
 
-/// The limit that was live when a rollout created this one. Each key inherits its count from that limit.
+/// The limit that was live when a rollout created this one. Each key inherits its count from that
+/// limit.
 #[derive(Debug)]
 struct PreviousVersion {
     name: String,
@@ -71,11 +78,13 @@ struct PreviousBucket {
     rate: Rate,
 }
 
-/// This node's tokens and view of the cluster bucket for one key. Times are in nanoseconds since [`Leases::started`].
+/// This node's tokens and view of the cluster bucket for one key. Times are in nanoseconds since
+/// [`Leases::started`].
 #[derive(Debug, Default)]
 struct Lease {
     tokens: u64,
-    /// Extra tokens to request in the next claim. Starts at zero and doubles, so that infrequent clients waste few tokens.
+    /// Extra tokens to request in the next claim. Starts at zero and doubles, so that infrequent
+    /// clients waste few tokens.
     spare: u64,
     /// The tokens in the bucket after the last claim.
     remaining: u64,
@@ -175,7 +184,8 @@ impl Leases {
         }
     }
 
-    /// Makes a request's token available to all nodes again. Only for a limit whose account prevents a later burst.
+    /// Makes a request's token available to all nodes again. Only for a limit whose account
+    /// prevents a later burst.
     pub(crate) fn release(self: &Arc<Self>, key: u128) {
         let mut shard = self.shard(key);
         let lease = shard.entry(key).or_default();
@@ -266,7 +276,8 @@ impl Leases {
         self.shard(key).remove(&key);
     }
 
-    /// Raises a key's count to match the previous version's bucket. Safe to run concurrently on several nodes.
+    /// Raises a key's count to match the previous version's bucket. Safe to run concurrently on
+    /// several nodes.
     async fn inherit_count(&self, source: &dyn Source, key: u128, previous: PreviousBucket) {
         // A claim for no tokens only reads the bucket.
         let mut claim = Claim::default();
@@ -304,7 +315,8 @@ impl Leases {
         claim
     }
 
-    /// Distributes granted tokens to the waiting requests. Returns false if later arrivals need another claim.
+    /// Distributes granted tokens to the waiting requests. Returns false if later arrivals need
+    /// another claim.
     fn distribute(&self, claim: Claim, claimed_at: u64, grant: Grant) -> bool {
         let now = self.now();
         let mut shard = self.shard(claim.bucket);

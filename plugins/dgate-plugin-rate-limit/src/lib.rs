@@ -71,7 +71,8 @@ enum Policy {
 #[derive(Debug)]
 struct Limiter {
     counter: Counter,
-    /// Authentication failures per IP address. Only set if the gateway may reorder the limit to run after authentication.
+    /// Authentication failures per IP address. Only set if the gateway may reorder the limit to run
+    /// after authentication.
     auth_failures: Option<Arc<Counter>>,
     other_versions: OtherVersions,
     status: StatusCode,

@@ -1,8 +1,13 @@
 //! Coordinates the live and candidate versions of a limit during a rollout.
 //!
-//! A request must pass its own version's limit and a joint limit with the higher rate and burst, so the two limits do not add up. Under overload, the joint limit admits requests in arrival order. Letting the versions overdraw each other would instead starve the lower limit.
+//! A request must pass its own version's limit and a joint limit with the higher rate and burst, so
+//! the two limits do not add up. Under overload, the joint limit admits requests in arrival order.
+//! Letting the versions overdraw each other would instead starve the lower limit.
 //!
-//! An admitted request also counts against the other version if it has capacity, so that counts are correct after the rollout. Requests are weighted by the ratio of the limits: if one version allows ten times as much, every tenth request counts. Otherwise, a candidate with a higher limit would starve the live version's clients.
+//! An admitted request also counts against the other version if it has capacity, so that counts are
+//! correct after the rollout. Requests are weighted by the ratio of the limits: if one version
+//! allows ten times as much, every tenth request counts. Otherwise, a candidate with a higher limit
+//! would starve the live version's clients.
 
 use crate::Limiter;
 use crate::counter::Counter;
@@ -21,7 +26,8 @@ const FULL_WEIGHT: u64 = 1 << 20;
 pub(crate) struct OtherVersions {
     /// False if `versions` is empty, so that a limit without a rollout takes no lock.
     has_versions: AtomicBool,
-    /// The newest entry that is still alive is the other version. A dry run adds a short-lived entry.
+    /// The newest entry that is still alive is the other version. A dry run adds a short-lived
+    /// entry.
     versions: RwLock<Vec<WeakVersion>>,
     /// The sum of the weights of all requests.
     weights: AtomicU64,
@@ -69,10 +75,12 @@ impl OtherVersions {
         newest
     }
 
-    /// Accumulates a request's weight. Returns whether the request should count against the other version.
+    /// Accumulates a request's weight. Returns whether the request should count against the other
+    /// version.
     fn add_weight(&self, weight: u64) -> bool {
         let before = self.weights.fetch_add(weight, Relaxed);
-        // Rounds the sum up, because each node of a cluster has its own, and must not leave requests uncounted.
+        // Rounds the sum up, because each node of a cluster has its own, and must not leave
+        // requests uncounted.
         before.wrapping_sub(1) % FULL_WEIGHT + weight >= FULL_WEIGHT
     }
 }
@@ -108,7 +116,8 @@ impl OtherVersion {
     }
 }
 
-/// How much a request counts against the other version. Less than [`FULL_WEIGHT`] if that version's rate and burst are both lower.
+/// How much a request counts against the other version. Less than [`FULL_WEIGHT`] if that version's
+/// rate and burst are both lower.
 fn weight(own: Rate, other: Rate) -> u64 {
     let by_rate = own.interval as f64 / other.interval as f64;
     let by_burst = other.burst() as f64 / own.burst() as f64;
@@ -151,8 +160,8 @@ mod tests {
         }
     }
 
-    /// The requests per second that the live version and the candidate admit, if each gets half of `offered`. `limits`
-    /// are their rates and bursts.
+    /// The requests per second that the live version and the candidate admit, if each gets half of
+    /// `offered`. `limits` are their rates and bursts.
     async fn admitted(limits: [(u32, u32); 2], scope: Scope, offered: u32) -> [u32; 2] {
         let mut setup = Setup::default();
         setup.quota.connect(Leader {

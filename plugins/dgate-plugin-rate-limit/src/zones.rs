@@ -1,4 +1,6 @@
-//! Implements `zone`, which lets plugin entries in a namespace share one [`Limiter`] if their settings match. The old configuration stays alive while a new one is compiled, so counts survive any change that keeps an entry in the zone.
+//! Implements `zone`, which lets plugin entries in a namespace share one [`Limiter`] if their
+//! settings match. The old configuration stays alive while a new one is compiled, so counts survive
+//! any change that keeps an entry in the zone.
 
 use crate::{Limiter, RateLimitConfig, Scope};
 use dgate_core::handover::Handover;
@@ -8,7 +10,8 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-/// This node's zone limiters, keyed by namespace and zone identifier. Only configuration changes take the lock.
+/// This node's zone limiters, keyed by namespace and zone identifier. Only configuration changes
+/// take the lock.
 #[derive(Debug, Default)]
 pub(crate) struct Zones(Mutex<HashMap<(String, String), Weak<Limiter>>>);
 
@@ -24,7 +27,8 @@ pub(crate) fn limiter(
         .map_err(|error| FieldError::new("/zone", error.to_string()))?;
     let mut setup = setup.clone();
     setup.place = place(zone, config);
-    // Do not link the rollout's versions, because other routes may keep using the live limiter afterwards.
+    // Do not link the rollout's versions, because other routes may keep using the live limiter
+    // afterwards.
     setup.handover = Handover::default();
     let key = (setup.namespace.clone(), setup.place.clone());
     let mut limiters = zones.0.lock();
@@ -39,7 +43,8 @@ pub(crate) fn limiter(
     Ok(limiter)
 }
 
-/// Identifies a zone and its settings. The result is part of cluster bucket names, so it must not change between releases.
+/// Identifies a zone and its settings. The result is part of cluster bucket names, so it must not
+/// change between releases.
 pub(crate) fn place(zone: &str, config: &RateLimitConfig) -> String {
     let RateLimitConfig {
         by,

@@ -32,8 +32,8 @@ pub struct RedirectConfig {
     /// The redirect target: a URL, or a path on the same host.
     #[schemars(length(min = 1))]
     pub location: String,
-    /// Response status. `301` and `308` are permanent, the others temporary. `307` and `308` keep the method. Default
-    /// 302.
+    /// Response status. `301` and `308` are permanent, the others temporary. `307` and `308` keep
+    /// the method. Default 302.
     #[serde(default = "default_status")]
     #[schemars(extend("enum" = [301, 302, 303, 307, 308]))]
     pub status: u16,
@@ -74,7 +74,8 @@ impl Plugin for Redirect {
 
     fn new(config: RedirectConfig, setup: &Setup) -> Result<Self, BoxError> {
         let text = &config.location;
-        // URIs consist of visible ASCII characters. Other characters must be percent-encoded in the configuration.
+        // URIs consist of visible ASCII characters. Other characters must be percent-encoded in the
+        // configuration.
         let is_visible_ascii = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_visible_ascii {
             let detail =
@@ -131,7 +132,8 @@ impl Redirect {
     }
 }
 
-/// Whether a location looks like a URL without a scheme. Only common TLDs are recognized, because others may be file extensions, as in `index.pl`.
+/// Whether a location looks like a URL without a scheme. Only common TLDs are recognized, because
+/// others may be file extensions, as in `index.pl`.
 fn starts_with_host(location: &str) -> bool {
     let start = location
         .split(['/', '?', '#', '{', ':'])

@@ -19,7 +19,8 @@ async fn main() -> Result<(), BoxError> {
         .service(Pipeline::handler(async |ctx: Exchange| {
             format!("exchange {}\n", ctx.id())
         }));
-    // The trace layer is outermost. It creates the id and turns errors into responses, as axum requires.
+    // The trace layer is outermost. It creates the id and turns errors into responses, as axum
+    // requires.
     let app = axum::Router::new().fallback_service(tower_layer::Layer::layer(&trace(), stack));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
     println!("try: curl -i http://127.0.0.1:8080/");

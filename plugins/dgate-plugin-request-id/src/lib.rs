@@ -1,7 +1,7 @@
 //! `request-id`: sends the request id in a header of your choice.
 //!
-//! The gateway always adds an `X-Request-Id`. This plugin also sends the id under another name to the upstream and back
-//! to the client, and can ignore ids from clients.
+//! The gateway always adds an `X-Request-Id`. This plugin also sends the id under another name to
+//! the upstream and back to the client, and can ignore ids from clients.
 //!
 //! ```yaml
 //! plugins:
@@ -24,7 +24,8 @@ use serde::Deserialize;
 pub struct RequestIdConfig {
     /// Name of the header. Default `X-Request-Id`.
     pub header_name: String,
-    /// Keeps an ID that the client sent in this header. When disabled, the client's ID is replaced. Default true.
+    /// Keeps an ID that the client sent in this header. When disabled, the client's ID is replaced.
+    /// Default true.
     pub trust_incoming: bool,
     /// Sends the header to the client too. Default true.
     pub echo: bool,

@@ -9,8 +9,8 @@ use http::HeaderValue;
 use serde_json::json;
 use tower::ServiceExt;
 
-/// Sends a request with these headers through the plugin. The response header `seen` contains the value of `name` that
-/// the upstream got. The other response headers come from the plugin.
+/// Sends a request with these headers through the plugin. The response header `seen` contains the
+/// value of `name` that the upstream got. The other response headers come from the plugin.
 async fn send(config: serde_json::Value, name: &'static str, headers: &[(&str, &str)]) -> Response {
     let config: RequestIdConfig = serde_json::from_value(config).unwrap();
     let plugin = RequestId::new(config, &Setup::default()).unwrap();

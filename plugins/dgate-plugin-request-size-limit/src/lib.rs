@@ -31,7 +31,8 @@ use serde::Deserialize;
 pub struct RequestSizeLimitConfig {
     /// Maximum request body size. Larger requests get 413 `body_too_large`.
     pub max_body_bytes: Size,
-    /// Rejects a body without `Content-Length` with 411 `length_required`, before it is read. Default false.
+    /// Rejects a body without `Content-Length` with 411 `length_required`, before it is read.
+    /// Default false.
     #[serde(default)]
     pub require_content_length: bool,
 }

@@ -33,8 +33,8 @@ use tower_layer::Layer;
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestTimeoutConfig {
-    /// Maximum time to wait for the response headers, including later plugins, modules, queues and retries. Does not
-    /// apply to the response body.
+    /// Maximum time to wait for the response headers, including later plugins, modules, queues and
+    /// retries. Does not apply to the response body.
     pub timeout: Duration,
 }
 

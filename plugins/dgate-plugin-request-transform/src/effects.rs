@@ -1,4 +1,5 @@
-//! Declares which request fields the operations read and modify, so that the gateway can check their order relative to a route's authentication plugins.
+//! Declares which request fields the operations read and modify, so that the gateway can check
+//! their order relative to a route's authentication plugins.
 
 use crate::RequestTransformConfig;
 use crate::keep::ALWAYS_ALLOWED;
@@ -114,7 +115,8 @@ fn declare_part(
     }
 }
 
-/// Returns the source of the credential headers that the plugin writes, or `None` if it writes none.
+/// Returns the source of the credential headers that the plugin writes, or `None` if it writes
+/// none.
 pub(crate) fn credential_source(config: &RequestTransformConfig) -> Option<CredentialSource> {
     if config
         .rename
@@ -182,7 +184,8 @@ fn copies_client_value(field: &str, template: &str) -> bool {
 fn effect_of_placeholders(text: &str) -> Option<Effect> {
     let template = Template::parse(text, Escape::None).ok()?;
     template.placeholders().next()?;
-    // A value derived from the consumer cannot be an input to the plugin that authenticates the consumer.
+    // A value derived from the consumer cannot be an input to the plugin that authenticates the
+    // consumer.
     if template.reads_consumer() {
         return Some(Effect::Overwrites);
     }

@@ -1,4 +1,6 @@
-//! Applies header operations to aliases, which are names that differ only in their separators. CGI, WSGI, PHP and Rack treat `X_Email` as `X-Email`, so a client could otherwise spoof a header that the operator removed, replaced or set.
+//! Applies header operations to aliases, which are names that differ only in their separators. CGI,
+//! WSGI, PHP and Rack treat `X_Email` as `X-Email`, so a client could otherwise spoof a header that
+//! the operator removed, replaced or set.
 
 use crate::RequestTransformConfig;
 use dgate_core::authenticate::{drop_all, is_same_name};
@@ -10,7 +12,8 @@ use http::{HeaderMap, HeaderName};
 pub(crate) struct HeaderAliases {
     /// The names in `set`, whose aliases are all removed.
     set: Vec<String>,
-    /// The names in `remove`. The hyphenated alias is kept, because `remove: [Remote_User]` is meant to protect `Remote-User`.
+    /// The names in `remove`. The hyphenated alias is kept, because `remove: [Remote_User]` is
+    /// meant to protect `Remote-User`.
     removed: Vec<String>,
     /// The names in `replace`. All aliases except the hyphenated one also get the new value.
     replaced: Vec<String>,
@@ -35,7 +38,8 @@ impl HeaderAliases {
         explicit.extend(with_separators(config.rename.headers.values()));
         explicit.extend(with_separators(config.add.headers.keys()));
         explicit.extend(with_separators(config.append.headers.keys()));
-        // A default `Setup` suffices, because the plugin already validates these values and captures their placeholders.
+        // A default `Setup` suffices, because the plugin already validates these values and
+        // captures their placeholders.
         let replacements = HeaderOperations::default().with_set(
             &config.replace.headers,
             config.placeholders,

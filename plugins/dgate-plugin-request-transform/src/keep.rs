@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 #[schemars(inline)]
 #[doc(alias = "Allowlists")]
 pub struct Kept {
-    /// The headers to keep, in addition to headers that the connection requires or the gateway sets. By default, all
-    /// are kept.
+    /// The headers to keep, in addition to headers that the connection requires or the gateway
+    /// sets. By default, all are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Vec<String>>,
     /// The query parameters to keep. By default, all are kept.

@@ -78,13 +78,14 @@ pub struct RequestTransformConfig {
     pub append: Values,
     /// Replaces the method. `GET` also removes the body.
     pub method: Option<NewMethod>,
-    /// A URL-encoded query string, such as `v=2&id={request.query.id}`, that replaces the original before the other
-    /// operations.
+    /// A URL-encoded query string, such as `v=2&id={request.query.id}`, that replaces the original
+    /// before the other operations.
     pub query_string: Option<String>,
-    /// Sends `Upgrade: websocket` even if the client did not request an upgrade. If the upstream accepts that upgrade,
-    /// the client gets 502.
+    /// Sends `Upgrade: websocket` even if the client did not request an upgrade. If the upstream
+    /// accepts that upgrade, the client gets 502.
     pub offer_websocket: bool,
-    /// Maximum size of a JSON body to transform. Larger requests get 413 `body_too_large`. Default 1MiB.
+    /// Maximum size of a JSON body to transform. Larger requests get 413 `body_too_large`. Default
+    /// 1MiB.
     pub max_body: Size,
     /// Replaces placeholders such as `{client.ip}` in the values of headers and query parameters.
     pub placeholders: bool,
@@ -233,7 +234,8 @@ impl Plugin for RequestTransform {
                 .map_or(Some(BODY_TIMEOUT), |route| route.body_timeout);
             body = patient(body_limit::buffered(ctx, body)?, limit);
         }
-        // Transform the body first, because header operations may change the headers that describe it.
+        // Transform the body first, because header operations may change the headers that describe
+        // it.
         let body = self.body.apply(&mut head.headers, body).await?.into_body();
         if let Some(filter) = &self.filter {
             filter.apply(&mut head.headers);
@@ -269,7 +271,8 @@ impl RequestTransform {
             "" => uri.path().to_owned(),
             query => format!("{}?{query}", uri.path()),
         };
-        // The original target is valid, and additions are encoded, so only the length can be invalid.
+        // The original target is valid, and additions are encoded, so only the length can be
+        // invalid.
         let too_long = |cause: BoxError| Error::new(ErrorKind::UriTooLong).with_cause(cause);
         let target: PathAndQuery = target
             .try_into()

@@ -19,7 +19,8 @@ const BODY_HEADERS: [&str; 9] = [
     "transfer-encoding",
 ];
 
-// `HEAD` and `CONNECT` are excluded because their responses are framed differently than the client expects.
+// `HEAD` and `CONNECT` are excluded because their responses are framed differently than the client
+// expects.
 /// The HTTP method to send to the upstream.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,7 +51,8 @@ impl NewMethod {
     }
 
     pub(crate) fn apply(self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
-        // Rollouts shadow GET requests because they are safe. Changing the method would duplicate side effects.
+        // Rollouts shadow GET requests because they are safe. Changing the method would duplicate
+        // side effects.
         if self != Self::Get && ctx.is_shadow() {
             ctx.discard_shadow();
             return Err(Error::new(ErrorKind::MethodNotAllowed));
@@ -66,7 +68,8 @@ impl NewMethod {
     }
 }
 
-/// Removes the body, because caches ignore a `GET` body and some servers parse it as the next request.
+/// Removes the body, because caches ignore a `GET` body and some servers parse it as the next
+/// request.
 fn remove_body(req: &mut Request) {
     *req.body_mut() = Body::empty();
     for name in BODY_HEADERS {

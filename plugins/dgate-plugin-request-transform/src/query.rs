@@ -1,4 +1,5 @@
-//! Applies the configured operations to a request's query string, leaving other parameters unchanged.
+//! Applies the configured operations to a request's query string, leaving other parameters
+//! unchanged.
 
 use crate::RequestTransformConfig;
 use crate::query_aliases::QueryAliases;

@@ -1,4 +1,5 @@
-//! Detects query parameters that PHP treats as aliases of a parameter in `set`, so that clients cannot override it. For example, PHP parses `is.admin` and `is_admin[]` as `is_admin`.
+//! Detects query parameters that PHP treats as aliases of a parameter in `set`, so that clients
+//! cannot override it. For example, PHP parses `is.admin` and `is_admin[]` as `is_admin`.
 
 use crate::RequestTransformConfig;
 use dgate_core::query::parameters;
@@ -35,7 +36,8 @@ impl QueryAliases {
         })
     }
 
-    /// Whether PHP would parse `name` as a parameter in `set` or one of its elements, unless `name` is explicitly configured.
+    /// Whether PHP would parse `name` as a parameter in `set` or one of its elements, unless `name`
+    /// is explicitly configured.
     pub(crate) fn contains(&self, name: &str) -> bool {
         let read = normalize_php_name(name);
         let is_inside = |outer: &String| {
@@ -49,7 +51,8 @@ impl QueryAliases {
     }
 }
 
-/// Normalizes a name as PHP does. Leading spaces are ignored and a null byte ends the name. Before the first index, such as `[0]`, spaces, dots and an unclosed `[` become `_`.
+/// Normalizes a name as PHP does. Leading spaces are ignored and a null byte ends the name. Before
+/// the first index, such as `[0]`, spaces, dots and an unclosed `[` become `_`.
 fn normalize_php_name(name: &str) -> String {
     let name = name.split_once('\0').map_or(name, |(start, _)| start);
     let name = name.trim_start_matches(' ');

@@ -1,4 +1,5 @@
-//! Implements `query_string`, which replaces the entire query while preserving the configured order and encoding.
+//! Implements `query_string`, which replaces the entire query while preserving the configured order
+//! and encoding.
 
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::transform::Text;
@@ -6,7 +7,8 @@ use dgate_core::{Error, Exchange, FieldError, Request, Setup};
 
 const POINTER: &str = "/query_string";
 
-/// The replacement query. Templates are prefixed with `?` so that placeholder values are query-encoded.
+/// The replacement query. Templates are prefixed with `?` so that placeholder values are
+/// query-encoded.
 pub(crate) struct QueryString(Text<String>);
 
 impl QueryString {

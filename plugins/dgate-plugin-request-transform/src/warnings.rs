@@ -1,4 +1,5 @@
-//! Warns about operations that have no effect, or that let a client-supplied value override a trusted one.
+//! Warns about operations that have no effect, or that let a client-supplied value override a
+//! trusted one.
 
 use crate::keep::ALWAYS_ALLOWED;
 use crate::{RequestTransformConfig, Values};
@@ -47,7 +48,8 @@ fn warn_about_ineffective_settings(config: &RequestTransformConfig, setup: &Setu
     }
 }
 
-/// Warns about secrets, credentials and identities in an operation that leaves the client's value in the request.
+/// Warns about secrets, credentials and identities in an operation that leaves the client's value
+/// in the request.
 fn warn_about_client_values(
     operation: &str,
     values: &Values,
@@ -99,7 +101,8 @@ fn is_credential(name: &str) -> bool {
     name == "authorization" || CREDENTIAL_SUFFIXES.iter().any(|end| name.ends_with(end))
 }
 
-/// Whether a value is the same for all requests. Other values, such as a token from a cookie, are the client's anyway.
+/// Whether a value is the same for all requests. Other values, such as a token from a cookie, are
+/// the client's anyway.
 fn is_constant(config: &RequestTransformConfig, text: &str) -> bool {
     !(config.placeholders
         && Template::parse(text, Escape::None)

@@ -69,28 +69,33 @@ pub struct ResponseTransformConfig {
     pub add: Values,
     /// Values to append, even if the field already exists.
     pub append: Values,
-    /// Maximum size of a JSON body to transform. Larger responses cause 502 `upstream_protocol`. Default 1MiB.
+    /// Maximum size of a JSON body to transform. Larger responses cause 502 `upstream_protocol`.
+    /// Default 1MiB.
     pub max_body: Size,
-    /// Also transforms the gateway's own error responses. On a namespace, this includes 404 and 405 responses when no
-    /// route matches.
+    /// Also transforms the gateway's own error responses. On a namespace, this includes 404 and 405
+    /// responses when no route matches.
     pub errors: bool,
-    /// Replaces placeholders such as `{client.ip}` in the values of headers, `replace_urls` and `replace_text`.
+    /// Replaces placeholders such as `{client.ip}` in the values of headers, `replace_urls` and
+    /// `replace_text`.
     pub placeholders: bool,
     /// Changes only responses with these statuses.
     pub statuses: Vec<Statuses>,
     /// Changes only responses with these media types. Each may contain one `*` wildcard.
     pub content_types: Vec<String>,
-    /// `true` changes only responses from the `files` plugin, and `false` changes only other responses.
+    /// `true` changes only responses from the `files` plugin, and `false` changes only other
+    /// responses.
     pub from_files: Option<bool>,
     /// Adds headers to 304 responses in the same way as to other responses.
     pub not_modified: bool,
-    /// Sets `Expires` to the time of the response plus this duration. A `max-age` directive takes precedence.
+    /// Sets `Expires` to the time of the response plus this duration. A `max-age` directive takes
+    /// precedence.
     pub expires: Option<Duration>,
     /// Adds this charset to a `Content-Type` that has none. Needs `content_types`.
     pub charset: Option<String>,
     /// Rewrites URLs in `Location` and `Refresh`, using the first matching entry.
     pub replace_urls: Vec<UrlReplacement>,
-    /// Replaces strings in the body as it streams, unless the body is compressed. Requires `content_types`.
+    /// Replaces strings in the body as it streams, unless the body is compressed. Requires
+    /// `content_types`.
     pub replace_text: Vec<TextReplacement>,
 }
 
@@ -369,7 +374,8 @@ impl Transforms {
         !self.text_rules.is_empty() || self.body.applies_to(&headers)
     }
 
-    /// Whether the full representation behind a response would be transformed. `is_likely` is the fallback for a 304 without a media type.
+    /// Whether the full representation behind a response would be transformed. `is_likely` is the
+    /// fallback for a 304 without a media type.
     fn changes_whole_body(&self, res: &Response, is_likely: bool) -> bool {
         if !self.selection.contains_with_status(res, StatusCode::OK) || is_encoded(res.headers()) {
             return false;
@@ -417,7 +423,8 @@ impl Transforms {
         if head.status == StatusCode::PARTIAL_CONTENT
             && range.is_some_and(|range| range.as_bytes().starts_with(b"bytes"))
         {
-            // An inner layer set the media type. The client would combine this range with transformed data and corrupt the file.
+            // An inner layer set the media type. The client would combine this range with
+            // transformed data and corrupt the file.
             return Err("`replace_text` cannot change a part of a body: remove `Range` with `request-transform`".into());
         }
         let searches = text::searches(&self.text_rules, ctx, &head.headers);
@@ -455,7 +462,8 @@ impl Transforms {
         }
     }
 
-    /// Transforms a 304. Its headers replace the client's cached headers, so a header is only added if its value in the full response is known.
+    /// Transforms a 304. Its headers replace the client's cached headers, so a header is only added
+    /// if its value in the full response is known.
     fn change_not_modified(&self, ctx: &Exchange, head: &mut http::response::Parts) {
         // The `files` plugin attaches the headers that it omitted from the response.
         if let Some(omitted) = head.extensions.get::<HeaderMap>() {

@@ -1,4 +1,5 @@
-//! A string in a `replace_urls` or `replace_text` rule, either a literal or a template with placeholders.
+//! A string in a `replace_urls` or `replace_text` rule, either a literal or a template with
+//! placeholders.
 
 use dgate_core::placeholder::{Escape, Template};
 use dgate_core::{Exchange, FieldError, Request, Setup};

@@ -1,4 +1,5 @@
-//! Implements `replace_text`, a streaming search and replace on response bodies. Only a partial match at the end of a frame is buffered.
+//! Implements `replace_text`, a streaming search and replace on response bodies. Only a partial
+//! match at the end of a frame is buffered.
 
 use crate::rule_text::RuleText;
 use bytes::{Buf, Bytes};
@@ -14,7 +15,8 @@ use std::task::{Context, Poll, ready};
 
 /// Maximum length of a search string.
 const MAX_FROM_BYTES: usize = 1024;
-/// Approximate maximum output frame size, which bounds memory when replacements are much longer than their matches.
+/// Approximate maximum output frame size, which bounds memory when replacements are much longer
+/// than their matches.
 const MAX_FRAME_BYTES: usize = 64 * 1024;
 
 /// A string substitution in a response body.
@@ -25,7 +27,8 @@ const MAX_FRAME_BYTES: usize = 64 * 1024;
 pub struct TextReplacement {
     /// The string to find (case-insensitive).
     pub from: String,
-    /// The replacement string. Placeholder values are escaped for HTML, or for a JSON or JavaScript string.
+    /// The replacement string. Placeholder values are escaped for HTML, or for a JSON or JavaScript
+    /// string.
     pub to: String,
     /// Replaces only the first match.
     #[serde(default)]

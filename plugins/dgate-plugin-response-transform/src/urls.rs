@@ -1,6 +1,7 @@
 //! Implements `replace_urls`, which rewrites the URLs in an upstream's redirects.
 //!
-//! With `{ from: "http://app/", to: /shop/ }`, `Location: http://app/cart` becomes `Location: /shop/cart`.
+//! With `{ from: "http://app/", to: /shop/ }`, `Location: http://app/cart` becomes
+//! `Location: /shop/cart`.
 
 use crate::rule_text::RuleText;
 use dgate_core::placeholder::Escape;
@@ -20,7 +21,8 @@ const MAX_REGEX_BYTES: usize = 1 << 20;
 pub struct UrlReplacement {
     /// A URL prefix, or `~` followed by a regular expression.
     pub from: String,
-    /// The replacement prefix. With a regular expression, it replaces the whole URL and can use `$1` to `$9`.
+    /// The replacement prefix. With a regular expression, it replaces the whole URL and can use
+    /// `$1` to `$9`.
     pub to: String,
 }
 
@@ -114,7 +116,8 @@ impl UrlRule {
             }
         }
         changed.extend(rest);
-        // Prevent an open redirect. Browsers treat `//a.example` as another host, but `/.//a.example` as a local path.
+        // Prevent an open redirect. Browsers treat `//a.example` as another host, but
+        // `/.//a.example` as a local path.
         let looks_like_host = matches!(changed[..], [b'/' | b'\\', b'/' | b'\\' | b'\t', ..]);
         if looks_like_host && !self.is_scheme_relative {
             return Some([&b"/."[..], &changed[..]].concat());

@@ -1,6 +1,8 @@
-//! Updates the validators (RFC 9110 §8.8) of transformed bodies, and evaluates conditional requests against them.
+//! Updates the validators (RFC 9110 §8.8) of transformed bodies, and evaluates conditional requests
+//! against them.
 //!
-//! The `ETag` gets a [suffix](tag_suffix) that hashes the rules and their placeholder values. `Last-Modified` cannot reflect these inputs, so it is removed.
+//! The `ETag` gets a [suffix](tag_suffix) that hashes the rules and their placeholder values.
+//! `Last-Modified` cannot reflect these inputs, so it is removed.
 
 use dgate_core::content::{about_another_body, list_items, tag_suffix};
 use dgate_core::{Body, Exchange, Request, Response};
@@ -22,7 +24,8 @@ pub(crate) fn renew(headers: &mut HeaderMap, hash: u64, is_empty: bool) {
 #[derive(Clone)]
 pub(crate) struct ClientTags {
     lines: Vec<HeaderValue>,
-    /// The plugin instance that evaluates the header. Only the outermost instance sees every ETag suffix.
+    /// The plugin instance that evaluates the header. Only the outermost instance sees every ETag
+    /// suffix.
     instance: usize,
 }
 
@@ -63,7 +66,9 @@ impl ClientTags {
     }
 }
 
-/// Guesses the response's media types from `Accept` and the path's extension. Returns an empty list if neither gives a hint. This is needed because a 304 usually has no media type, and may revalidate a copy cached before the plugin was added.
+/// Guesses the response's media types from `Accept` and the path's extension. Returns an empty list
+/// if neither gives a hint. This is needed because a 304 usually has no media type, and may
+/// revalidate a copy cached before the plugin was added.
 pub(crate) fn likely_types(req: &Request) -> Vec<HeaderValue> {
     let accepted = list_items(req.headers(), ACCEPT).filter(|item| !item.starts_with(b"*"));
     let mut types = Vec::from_iter(accepted.flat_map(HeaderValue::from_bytes));

@@ -1,4 +1,5 @@
-//! Reports whether each call's token count is exact, estimated or missing, through the access log, a metric and a one-time warning per route.
+//! Reports whether each call's token count is exact, estimated or missing, through the access log,
+//! a metric and a one-time warning per route.
 
 use crate::LOG_TARGET;
 use dgate_core::Exchange;

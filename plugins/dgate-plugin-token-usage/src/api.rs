@@ -11,7 +11,8 @@ pub(crate) enum Api {
     Completions,
     /// Any other API whose calls cost tokens.
     Billed,
-    /// An unbilled API. Usage is never estimated, even if the request contains a model and a prompt.
+    /// An unbilled API. Usage is never estimated, even if the request contains a model and a
+    /// prompt.
     Free,
     /// An unrecognized path, which must be classified from the bodies.
     Unknown,

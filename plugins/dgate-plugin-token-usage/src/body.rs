@@ -1,4 +1,5 @@
-//! Wraps the response body of a language model, and counts its tokens while it streams to the client.
+//! Wraps the response body of a language model, and counts its tokens while it streams to the
+//! client.
 
 use crate::meter::{Meter, USAGE_WAIT};
 use crate::reader::ResponseReader;
@@ -20,7 +21,8 @@ use tokio::time::timeout;
 /// Maximum decompressed size of a chunk. Larger chunks would block the worker for too long.
 const MAX_DECODED_CHUNK: usize = 16 << 20;
 
-/// Feeds the response body to `meter`. `hides_usage` removes the usage event, which the client did not request.
+/// Feeds the response body to `meter`. `hides_usage` removes the usage event, which the client did
+/// not request.
 pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bool) -> Response {
     let headers = response.headers_mut();
     let is_gzip = is_gzip(headers);
@@ -69,7 +71,8 @@ struct MeteredBody {
 }
 
 impl Drop for MeteredBody {
-    /// Keeps reading briefly, because many clients disconnect at `finish_reason`, just before the usage event. An earlier drop cancels the call.
+    /// Keeps reading briefly, because many clients disconnect at `finish_reason`, just before the
+    /// usage event. An earlier drop cancels the call.
     fn drop(&mut self) {
         if !self.may_drain || !self.meter.awaits_usage() {
             return;

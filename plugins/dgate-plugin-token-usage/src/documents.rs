@@ -1,4 +1,5 @@
-//! Incrementally splits a response into JSON objects. Supports a single object, newline-delimited JSON (Ollama, Cohere) and an array of objects (Gemini).
+//! Incrementally splits a response into JSON objects. Supports a single object, newline-delimited
+//! JSON (Ollama, Cohere) and an array of objects (Gemini).
 
 use crate::scan::{ScanResult, Scanner};
 
@@ -18,7 +19,8 @@ impl DocumentReader {
         }
     }
 
-    /// Calls `on_object` for each object that ends in `chunk`. Its second argument is true if the object is the whole response.
+    /// Calls `on_object` for each object that ends in `chunk`. Its second argument is true if the
+    /// object is the whole response.
     pub(crate) fn feed(&mut self, mut chunk: &[u8], mut on_object: impl FnMut(&ScanResult, bool)) {
         while let Some((&first, rest)) = chunk.split_first() {
             self.is_in_object |= first == b'{';

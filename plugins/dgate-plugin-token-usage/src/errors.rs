@@ -1,4 +1,5 @@
-//! Adds an `error` member to the gateway's problem documents, because LLM provider SDKs only display that member.
+//! Adds an `error` member to the gateway's problem documents, because LLM provider SDKs only
+//! display that member.
 
 use dgate_core::content::is_encoded;
 use dgate_core::reply::{OnResponseLayer, PROBLEM_JSON, is_early};

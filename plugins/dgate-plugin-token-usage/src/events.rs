@@ -1,4 +1,5 @@
-//! Incrementally parses [server-sent events], and can filter out the event that reports token usage.
+//! Incrementally parses [server-sent events], and can filter out the event that reports token
+//! usage.
 //!
 //! [server-sent events]: https://html.spec.whatwg.org/multipage/server-sent-events.html#event-stream-interpretation
 
@@ -7,7 +8,8 @@ use bytes::Bytes;
 
 const DATA: &[u8] = b"data:";
 
-/// Maximum bytes buffered for an incomplete event. The usage event is much smaller, so longer events are forwarded early.
+/// Maximum bytes buffered for an incomplete event. The usage event is much smaller, so longer
+/// events are forwarded early.
 const MAX_HELD_BYTES: usize = 16 << 10;
 
 /// The type of the current line, based on the bytes received so far.
@@ -61,7 +63,8 @@ impl EventReader {
         }
     }
 
-    /// Calls `on_event` for each event that ends in `chunk`. Returns the bytes to forward to the client.
+    /// Calls `on_event` for each event that ends in `chunk`. Returns the bytes to forward to the
+    /// client.
     pub(crate) fn feed(&mut self, chunk: Bytes, mut on_event: impl FnMut(&ScanResult)) -> Bytes {
         let mut output = Output::new(&chunk);
         let mut start = 0;
@@ -97,7 +100,8 @@ impl EventReader {
         &self.scanner.result
     }
 
-    /// Reads up to the end of an event, of a comment before an event, or of the input. Returns the number of bytes read.
+    /// Reads up to the end of an event, of a comment before an event, or of the input. Returns the
+    /// number of bytes read.
     fn read(&mut self, input: &[u8]) -> (usize, Boundary) {
         let mut size = 0;
         while let Some(&first) = input.get(size) {
@@ -209,7 +213,8 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Prepends bytes buffered from earlier chunks, which can only belong to this chunk's first event.
+    /// Prepends bytes buffered from earlier chunks, which can only belong to this chunk's first
+    /// event.
     fn prepend(&mut self, held: Vec<u8>) {
         if !held.is_empty() {
             self.start = held;

@@ -1,9 +1,11 @@
-//! Incrementally scans a multipart request, such as an image edit or transcription, for the model name and prompt size.
+//! Incrementally scans a multipart request, such as an image edit or transcription, for the model
+//! name and prompt size.
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 
-/// Only this much of a line is kept. It is enough for a boundary, the start of a header and the name of a model.
+/// Only this much of a line is kept. It is enough for a boundary, the start of a header and the
+/// name of a model.
 const MAX_LINE_BYTES: usize = 200;
 
 #[derive(Clone, Copy, Default, PartialEq)]

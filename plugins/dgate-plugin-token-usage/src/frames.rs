@@ -1,4 +1,5 @@
-//! Incrementally parses Amazon Bedrock's binary stream format, `application/vnd.amazon.eventstream`.
+//! Incrementally parses Amazon Bedrock's binary stream format,
+//! `application/vnd.amazon.eventstream`.
 //!
 //! ```text
 //! length of the frame (4) | length of the headers (4) | checksum (4) | headers | JSON | checksum (4)

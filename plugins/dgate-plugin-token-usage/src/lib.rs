@@ -62,11 +62,12 @@ const LOG_TARGET: &str = "dgate::plugin::token_usage";
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenUsageConfig {
-    /// Maps model names to prices. Names can contain `*` wildcards, and the longest matching pattern wins.
+    /// Maps model names to prices. Names can contain `*` wildcards, and the longest matching
+    /// pattern wins.
     #[serde(default)]
     pub prices: BTreeMap<String, Price>,
-    /// Adds `stream_options` to streaming chat requests so that the provider reports usage. Disable this if the
-    /// provider rejects the option.
+    /// Adds `stream_options` to streaming chat requests so that the provider reports usage. Disable
+    /// this if the provider rejects the option.
     #[serde(default = "default_ask_for_usage")]
     pub ask_for_usage: bool,
 }
@@ -171,7 +172,8 @@ impl TokenUsage {
     }
 }
 
-/// Whether the model may have worked on a call that has failed. Providers do not bill the errors that they send themselves.
+/// Whether the model may have worked on a call that has failed. Providers do not bill the errors
+/// that they send themselves.
 fn may_be_billed(failed: &Result<Response, BoxError>) -> bool {
     match failed {
         // A proxy in front of the model timed out. Cloudflare uses 524 for this.

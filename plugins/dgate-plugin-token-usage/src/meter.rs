@@ -24,7 +24,9 @@ type HeldRecord = Arc<dyn Send + Sync>;
 /// How long to wait for the usage event after a client disconnects with the complete output.
 pub(crate) const USAGE_WAIT: Duration = Duration::from_secs(2);
 
-/// A request extension with the state of outer plugin instances. A request can pass several meters: on its route, after a module, and on the service that the module selects. Only the innermost meter counts the call.
+/// A request extension with the state of outer plugin instances. A request can pass several meters:
+/// on its route, after a module, and on the service that the module selects. Only the innermost
+/// meter counts the call.
 #[derive(Clone, Default)]
 pub(crate) struct OuterInstance {
     /// Whether any outer instance added `include_usage` to the request.
@@ -145,7 +147,8 @@ impl Meter {
     pub(crate) fn feed(&self, chunk: Bytes) -> Bytes {
         let state = &mut *self.state.lock();
         let output = state.reader.feed(chunk, &mut state.tracker);
-        // Charge the budget first, because the client may send its next request as soon as it receives this chunk.
+        // Charge the budget first, because the client may send its next request as soon as it
+        // receives this chunk.
         if std::mem::take(&mut state.tracker.is_due) {
             self.report(state);
         }
@@ -169,7 +172,8 @@ impl Meter {
     fn is_counted_by_inner_meter(&self, state: &MeterState) -> bool {
         let inner = *self.inner_calls.lock();
         if inner.started == inner.failed {
-            // The module may have called another provider with `fetch`, or returned a canned response.
+            // The module may have called another provider with `fetch`, or returned a canned
+            // response.
             return inner.started > 0
                 && state.tracker.reported.model.is_none()
                 && !state.tracker.has_usage();
@@ -284,7 +288,8 @@ impl UsageMeter for Meter {
             _ => return self.report_now(),
         };
         self.state.lock().record = Some(record);
-        // The body is drained on drop, but a module may hold on to it, so also report after a timeout.
+        // The body is drained on drop, but a module may hold on to it, so also report after a
+        // timeout.
         let meter = Arc::downgrade(&self);
         runtime.spawn(async move {
             tokio::time::sleep(USAGE_WAIT).await;

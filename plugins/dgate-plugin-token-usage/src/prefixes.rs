@@ -1,6 +1,9 @@
-//! Estimates how much of a prompt hit the provider's prompt cache, for calls that end before usage is reported.
+//! Estimates how much of a prompt hit the provider's prompt cache, for calls that end before usage
+//! is reported.
 //!
-//! Providers cache prompt prefixes, and a conversation repeats its prefix in every call. The plugin therefore stores a prefix hash at each block boundary of recent prompts. Reusing the previous call's cache ratio would be simpler, but would let a client send new text at the cached price.
+//! Providers cache prompt prefixes, and a conversation repeats its prefix in every call. The plugin
+//! therefore stores a prefix hash at each block boundary of recent prompts. Reusing the previous
+//! call's cache ratio would be simpler, but would let a client send new text at the cached price.
 
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::sync::OnceLock;
@@ -29,7 +32,8 @@ pub(crate) struct Prefixes {
 }
 
 impl Prefixes {
-    /// Starts hashing a top-level member such as `messages` or `tools`. Members are hashed separately because their order is irrelevant.
+    /// Starts hashing a top-level member such as `messages` or `tools`. Members are hashed
+    /// separately because their order is irrelevant.
     pub(crate) fn start_member(&mut self) {
         self.hasher = DefaultHasher::new();
         self.bytes_in_block = 0;
@@ -69,7 +73,8 @@ impl Default for RecentPrefixes {
 }
 
 impl RecentPrefixes {
-    /// Records a prompt. Returns the fraction of it, from 0 to 1, that `recipient` received recently.
+    /// Records a prompt. Returns the fraction of it, from 0 to 1, that `recipient` received
+    /// recently.
     pub(crate) fn add(&self, recipient: impl Hash, prompt: &Prefixes) -> f64 {
         if prompt.hashes.len() < MIN_BLOCKS {
             return 0.0;

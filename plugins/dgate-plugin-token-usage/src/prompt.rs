@@ -1,4 +1,5 @@
-//! Measures a request body as it streams to the provider, so that input tokens can be estimated if the response reports no usage.
+//! Measures a request body as it streams to the provider, so that input tokens can be estimated if
+//! the response reports no usage.
 
 use crate::api::{Api, caches_only_on_request, model_in_path};
 use crate::form::FormScanner;
@@ -83,7 +84,8 @@ impl Prompt {
         may_have_prompt || self.model().is_some()
     }
 
-    /// Returns the requested model. Providers give a model in the path precedence over one in the body.
+    /// Returns the requested model. Providers give a model in the path precedence over one in the
+    /// body.
     pub(crate) fn model(&self) -> Option<String> {
         if self.model_in_path.is_some() {
             return self.model_in_path.clone();

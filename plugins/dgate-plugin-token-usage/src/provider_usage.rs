@@ -6,12 +6,14 @@ use http::HeaderMap;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The largest plausible token count. Higher values are ignored, because they would lock the consumer out.
+/// The largest plausible token count. Higher values are ignored, because they would lock the
+/// consumer out.
 const MAX_TOKENS: f64 = 1e8;
 
 /// Input counts that include cache reads and writes (OpenAI chat and Gemini).
 const WHOLE_INPUT: &[&str] = &["/prompt_tokens", "/promptTokenCount"];
-/// Input counts that exclude cached tokens, unless an [`INCLUDED_CACHED`] field is present (Anthropic, Bedrock and Cohere).
+/// Input counts that exclude cached tokens, unless an [`INCLUDED_CACHED`] field is present
+/// (Anthropic, Bedrock and Cohere).
 const INPUT: &[&str] = &[
     "/input_tokens",
     "/inputTokens",
@@ -82,7 +84,8 @@ impl Tokens {
         usage
     }
 
-    /// Overwrites the counts, because providers report cumulative totals. Returns whether any count was valid and nonzero.
+    /// Overwrites the counts, because providers report cumulative totals. Returns whether any count
+    /// was valid and nonzero.
     fn update(&mut self, usage: &Value) -> bool {
         let has_input = self.update_input(usage);
         let thoughts = number(usage, &["/thoughtsTokenCount"]).unwrap_or(0);
@@ -169,7 +172,8 @@ impl ReportedUsage {
         has_primary || has_steps
     }
 
-    /// Reads the usage headers of Bedrock's `invoke`, whose body format varies by model. Returns whether they contained usage.
+    /// Reads the usage headers of Bedrock's `invoke`, whose body format varies by model. Returns
+    /// whether they contained usage.
     pub(crate) fn add_headers(&mut self, headers: &HeaderMap) -> bool {
         let count = |name: &str| -> Option<u64> { headers.get(name)?.to_str().ok()?.parse().ok() };
         let input = count("x-amzn-bedrock-input-token-count").unwrap_or(0);
@@ -185,7 +189,8 @@ impl ReportedUsage {
             .update(&json!({"input_tokens": input, "output_tokens": output}))
     }
 
-    /// Reads `iterations`, because the top-level counts only cover the steps that produced the final output.
+    /// Reads `iterations`, because the top-level counts only cover the steps that produced the
+    /// final output.
     fn set_steps(&mut self, steps: &[Value]) -> bool {
         let mut primary_type = "message";
         if let Some(fallback) = steps

@@ -1,4 +1,5 @@
-//! Selects the parser for an LLM response's format, and feeds the parsed events to the usage tracker.
+//! Selects the parser for an LLM response's format, and feeds the parsed events to the usage
+//! tracker.
 
 use crate::documents::DocumentReader;
 use crate::events::EventReader;
@@ -17,13 +18,15 @@ pub(crate) enum ResponseReader {
     Documents(DocumentReader),
     Events(EventReader),
     Frames(FrameReader),
-    /// Plain text, such as a transcription. Some servers give JSON this type, so the first byte decides.
+    /// Plain text, such as a transcription. Some servers give JSON this type, so the first byte
+    /// decides.
     TextOrJson,
     Text,
 }
 
 impl ResponseReader {
-    /// Selects a parser by `Content-Type`. `hides_usage` removes the usage-only event from an event stream.
+    /// Selects a parser by `Content-Type`. `hides_usage` removes the usage-only event from an event
+    /// stream.
     pub(crate) fn from_headers(headers: &HeaderMap, hides_usage: bool) -> Self {
         let value = headers
             .get(CONTENT_TYPE)

@@ -1,4 +1,5 @@
-//! Adjusts an LLM request so that the response reports token usage in an encoding that the plugin can read.
+//! Adjusts an LLM request so that the response reports token usage in an encoding that the plugin
+//! can read.
 
 use bytes::Bytes;
 use dgate_core::body::patient;
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Restricts `Accept-Encoding` to gzip, or to `identity` if an event will be removed from the stream.
+/// Restricts `Accept-Encoding` to gzip, or to `identity` if an event will be removed from the
+/// stream.
 pub(crate) fn accept_readable_codings(headers: &mut HeaderMap, will_change_stream: bool) {
     if !headers.contains_key(ACCEPT_ENCODING) {
         return;
@@ -35,7 +37,8 @@ fn is_accepted_gzip(item: &[u8]) -> bool {
     name.trim() == "gzip" && weight.parse() != Ok(0.0)
 }
 
-/// Sets or removes `stream_options.include_usage` in a streaming request. Returns whether the body changed.
+/// Sets or removes `stream_options.include_usage` in a streaming request. Returns whether the body
+/// changed.
 ///
 /// A body above the buffering limit is forwarded unchanged, and its usage is estimated.
 pub(crate) async fn set_usage_option(
@@ -74,7 +77,8 @@ pub(crate) async fn set_usage_option(
     Ok(is_changed)
 }
 
-/// Rewrites the option. Other values are copied verbatim, because their key order and numeric precision can matter.
+/// Rewrites the option. Other values are copied verbatim, because their key order and numeric
+/// precision can matter.
 fn with_usage_option(json: &[u8], is_wanted: bool) -> Option<Vec<u8>> {
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
     if members.get("stream")?.get() != "true" {

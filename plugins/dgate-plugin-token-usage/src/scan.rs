@@ -1,6 +1,9 @@
-//! A streaming JSON scanner that extracts the token usage, model name and text size from LLM requests and responses.
+//! A streaming JSON scanner that extracts the token usage, model name and text size from LLM
+//! requests and responses.
 //!
-//! A full parser would buffer whole strings, and responses can embed images of many megabytes. This scanner buffers at most [`MAX_USAGE_BYTES`]. It does not validate syntax, so invalid JSON only produces wrong or empty results.
+//! A full parser would buffer whole strings, and responses can embed images of many megabytes. This
+//! scanner buffers at most [`MAX_USAGE_BYTES`]. It does not validate syntax, so invalid JSON only
+//! produces wrong or empty results.
 
 use crate::prefixes::Prefixes;
 
@@ -8,7 +11,8 @@ use crate::prefixes::Prefixes;
 const MAX_USAGE_BYTES: usize = 64 << 10;
 /// Only this much of a string is kept, so longer names of models are ignored.
 const MAX_NAME_BYTES: usize = 200;
-/// A longer string without spaces is assumed to be an encoded file, unless its key is known to hold text.
+/// A longer string without spaces is assumed to be an encoded file, unless its key is known to hold
+/// text.
 const MAX_WORD_BYTES: usize = 4096;
 
 /// The category of a JSON object key.
@@ -27,7 +31,8 @@ enum Key {
     Type,
     Choices,
     Error,
-    /// A wrapper object that holds the event's `usage` and `model`. Ollama puts its output text here.
+    /// A wrapper object that holds the event's `usage` and `model`. Ollama puts its output text
+    /// here.
     Envelope,
     /// The model's output.
     Text,
@@ -131,7 +136,8 @@ pub(crate) struct Scanner {
     /// The most recent key. `outer_key` is the most recent top-level key.
     key: Key,
     outer_key: Key,
-    /// The most recent string, if it is short. The next token determines whether it is a key or a value.
+    /// The most recent string, if it is short. The next token determines whether it is a key or a
+    /// value.
     string: Vec<u8>,
     string_size: usize,
     /// The number of `\uXXXX` escapes in that string.
@@ -293,7 +299,8 @@ impl Scanner {
         self.has_words = false;
     }
 
-    /// The approximate decoded size of the last string. A six-byte escape decodes to at most three bytes.
+    /// The approximate decoded size of the last string. A six-byte escape decodes to at most three
+    /// bytes.
     fn text_size(&self) -> u64 {
         self.string_size.saturating_sub(3 * self.unicode_escapes) as u64
     }

@@ -1,4 +1,5 @@
-//! Tracks a response's progress, and estimates any token counts that the provider has not [reported](crate::provider_usage).
+//! Tracks a response's progress, and estimates any token counts that the provider has not
+//! [reported](crate::provider_usage).
 
 use crate::provider_usage::{ReportedUsage, Tokens, TokensByModel};
 use crate::scan::ScanResult;
@@ -72,7 +73,8 @@ impl UsageTracker {
         }
     }
 
-    /// Assumes that the output is complete, because providers only start a JSON response once the model finishes. A streamed output event resets this.
+    /// Assumes that the output is complete, because providers only start a JSON response once the
+    /// model finishes. A streamed output event resets this.
     pub(crate) fn expect_document(&mut self) {
         self.is_output_finished = true;
     }
@@ -116,7 +118,8 @@ impl UsageTracker {
         }
     }
 
-    /// Records a partially received document. `open_text_bytes` is the size of its unterminated output string.
+    /// Records a partially received document. `open_text_bytes` is the size of its unterminated
+    /// output string.
     pub(crate) fn set_unfinished(&mut self, document: &ScanResult, open_text_bytes: u64) {
         self.unfinished_output_bytes = document.output_bytes + open_text_bytes;
         if self.reported.add(document) {
@@ -150,7 +153,8 @@ impl UsageTracker {
         self.has_final_usage() || self.reported.primary != Tokens::default()
     }
 
-    /// Whether the provider failed before producing output or final usage. Such a response is free, like an error status.
+    /// Whether the provider failed before producing output or final usage. Such a response is free,
+    /// like an error status.
     fn has_failed_before_output(&self) -> bool {
         self.has_error && self.output_bytes == 0 && !self.has_final_usage()
     }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrafficSplitConfig {
-    /// Rules to evaluate in order; the first match applies. Unmatched requests go to the route's service.
+    /// Rules to evaluate in order; the first match applies. Unmatched requests go to the route's
+    /// service.
     #[schemars(length(min = 1))]
     pub rules: Vec<Rule>,
     /// Keeps each client on one service. If unset, requests are assigned at random.
@@ -22,7 +23,8 @@ pub struct TrafficSplitConfig {
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// The conditions that a request must all meet. A rule without conditions matches every request.
+    /// The conditions that a request must all meet. A rule without conditions matches every
+    /// request.
     #[serde(default, rename = "match")]
     pub conditions: Conditions,
     /// The services that share the matching requests.
@@ -54,7 +56,8 @@ pub struct Backend {
     #[serde(default)]
     #[schemars(range(min = 400, max = 599))]
     pub status: Option<u16>,
-    /// The backend's weight, relative to the other backends. A backend with weight 0 receives no requests.
+    /// The backend's weight, relative to the other backends. A backend with weight 0 receives no
+    /// requests.
     #[serde(default = "default_weight")]
     pub weight: u32,
     /// Header changes for requests sent to this backend.
@@ -87,7 +90,7 @@ fn default_weight() -> u32 {
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Sticky {
-    /// The key that identifies a client: `client_ip`, `consumer`, `header:NAME` or `cookie:NAME`. Requests without the
-    /// key are assigned by IP address.
+    /// The key that identifies a client: `client_ip`, `consumer`, `header:NAME` or `cookie:NAME`.
+    /// Requests without the key are assigned by IP address.
     pub by: String,
 }

@@ -154,7 +154,8 @@ impl ParsedRule {
                 .all(|condition| query.contains(condition))
     }
 
-    /// Maps a hash to a backend. When weights change, only hashes near the range boundaries are reassigned.
+    /// Maps a hash to a backend. When weights change, only hashes near the range boundaries are
+    /// reassigned.
     fn backend_at(&self, hash: u64) -> Option<&Arc<CountedBackend>> {
         let weight = ((u128::from(hash) * u128::from(self.total)) >> 64) as u64;
         let (_, backend) = self.backends.iter().find(|(end, _)| weight < *end)?;
@@ -209,7 +210,8 @@ impl Plugin for TrafficSplit {
         Ok(Self { rules, sticky })
     }
 
-    /// Selects the backend before any handler runs, so that a cache sees the service regardless of plugin order.
+    /// Selects the backend before any handler runs, so that a cache sees the service regardless of
+    /// plugin order.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let rule = self
             .rules

@@ -1,4 +1,5 @@
-//! Sticky assignment. Each client is hashed to a stable value, which is mapped to a service by weight.
+//! Sticky assignment. Each client is hashed to a stable value, which is mapped to a service by
+//! weight.
 
 use dgate_core::plugin::Fact;
 use dgate_core::upstream::HashKey;

@@ -1,7 +1,8 @@
 //! Lists crates' public items from rustdoc JSON: `dgate-api-list JSON_FOLDER LIST_FOLDER CRATE…`.
 //! `just api` compares the lists with `tests/golden/api`.
 //!
-//! The other crates in `JSON_FOLDER` are internal. Their items are listed only where one of the named crates re-exports them.
+//! The other crates in `JSON_FOLDER` are internal. Their items are listed only where one of the
+//! named crates re-exports them.
 
 mod merge;
 
@@ -14,7 +15,8 @@ use std::process::ExitCode;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// The auto traits that applications rely on. Only their absence is listed, so losing one adds a line.
+/// The auto traits that applications rely on. Only their absence is listed, so losing one adds a
+/// line.
 const AUTO_TRAITS: [&str; 5] = ["Send", "Sync", "Unpin", "UnwindSafe", "RefUnwindSafe"];
 
 /// Auto traits and markers that stable Rust cannot name.
@@ -71,7 +73,8 @@ fn list(folder: &Path, name: &str, public_crates: &[String]) -> Result<String> {
         .collect())
 }
 
-/// Fails if a re-exported item is undocumented. The compiler does not check this: internal crates allow `missing_docs`, because most of their `pub` items are not public API.
+/// Fails if a re-exported item is undocumented. The compiler does not check this: internal crates
+/// allow `missing_docs`, because most of their `pub` items are not public API.
 fn require_documentation<'a>(
     document: &Document,
     items: impl Iterator<Item = &'a PublicItem>,

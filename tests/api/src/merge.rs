@@ -1,5 +1,6 @@
-//! Merges the rustdoc JSON of several crates. rustdoc shows a re-export from another crate as one `use`. After the merge, it
-//! is a re-export within one crate, and its type is listed with all fields and methods.
+//! Merges the rustdoc JSON of several crates. rustdoc shows a re-export from another crate as one
+//! `use`. After the merge, it is a re-export within one crate, and its type is listed with all
+//! fields and methods.
 
 use crate::Result;
 use serde::Deserialize;
@@ -62,7 +63,8 @@ impl Document {
 
     /// Resolves cross-crate references to the added items' definitions.
     pub fn link(&mut self) {
-        // Item IDs differ between crates, so match by path. A `crate_id` of 0 marks the defining crate.
+        // Item IDs differ between crates, so match by path. A `crate_id` of 0 marks the defining
+        // crate.
         let name = |entry: &Value| format!("{} {}", entry["kind"], entry["path"]);
         let definitions: HashMap<_, _> = entries(&self.json["paths"])
             .filter(|(_, entry)| entry["crate_id"] == 0)

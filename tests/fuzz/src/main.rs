@@ -1,6 +1,8 @@
 //! Runs one fuzz target of DGate with libFuzzer. `just fuzz` builds and starts it.
 //!
-//! `DGATE_FUZZ` selects the target. If `DGATE_FUZZ_DIR` is set, the target's seeds are first written to `corpus` in that directory, and its dictionary to `words`. Arguments are passed to libFuzzer.
+//! `DGATE_FUZZ` selects the target. If `DGATE_FUZZ_DIR` is set, the target's seeds are first
+//! written to `corpus` in that directory, and its dictionary to `words`. Arguments are passed to
+//! libFuzzer.
 
 #![no_main]
 
@@ -63,7 +65,8 @@ fn check(input: &[u8]) {
     assert!(largest <= 4 << 20, "an allocation of {largest} bytes");
 }
 
-/// The size of the largest allocation for the current input. libFuzzer's own limit needs a sanitizer.
+/// The size of the largest allocation for the current input. libFuzzer's own limit needs a
+/// sanitizer.
 static LARGEST_ALLOCATION: AtomicUsize = AtomicUsize::new(0);
 
 /// Wraps the system allocator to record the largest allocation.

@@ -1,4 +1,5 @@
-//! Tests of `HTTPS_PROXY` for the CA and the OpenID provider. The address 0.0.0.0 reaches this machine without counting as loopback.
+//! Tests of `HTTPS_PROXY` for the CA and the OpenID provider. The address 0.0.0.0 reaches this
+//! machine without counting as loopback.
 
 use super::AcmeFixture;
 use crate::server::tls::client::Authority;
@@ -18,7 +19,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-/// A proxy that is the only way to the hosts `*.far.test`. It serves their HTTPS in front of one plain server.
+/// A proxy that is the only way to the hosts `*.far.test`. It serves their HTTPS in front of one
+/// plain server.
 struct Proxy {
     addr: SocketAddr,
     /// The CA certificate for the `*.far.test` hosts.

@@ -43,7 +43,8 @@ impl AcmeFixture {
         Self::with(patterns, true, json!({})).await
     }
 
-    /// Like `new`, with Pebble settings. If `reaches_http` is false, the CA can reach only the HTTPS port.
+    /// Like `new`, with Pebble settings. If `reaches_http` is false, the CA can reach only the
+    /// HTTPS port.
     async fn with(patterns: Value, reaches_http: bool, settings: Value) -> Self {
         let ports = [(); 3].map(|()| ReservedPort::any());
         let upstream = TestUpstream::echo();

@@ -1,4 +1,5 @@
-//! Runs Pebble, the Let's Encrypt test CA, with a name server that resolves every name to 127.0.0.1. A proxy in front of it records orders and can imitate other CAs.
+//! Runs Pebble, the Let's Encrypt test CA, with a name server that resolves every name to
+//! 127.0.0.1. A proxy in front of it records orders and can imitate other CAs.
 
 use crate::server::tls::client::Authority;
 use bytes::Bytes;
@@ -60,7 +61,8 @@ pub(super) fn problem(status: u16, kind: &str, detail: &str) -> Response<String>
 }
 
 impl Pebble {
-    /// Starts Pebble, which validates challenges on these ports. `settings` contains configuration fields and `PEBBLE_*` environment variables.
+    /// Starts Pebble, which validates challenges on these ports. `settings` contains configuration
+    /// fields and `PEBBLE_*` environment variables.
     pub(super) async fn start(http: u16, tls: u16, settings: Value) -> Self {
         let https = Authority::new("HTTPS of Pebble");
         let ports = [(); 4].map(|()| ReservedPort::any());

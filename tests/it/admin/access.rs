@@ -1,4 +1,5 @@
-//! Tests of the access audit in the Admin API: the report, the status, search, and a deletion's response headers.
+//! Tests of the access audit in the Admin API: the report, the status, search, and a deletion's
+//! response headers.
 
 use super::assert_problem;
 use dgate_tests::fixtures::{bundle, route};

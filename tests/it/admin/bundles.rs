@@ -401,7 +401,8 @@ async fn reports_errors_in_references_and_plugins_together() {
         ],
         "{refused}"
     );
-    // The plugin that cannot be created may be the one that responds, so only its own error is reported.
+    // The plugin that cannot be created may be the one that responds, so only its own error is
+    // reported.
     let route = json!({"paths": ["/r"], "plugins": [{"name": "mock", "config": {"statsu": 200}}]});
     let refused = assert_problem(&gateway.admin("PUT", at, Some(route)).await, 422, "invalid");
     assert_eq!(

@@ -1,5 +1,5 @@
-//! Tests of how the Admin API serves the dashboard and guards its origin. `tests/node/dashboard.test.js` uses the page in
-//! a browser.
+//! Tests of how the Admin API serves the dashboard and guards its origin.
+//! `tests/node/dashboard.test.js` uses the page in a browser.
 
 use dgate_tests::client::{Reply, send_raw};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};

@@ -1,4 +1,5 @@
-//! Tests of the endpoints that editors use: search, references, validation, messages, and test runs of unsaved modules.
+//! Tests of the endpoints that editors use: search, references, validation, messages, and test runs
+//! of unsaved modules.
 
 use dgate_tests::client::{Reply, get, send_raw};
 use dgate_tests::gateway::{TestGateway, call};

@@ -1,4 +1,5 @@
-//! Tests of `/api/v1/logs`: the latest lines independent of stderr, with filters, pages and following.
+//! Tests of `/api/v1/logs`: the latest lines independent of stderr, with filters, pages and
+//! following.
 
 use dgate_tests::client::{Conn, DEADLINE, Reply, get, poll_until, send_raw};
 use dgate_tests::fixtures::bundle;

@@ -1,5 +1,5 @@
-//! Tests of the Admin API over its socket: single resources, lists, conditions and rejected requests. Bundles and
-//! revisions have their own files.
+//! Tests of the Admin API over its socket: single resources, lists, conditions and rejected
+//! requests. Bundles and revisions have their own files.
 
 mod access;
 mod auth;

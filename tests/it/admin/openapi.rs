@@ -1,5 +1,6 @@
-//! Tests of the API description. `docs/openapi.json` must match the code (`UPDATE_DOCS=1` updates it), have no broken
-//! references, and agree with the router in paths, methods, parameters, access and responses.
+//! Tests of the API description. `docs/openapi.json` must match the code (`UPDATE_DOCS=1` updates
+//! it), have no broken references, and agree with the router in paths, methods, parameters, access
+//! and responses.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -54,7 +55,8 @@ fn all_references_are_valid() {
     check(&document, &document);
 }
 
-/// Each operation of the document: its method, a path with values for the parameters, and its description.
+/// Each operation of the document: its method, a path with values for the parameters, and its
+/// description.
 fn operations() -> Vec<(String, String, Value)> {
     let mut all = Vec::new();
     for (path, item) in openapi()["paths"].as_object().unwrap() {

@@ -1,5 +1,5 @@
-//! Tests with requests that a browser sends for a web page of another site. Browsers add saved passwords and can reach
-//! loopback addresses.
+//! Tests with requests that a browser sends for a web page of another site. Browsers add saved
+//! passwords and can reach loopback addresses.
 
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;

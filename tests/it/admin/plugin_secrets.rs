@@ -1,4 +1,5 @@
-//! Tests of sensitive plugin fields: reads never return them, and writing back the mask preserves them.
+//! Tests of sensitive plugin fields: reads never return them, and writing back the mask preserves
+//! them.
 
 use super::*;
 use dgate::plugin::{HttpUrl, Sensitive};
@@ -86,7 +87,8 @@ fn typed() -> Value {
     }))
 }
 
-/// Calls the Admin API, and asserts that the response has this status and contains no sensitive value.
+/// Calls the Admin API, and asserts that the response has this status and contains no sensitive
+/// value.
 async fn assert_redacted(gateway: &TestGateway, request: &str, body: Value, status: u16) -> Value {
     let (method, path) = request.split_once(' ').unwrap();
     let body = Some(body).filter(|body| !body.is_null());

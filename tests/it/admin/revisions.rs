@@ -160,7 +160,8 @@ async fn rollback_creates_a_revision_with_the_old_resources() {
     let gateway = gateway();
     let export = async || gateway.admin("GET", "/api/v1/export", None).await.json();
     let start = export().await;
-    // A namespace whose route refers to its service and its module, a changed service, and a deleted route.
+    // A namespace whose route refers to its service and its module, a changed service, and a
+    // deleted route.
     let more = json!({
         "namespaces": [{"name": "more"}],
         "services": [{"namespace": "more", "name": "s", "urls": ["http://b"]}],

@@ -1,5 +1,5 @@
-//! Tests of the published schemas: those of files for editors, those of the kinds, and the forms in `openapi.json` that
-//! generators need. `tests/node/clients.test.js` runs the generators.
+//! Tests of the published schemas: those of files for editors, those of the kinds, and the forms in
+//! `openapi.json` that generators need. `tests/node/clients.test.js` runs the generators.
 
 use std::fs;
 use std::sync::LazyLock;

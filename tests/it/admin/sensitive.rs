@@ -43,7 +43,8 @@ async fn keys_of_services_are_never_returned_and_stay_if_omitted() {
     for path in [SVC, "/api/v1/service", "/api/v1/export"] {
         let response = ask("GET", path, None).await;
         assert_eq!(response.status, 200, "{path}");
-        // The certificate is not secret, so the response contains the service with its TLS settings.
+        // The certificate is not secret, so the response contains the service with its TLS
+        // settings.
         assert!(response.text().contains("client_cert"), "{path}");
     }
 

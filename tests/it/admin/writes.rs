@@ -1,4 +1,5 @@
-//! Dry runs and messages of all writes, entity tags, writing back what was read, and lists for teams.
+//! Dry runs and messages of all writes, entity tags, writing back what was read, and lists for
+//! teams.
 
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate_tests::client::Reply;
@@ -23,7 +24,8 @@ fn shop() -> Value {
     })
 }
 
-/// One write for each endpoint that changes a resource or a document, in an order in which all succeed.
+/// One write for each endpoint that changes a resource or a document, in an order in which all
+/// succeed.
 fn writes() -> Vec<(&'static str, &'static str, Option<Value>)> {
     vec![
         ("PUT", "service/shop/new", Some(json!({"urls": [URL]}))),

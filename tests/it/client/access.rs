@@ -1,4 +1,5 @@
-//! Tests of the access audit on the command line: `dgate access`, other commands that show it, and warnings about changes.
+//! Tests of the access audit on the command line: `dgate access`, other commands that show it, and
+//! warnings about changes.
 
 use super::*;
 use dgate_tests::upstream::TestUpstream;

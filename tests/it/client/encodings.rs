@@ -1,4 +1,5 @@
-//! Tests of files as editors and shells save them: with byte order marks, in UTF-16, and with other line ends.
+//! Tests of files as editors and shells save them: with byte order marks, in UTF-16, and with other
+//! line ends.
 
 use super::*;
 use dgate_tests::client::{get, send_raw};

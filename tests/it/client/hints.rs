@@ -1,4 +1,5 @@
-//! Tests of warnings about likely mistakes or missing settings, and of hints that suggest the next command.
+//! Tests of warnings about likely mistakes or missing settings, and of hints that suggest the next
+//! command.
 
 use dgate_tests::fixtures::route_bundle;
 

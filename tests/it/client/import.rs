@@ -216,7 +216,8 @@ fn old_files_are_refused_in_one_line() {
     running.wait_for_line("dgate import");
 }
 
-/// The Admin API of version 1. Its document list swaps two parameters, and omits the last document of a page.
+/// The Admin API of version 1. Its document list swaps two parameters, and omits the last document
+/// of a page.
 fn version_1(path: &str) -> Value {
     let number = |name: &str| -> usize {
         let value = path

@@ -1,4 +1,5 @@
-//! Tests of `dgate import` for OpenAPI documents. Each test serves the output and sends requests to it.
+//! Tests of `dgate import` for OpenAPI documents. Each test serves the output and sends requests to
+//! it.
 
 use super::assert_succeeds;
 use super::import_kong::serve_imported;

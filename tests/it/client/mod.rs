@@ -1,4 +1,5 @@
-//! Tests of the client commands with the real binary and a real gateway: output, effects and exit codes.
+//! Tests of the client commands with the real binary and a real gateway: output, effects and exit
+//! codes.
 
 mod access;
 mod backup;

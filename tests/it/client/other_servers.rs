@@ -79,7 +79,8 @@ fn reports_changes_with_unknown_result() {
     }
 }
 
-/// A gateway of another release below the path `/gate`. It knows no query parameters and no other endpoints.
+/// A gateway of another release below the path `/gate`. It knows no query parameters and no other
+/// endpoints.
 fn other_release(path: &'static str, body: Value) -> (TestUpstream, TestDir) {
     let server = TestUpstream::with(move |request| {
         let is_known = request.path() == format!("/gate{path}");

@@ -1,5 +1,5 @@
-//! Tests of the command line in pipelines: `--owner`, `--expect`, `--wait`, failures as JSON, older gateways, and the
-//! repository in the manual.
+//! Tests of the command line in pipelines: `--owner`, `--expect`, `--wait`, failures as JSON, older
+//! gateways, and the repository in the manual.
 
 use crate::client::{assert_exit_code, assert_fails, assert_succeeds, client, json_output};
 use dgate::config::{Format, parse};
@@ -30,7 +30,8 @@ fn service(tag: &str) -> String {
     json!({"services": [{"name": "s", "urls": ["http://127.0.0.1:9"], "tags": [tag]}]}).to_string()
 }
 
-/// A server that responds with the status and the body for a method and a path, like a gateway if the body is JSON.
+/// A server that responds with the status and the body for a method and a path, like a gateway if
+/// the body is JSON.
 fn server(
     answer: impl Fn(&str, &str) -> (u16, String) + Send + Sync + 'static,
 ) -> (TestUpstream, TestDir) {

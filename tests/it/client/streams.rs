@@ -1,4 +1,5 @@
-//! Streams as resources: in the commands, the history, backups and rollouts. No test here opens a connection to one.
+//! Streams as resources: in the commands, the history, backups and rollouts. No test here opens a
+//! connection to one.
 
 use super::*;
 use dgate_tests::process::ReservedPort;

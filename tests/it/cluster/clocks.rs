@@ -6,7 +6,8 @@ use crate::control::clock::{
     shift_clock, take_lock,
 };
 
-/// Three nodes whose clocks are ahead by these seconds. The first one creates the cluster, and the median is right.
+/// Three nodes whose clocks are ahead by these seconds. The first one creates the cluster, and the
+/// median is right.
 async fn cluster_with_clocks(shifts: [i64; 3]) -> Vec<Process> {
     let first = free_address();
     let mut nodes = Vec::new();

@@ -1,4 +1,5 @@
-//! A node that is started from an older copy of its disk. The simulation has the cases with leaders and several nodes.
+//! A node that is started from an older copy of its disk. The simulation has the cases with leaders
+//! and several nodes.
 
 use super::*;
 use std::process::Command;
@@ -18,7 +19,8 @@ async fn three_nodes(place: impl Fn(usize) -> TestDir) -> [Process; 3] {
     nodes
 }
 
-/// With these times, a busy machine causes no election. Only the same leader knows what a node has acknowledged.
+/// With these times, a busy machine causes no election. Only the same leader knows what a node has
+/// acknowledged.
 fn with_long_times(mut settings: Value) -> Value {
     settings["election_timeout"] = json!(["3s", "4s"]);
     settings
@@ -119,7 +121,8 @@ async fn a_reset_node_can_be_recovered_if_no_other_one_is_left() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     let second = reset(learner(&first, &free_address()).await).await;
     second.wait_for_line(PROBLEM);
-    // The log line can precede the write, and without a leader the next start cannot detect the loss again.
+    // The log line can precede the write, and without a leader the next start cannot detect the
+    // loss again.
     let database = second.dir().path().join("data/state/db");
     poll_until(DEADLINE, "the stored defect", async || {
         String::from_utf8_lossy(&std::fs::read(&database).unwrap()).contains("lost_entries")

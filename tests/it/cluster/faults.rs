@@ -1,5 +1,5 @@
-//! Real processes under load are killed, paused, partitioned and upgraded. `.github/CONTRIBUTING.md` lists the
-//! variables for long runs.
+//! Real processes under load are killed, paused, partitioned and upgraded.
+//! `.github/CONTRIBUTING.md` lists the variables for long runs.
 
 use super::load::{Load, Node};
 use super::namespaces::{self, host};
@@ -8,8 +8,8 @@ use dgate_tests::process::{PROCESS_TIMEOUT, TestDir};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Node 1 creates the cluster, and the others join it. The times are long enough for a busy machine, unless
-/// `DGATE_DEFAULT_TIMES` is set.
+/// Node 1 creates the cluster, and the others join it. The times are long enough for a busy
+/// machine, unless `DGATE_DEFAULT_TIMES` is set.
 fn settings(id: usize, first: &str) -> Value {
     let mut settings = match id {
         1 => json!({"bootstrap": true}),
@@ -22,7 +22,8 @@ fn settings(id: usize, first: &str) -> Value {
     settings
 }
 
-/// Repeats a fault of the leader as often as a variable says. `fault` returns the time without writes.
+/// Repeats a fault of the leader as often as a variable says. `fault` returns the time without
+/// writes.
 fn repeat(load: &Load, variable: &str, fault: impl Fn(&Node, u32) -> Duration) {
     let mut gaps = Vec::new();
     for round in 0..std::env::var(variable).map_or(1, |count| count.parse::<u32>().unwrap()) {

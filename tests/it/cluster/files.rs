@@ -140,7 +140,8 @@ async fn a_resource_that_returns_to_the_file_is_written() {
 
 const WARNING: &str = "older than the state of the cluster";
 
-/// Version `n` of a file with a route, a key, a secret and a document. Only odd versions have the consumer `odd`.
+/// Version `n` of a file with a route, a key, a secret and a document. Only odd versions have the
+/// consumer `odd`.
 fn version(n: u32) -> Value {
     let mut consumers =
         vec![json!({"name": "ann", "credentials": [{"key": format!("key-number-{n}-of-ann")}]})];

@@ -1,4 +1,5 @@
-//! Tests that nodes form exactly one cluster: with a shared configuration file, after lost volumes, and at new addresses.
+//! Tests that nodes form exactly one cluster: with a shared configuration file, after lost volumes,
+//! and at new addresses.
 
 use super::*;
 
@@ -131,7 +132,8 @@ fn expect_needs_seeds_and_excludes_bootstrap() {
     }
 }
 
-/// A stopped cluster of one, and a running node that has created a second cluster because its seed was silent.
+/// A stopped cluster of one, and a running node that has created a second cluster because its seed
+/// was silent.
 async fn two_clusters() -> (TestDir, Process) {
     let old = free_address();
     let new = free_address();

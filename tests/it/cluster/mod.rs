@@ -1,4 +1,5 @@
-//! A cluster of three processes: changes on any node, the loss of the leader, and nodes that must not take part.
+//! A cluster of three processes: changes on any node, the loss of the leader, and nodes that must
+//! not take part.
 
 mod assets;
 mod backup;
@@ -40,12 +41,14 @@ use std::mem::ManuallyDrop;
 
 const SECRET: &str = "a secret of the test cluster";
 
-/// Reserves a port until the test's process exits, so that no other test gets it while a node restarts.
+/// Reserves a port until the test's process exits, so that no other test gets it while a node
+/// restarts.
 fn free_address() -> String {
     ManuallyDrop::new(ReservedPort::any()).addr().to_string()
 }
 
-/// Returns the addresses in ascending order, because the node with the lowest one creates a cluster that uses `expect`.
+/// Returns the addresses in ascending order, because the node with the lowest one creates a cluster
+/// that uses `expect`.
 fn three_addresses() -> [String; 3] {
     let mut addresses = [free_address(), free_address(), free_address()];
     addresses.sort();
@@ -182,7 +185,8 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     })
     .await;
 
-    // A change made on a follower takes effect there immediately, and on the other nodes soon after.
+    // A change made on a follower takes effect there immediately, and on the other nodes soon
+    // after.
     let plugins = json!([{"name": "mock", "config": {"body": "${secret:word}"}}]);
     change(
         &third,

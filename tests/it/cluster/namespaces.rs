@@ -1,4 +1,5 @@
-//! Network namespaces for cluster nodes, connected by a bridge in a further namespace. They are anonymous and disappear with the test, so the host's network is not modified.
+//! Network namespaces for cluster nodes, connected by a bridge in a further namespace. They are
+//! anonymous and disappear with the test, so the host's network is not modified.
 
 #![allow(
     unsafe_code,
@@ -31,7 +32,8 @@ impl Namespace {
         Ok(Self(Some(std::thread::spawn(create).join().unwrap()?)))
     }
 
-    /// Moves this thread into the namespace, with the sockets and processes that it creates from now on.
+    /// Moves this thread into the namespace, with the sockets and processes that it creates from
+    /// now on.
     pub(super) fn enter(&self) -> io::Result<()> {
         // SAFETY: the call takes no pointer, and the file is open.
         let enter =
@@ -65,7 +67,8 @@ pub(super) fn host(id: usize) -> String {
     format!("10.77.0.{id}")
 }
 
-/// Creates the namespace that contains `bridge0`, and three node namespaces. Node 1 is connected to `port1`, and so on.
+/// Creates the namespace that contains `bridge0`, and three node namespaces. Node 1 is connected to
+/// `port1`, and so on.
 pub(super) fn create() -> io::Result<(Namespace, [Namespace; 3])> {
     let switch = Namespace::new()?;
     switch.ip("link add name bridge0 up type bridge")?;

@@ -1,4 +1,5 @@
-//! A node whose Admin API has no authentication: the warning, and routes to an address that the others do not know.
+//! A node whose Admin API has no authentication: the warning, and routes to an address that the
+//! others do not know.
 
 use super::{call_with_retry, change, free_address, learner, node};
 use dgate_tests::client::{DEADLINE, poll_until};

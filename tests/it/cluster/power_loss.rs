@@ -1,5 +1,5 @@
-//! A node loses power while it installs a snapshot. It must start with either the old or the new state, without any help
-//! from the leader.
+//! A node loses power while it installs a snapshot. It must start with either the old or the new
+//! state, without any help from the leader.
 
 use super::{change, change_membership, configured, free_address, node};
 use crate::store::power_loss::assert_headers_follow_syncs;

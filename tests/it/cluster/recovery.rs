@@ -106,7 +106,8 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     );
     change(&third, "namespace/after", json!({})).await;
 
-    // An old storage cannot mix with the recovered cluster, and an empty one joins under its old id.
+    // An old storage cannot mix with the recovered cluster, and an empty one joins under its old
+    // id.
     let second = second.serve(&[]);
     wait_until_not_ready(&second, "the cluster was recovered").await;
     // Nor do they go on as a second cluster when they have a majority.

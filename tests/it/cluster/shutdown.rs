@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A run tries 100 writes and consistent reads once the others are gone. Each would wait for a leader.
+/// A run tries 100 writes and consistent reads once the others are gone. Each would wait for a
+/// leader.
 const SOURCE: &str = "
     import { collection } from 'dgate/state';
     const notes = collection('notes');

@@ -1,4 +1,5 @@
-//! `dgate status` reports a node that lacks the disk space for a snapshot, and the space that it needs.
+//! `dgate status` reports a node that lacks the disk space for a snapshot, and the space that it
+//! needs.
 
 use super::{change, change_membership, configured, free_address};
 use dgate_tests::client::{DEADLINE, poll_until};
@@ -24,7 +25,8 @@ fn leave_free(disk: &Disk, mebibytes: u64) {
         .unwrap();
 }
 
-/// Waits until the status reports a lack of space for this step, and returns the MiB that it asks for.
+/// Waits until the status reports a lack of space for this step, and returns the MiB that it asks
+/// for.
 async fn needed_space(node: &Process, step: &str) -> u64 {
     let prefix = format!("{step} a snapshot needs at least ");
     let mut status = String::new();

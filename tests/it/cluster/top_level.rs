@@ -1,4 +1,5 @@
-//! Tests that the code at the top level of a module delays only its own change, on the leader and on other nodes.
+//! Tests that the code at the top level of a module delays only its own change, on the leader and
+//! on other nodes.
 
 use super::{change, free_address, learner, node};
 use dgate_tests::client::Conn;

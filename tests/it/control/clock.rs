@@ -1,4 +1,5 @@
-//! A single gateway whose system clock is wrong. A preloaded library shifts the clock of the process.
+//! A single gateway whose system clock is wrong. A preloaded library shifts the clock of the
+//! process.
 
 use super::{expect_status, serve_again};
 use dgate_tests::client::{DEADLINE, get, poll_until};
@@ -85,7 +86,8 @@ pub(crate) async fn put_session(gateway: &Process, id: &str) -> String {
     stored["expires_at"].as_str().unwrap().to_owned()
 }
 
-/// Creates a document, a credential and a rollout that all end in 30 minutes, and the route `/lock/NAME`.
+/// Creates a document, a credential and a rollout that all end in 30 minutes, and the route
+/// `/lock/NAME`.
 pub(crate) async fn create_expiring(gateway: &Process) {
     let mock = |body| json!({"name": "mock", "config": {"body": body}});
     let page = |body| json!({"name": "page", "paths": ["/page"], "plugins": [mock(body)]});

@@ -1,4 +1,5 @@
-//! Tests of concurrent writers. Each gets the response for its own change, after the change is active.
+//! Tests of concurrent writers. Each gets the response for its own change, after the change is
+//! active.
 
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
@@ -44,7 +45,8 @@ async fn all_put(
     answers
 }
 
-/// The writer that changes nothing may get the first response, and the value must be active by then.
+/// The writer that changes nothing may get the first response, and the value must be active by
+/// then.
 #[tokio::test]
 async fn identical_writes_are_active_when_acknowledged() {
     let process = gateway();

@@ -1,5 +1,5 @@
-//! Tests of the control plane with a store: restarts and kills, documents, secrets, the history, and damaged, full or
-//! read-only storage.
+//! Tests of the control plane with a store: restarts and kills, documents, secrets, the history,
+//! and damaged, full or read-only storage.
 
 mod beginning;
 #[cfg(target_os = "linux")]

@@ -1,5 +1,5 @@
-//! Tests that every export and backup can be restored: in its own gateway, in an empty one, and from a configuration
-//! file.
+//! Tests that every export and backup can be restored: in its own gateway, in an empty one, and
+//! from a configuration file.
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;

@@ -1,4 +1,5 @@
-//! Tests of secrets and other sensitive fields: they reach only their users, and survive a rollback.
+//! Tests of secrets and other sensitive fields: they reach only their users, and survive a
+//! rollback.
 
 use std::path::Path;
 
@@ -157,7 +158,8 @@ async fn reports_errors_in_secrets_without_their_values() {
     bundle["routes"][0]["plugins"] = stamp("${secret:s}-${secret:t}");
     let gateway = stamping(bundle, json!({"proxy": {"workers": 1}}));
     let admin = gateway.admin_addr();
-    // Values that are too long for the schema, rejected by the plugin, quoted, and with a common prefix.
+    // Values that are too long for the schema, rejected by the plugin, quoted, and with a common
+    // prefix.
     expect_status(
         admin,
         "PUT",
@@ -431,8 +433,9 @@ async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     );
     assert_nowhere(&texts, &process.dir().path().join("data"));
 
-    // The domain has its key again; otherwise its certificate would not compile. The credentials are restored too,
-    // because the hash of the state includes them. The secret keeps its value from before the rollback.
+    // The domain has its key again; otherwise its certificate would not compile. The credentials
+    // are restored too, because the hash of the state includes them. The secret keeps its value
+    // from before the rollback.
     let hash = super::state_hash(admin).await;
     expect_status(
         admin,

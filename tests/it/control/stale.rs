@@ -1,4 +1,5 @@
-//! Tests with a stored state that does not compile. An older revision is used, and this is reported.
+//! Tests with a stored state that does not compile. An older revision is used, and this is
+//! reported.
 
 use std::sync::Arc;
 
@@ -157,7 +158,8 @@ fn serves_the_whole_state_after_the_plugin_is_back() {
         .apply(change_set(bad), &Options::default())
         .unwrap();
     let control = open(&store, false);
-    // Not even the first revision compiles, so nothing is served, and the state can be fixed through the Admin API.
+    // Not even the first revision compiles, so nothing is served, and the state can be fixed
+    // through the Admin API.
     assert_eq!(control.stale().unwrap().serving, 0);
     assert_eq!(control.snapshot().load().revision(), 0);
     assert!(

@@ -1,6 +1,6 @@
-//! Tests that storage of format 1 is migrated completely. `tests/data/format-1.tar.gz` was written by commit `1309d5d`.
-//! The namespace `declared` is from the configuration file, the namespace `shop` from the Admin API. A key in the file
-//! was rotated over the Admin API.
+//! Tests that storage of format 1 is migrated completely. `tests/data/format-1.tar.gz` was written
+//! by commit `1309d5d`. The namespace `declared` is from the configuration file, the namespace
+//! `shop` from the Admin API. A key in the file was rotated over the Admin API.
 
 use super::expect_status;
 use dgate_tests::client;

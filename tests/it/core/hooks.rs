@@ -1,4 +1,5 @@
-//! Tests of the five hooks of `dgate-core` in stacks of several modules: their order, early responses, and errors.
+//! Tests of the five hooks of `dgate-core` in stacks of several modules: their order, early
+//! responses, and errors.
 
 #![allow(
     deprecated,
@@ -119,8 +120,8 @@ impl Hooks for Module {
     }
 }
 
-/// Sends one request through the modules, outermost first. Returns the text of the response or the error, and the hooks
-/// in the order in which they ran.
+/// Sends one request through the modules, outermost first. Returns the text of the response or the
+/// error, and the hooks in the order in which they ran.
 async fn run(
     modules: &[(&'static str, &[(HookSet, Act)])],
     end: Upstream,
@@ -255,7 +256,8 @@ async fn exceptions_name_the_module_and_reject_the_request() {
 
 #[tokio::test]
 async fn inner_error_handlers_do_not_see_outer_errors() {
-    // The error handler of the inner module does not see errors of the outer module's response modifier.
+    // The error handler of the inner module does not see errors of the outer module's response
+    // modifier.
     let up = origin("up");
     let outer = &[(RESPONSE, Fail)];
     let (error, order) = run(&[("a", outer), ("b", &[(ERROR, Answer)])], to(&up)).await;

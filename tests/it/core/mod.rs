@@ -1,4 +1,5 @@
-//! Tests of `dgate-core`: hooks, layers, the upstream client, and what plugins get from the gateway.
+//! Tests of `dgate-core`: hooks, layers, the upstream client, and what plugins get from the
+//! gateway.
 
 mod completion;
 pub(crate) mod endpoints;

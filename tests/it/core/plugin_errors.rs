@@ -1,6 +1,8 @@
-//! Tests of the compile errors of `#[plugin]`, with a golden file for each program in `golden/plugin-errors`.
+//! Tests of the compile errors of `#[plugin]`, with a golden file for each program in
+//! `golden/plugin-errors`.
 //!
-//! rustc gets the `dgate-core` that cargo has built for the tests. A project of its own would build it again.
+//! rustc gets the `dgate-core` that cargo has built for the tests. A project of its own would build
+//! it again.
 
 use std::fs;
 use std::path::{Path, PathBuf};

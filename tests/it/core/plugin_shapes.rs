@@ -1,4 +1,5 @@
-//! Hooks may be `async fn`s or functions that return a future. rustc checks methods with other names.
+//! Hooks may be `async fn`s or functions that return a future. rustc checks methods with other
+//! names.
 use dgate_core::{
     BoxError, Exchange, Flow, Guard, HookSet, Plugin, Request, Response, Setup, plugin,
 };

@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 
 const KEY_OF_ANN: &str = "ann-0123456789abcdef";
 
-/// A file with one shared limit of 100. Its window is so long that nothing is refilled during a test.
+/// A file with one shared limit of 100. Its window is so long that nothing is refilled during a
+/// test.
 fn config(counters: Value, provider: &TestUpstream, fields: Value) -> Value {
     let mut limit = json!({"limit": 100, "window": "30d", "by": "consumer", "scope": "cluster"});
     for (name, value) in fields.as_object().unwrap() {

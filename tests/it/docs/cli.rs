@@ -1,5 +1,6 @@
-//! Generates the list of all commands and options in `docs/reference/cli.md`. It walks through `--help` of the binary,
-//! which clap makes from the definitions, so a new command or option needs no change here.
+//! Generates the list of all commands and options in `docs/reference/cli.md`. It walks through
+//! `--help` of the binary, which clap makes from the definitions, so a new command or option needs
+//! no change here.
 
 use std::fmt::Write as _;
 
@@ -7,7 +8,8 @@ use dgate_tests::process::TestDir;
 
 use super::check;
 
-/// The groups of options that most commands for a running gateway have. The page lists each of them once.
+/// The groups of options that most commands for a running gateway have. The page lists each of them
+/// once.
 const SHARED: [&str; 2] = ["Connection", "Output"];
 
 /// The least indentation of the lines that describe an option, below its name.
@@ -175,7 +177,8 @@ impl Help {
         help
     }
 
-    /// Adds a line from below the usage: a heading, the name of an entry, or a part of its description.
+    /// Adds a line from below the usage: a heading, the name of an entry, or a part of its
+    /// description.
     fn add_line(&mut self, line: &str) {
         let text = line.trim();
         if !text.is_empty() && !line.starts_with(' ') {

@@ -1,5 +1,5 @@
-//! Checks that the YAML examples in the manual are valid. Most of them show only a part of a file. [`complete`] adds
-//! missing parts, such as the service of a route.
+//! Checks that the YAML examples in the manual are valid. Most of them show only a part of a file.
+//! [`complete`] adds missing parts, such as the service of a route.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
-//! Generates parts of `docs/` from the code: field tables from the schemas, error codes and commands. They are
-//! between `<!-- generated: NAME -->` and `<!-- end -->`. This test compares them, and updates them if `UPDATE_DOCS=1`
-//! is set.
+//! Generates parts of `docs/` from the code: field tables from the schemas, error codes and
+//! commands. They are between `<!-- generated: NAME -->` and `<!-- end -->`. This test compares
+//! them, and updates them if `UPDATE_DOCS=1` is set.
 
 mod cli;
 pub(crate) mod examples;
@@ -16,7 +16,8 @@ use dgate::{DGate, ErrorKind};
 use dgate_tests::process::TestDir;
 use serde_json::{Map, Value};
 
-/// The sections of the configuration file that have their own table. A section comes before the one that contains it.
+/// The sections of the configuration file that have their own table. A section comes before the one
+/// that contains it.
 const SECTIONS: [&str; 10] = [
     "proxy.limits",
     "proxy.tls",
@@ -32,7 +33,8 @@ const SECTIONS: [&str; 10] = [
 
 const TABLE_HEAD: &str = "| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n";
 
-/// The fields of plugins that only imitate nginx. They have a table of their own, at the end of their page.
+/// The fields of plugins that only imitate nginx. They have a table of their own, at the end of
+/// their page.
 const FOR_IMPORTS: [(&str, &str); 10] = [
     ("compress", "proxied"),
     ("files", "error_headers"),

@@ -1,5 +1,5 @@
-//! Checks that `docs/troubleshooting.md` has an entry for each error code, and that the log messages which it quotes
-//! exist in the sources.
+//! Checks that `docs/troubleshooting.md` has an entry for each error code, and that the log
+//! messages which it quotes exist in the sources.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -72,8 +72,8 @@ fn sources(folder: &Path) -> String {
     text
 }
 
-/// The Admin API has no list of its codes. Each is a literal that follows a status, or is the first argument of a
-/// constructor of `ApiError` that implies the status.
+/// The Admin API has no list of its codes. Each is a literal that follows a status, or is the first
+/// argument of a constructor of `ApiError` that implies the status.
 fn admin_codes(sources: &str) -> BTreeSet<String> {
     let compact: String = sources.split_whitespace().collect();
     let mut arguments = Vec::new();

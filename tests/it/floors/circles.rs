@@ -1,7 +1,8 @@
-//! Checks that sibling files and folders have no dependency cycles, and that a module with children is `name/mod.rs`.
+//! Checks that sibling files and folders have no dependency cycles, and that a module with children
+//! is `name/mod.rs`.
 //!
-//! A folder counts as one sibling with all its files. A child may use the items that its parent's `mod.rs` defines.
-//! Items that the parent only re-exports count for the file that defines them.
+//! A folder counts as one sibling with all its files. A child may use the items that its parent's
+//! `mod.rs` defines. Items that the parent only re-exports count for the file that defines them.
 
 use super::crates::{Package, product_packages};
 use super::paths::{paths_in, words};

@@ -1,5 +1,5 @@
-//! Lists the files that read the system clock. Everything else takes its time from `dgate_core::clock`, which ignores
-//! brief jumps and follows the majority of a cluster.
+//! Lists the files that read the system clock. Everything else takes its time from
+//! `dgate_core::clock`, which ignores brief jumps and follows the majority of a cluster.
 
 use super::assert_none;
 use super::crates::{Package, product_packages};

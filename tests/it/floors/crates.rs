@@ -97,7 +97,8 @@ fn no_test_is_turned_off() {
     assert_none(found);
 }
 
-/// Users filter by targets such as `dgate::cluster`. The default would be the name of the inner crate.
+/// Users filter by targets such as `dgate::cluster`. The default would be the name of the inner
+/// crate.
 #[test]
 fn log_records_of_inner_crates_name_their_target() {
     let mut found = Vec::new();

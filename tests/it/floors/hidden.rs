@@ -1,7 +1,8 @@
-//! Checks that the built-in plugins use only the documented API of `dgate-core`, so that other plugins can do the same.
+//! Checks that the built-in plugins use only the documented API of `dgate-core`, so that other
+//! plugins can do the same.
 //!
-//! The check does not know the types of values. It therefore forbids the name of a hidden method or field on any value.
-//! If a plugin has an item of its own with such a name, rename one of the two.
+//! The check does not know the types of values. It therefore forbids the name of a hidden method or
+//! field on any value. If a plugin has an item of its own with such a name, rename one of the two.
 
 use super::paths::{blanked, is_word, use_tree, without_tests, words};
 use super::{Module, assert_none, relative_path, root, sources, text_of};
@@ -84,7 +85,8 @@ fn hidden_in(text: &str) -> Vec<Hidden> {
     found
 }
 
-/// The member at the start of `item`. `owner` is the first line of its type, its trait or its `impl`.
+/// The member at the start of `item`. `owner` is the first line of its type, its trait or its
+/// `impl`.
 fn member(owner: &str, item: &str) -> Hidden {
     let name = declared_name(item);
     let signature = item.split(['{', ';']).next().unwrap();

@@ -1,8 +1,9 @@
-//! Checks the structure of the sources. Cargo enforces the order of the crates. Within `dgate-core`, a module may only use
-//! modules on the same floor or below, and layers do not use each other. Every file starts with a description.
+//! Checks the structure of the sources. Cargo enforces the order of the crates. Within
+//! `dgate-core`, a module may only use modules on the same floor or below, and layers do not use
+//! each other. Every file starts with a description.
 //!
-//! Paths are read from the text without comments, strings and `#[cfg(test)]` items. Re-exported names are traced to
-//! their origin, so a re-export cannot bypass a floor.
+//! Paths are read from the text without comments, strings and `#[cfg(test)]` items. Re-exported
+//! names are traced to their origin, so a re-export cannot bypass a floor.
 
 mod circles;
 mod clocks;
@@ -16,7 +17,8 @@ use std::path::{Path, PathBuf};
 
 use paths::{blanked, is_word, paths_in, use_tree, without_tests, words};
 
-/// The dependency levels ("floors"), lowest first. A module may use others on the same floor, but not in a cycle.
+/// The dependency levels ("floors"), lowest first. A module may use others on the same floor, but
+/// not in a cycle.
 const CORE: &[&[&str]] = &[
     &["fuzz", "values", "wire"],
     &["context", "message", "recording", "sharing"],
@@ -177,7 +179,8 @@ impl Tree {
         }
     }
 
-    /// The path from the root, or `None` if it is outside the crate. Inline modules belong to their file.
+    /// The path from the root, or `None` if it is outside the crate. Inline modules belong to their
+    /// file.
     fn absolute(&self, from: &[String], path: &[String]) -> Option<Vec<String>> {
         let supers = path.iter().take_while(|s| *s == "super").count();
         let (base, rest) = match &path[0][..] {

@@ -1,5 +1,5 @@
-//! Finds paths in Rust code for `floors`. It is not a complete parser, but finds every `crate::`, `super::` and `use`
-//! in code that was formatted with rustfmt.
+//! Finds paths in Rust code for `floors`. It is not a complete parser, but finds every `crate::`,
+//! `super::` and `use` in code that was formatted with rustfmt.
 
 /// All paths that start with one of these crates or relative to a module, with their lines.
 pub(super) fn paths_in(code: &str) -> Vec<(Vec<String>, usize)> {
@@ -21,7 +21,8 @@ pub(super) fn paths_in(code: &str) -> Vec<(Vec<String>, usize)> {
     found
 }
 
-/// The paths of the use tree at the start of `code`, with their aliases. A plain path is also a use tree.
+/// The paths of the use tree at the start of `code`, with their aliases. A plain path is also a use
+/// tree.
 pub(super) fn use_tree(code: &str) -> Vec<(Vec<String>, Option<String>)> {
     fn walk<'a>(
         mut rest: &'a str,

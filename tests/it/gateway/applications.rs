@@ -1,4 +1,5 @@
-//! Tests of what existing applications need: large uploads, redirects, prefixes, HTTP/2 and the case of header names.
+//! Tests of what existing applications need: large uploads, redirects, prefixes, HTTP/2 and the
+//! case of header names.
 
 use dgate_tests::client::{Conn, Reply, get, send_raw};
 use dgate_tests::fixtures::proxy_with;

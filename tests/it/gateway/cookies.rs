@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use crate::tables::send;
 
-/// Sets all cookies in one response. Each row contains an upstream cookie and, if it is rewritten, the cookie that the client receives.
+/// Sets all cookies in one response. Each row contains an upstream cookie and, if it is rewritten,
+/// the cookie that the client receives.
 async fn rewrites(mut service: Value, rows: &[(&str, Option<&str>)]) {
     let upstream = TestUpstream::with(|req| async move {
         let mut response = http::Response::builder();

@@ -5,7 +5,8 @@ use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 
-/// Sends a GET request with these headers after `Host: shop.test`. Returns the request that the upstream got.
+/// Sends a GET request with these headers after `Host: shop.test`. Returns the request that the
+/// upstream got.
 async fn seen(gateway: &TestGateway, upstream: &TestUpstream, headers: &str) -> RecordedRequest {
     let head = format!("GET /x HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n");
     let response = send_raw(gateway.addr(), head).await;

@@ -1,5 +1,5 @@
-//! Tests of the traffic settings of services in a whole gateway: load balancing, circuit breakers, health checks and
-//! limits, their state across changes, and their statistics.
+//! Tests of the traffic settings of services in a whole gateway: load balancing, circuit breakers,
+//! health checks and limits, their state across changes, and their statistics.
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::fixtures::{bundle, with_fields};

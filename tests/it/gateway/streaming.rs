@@ -1,4 +1,5 @@
-//! Tests that bodies stream: the first chunk arrives before the last one is sent, and the memory use is limited.
+//! Tests that bodies stream: the first chunk arrives before the last one is sent, and the memory
+//! use is limited.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -252,7 +253,8 @@ async fn slow_readers_get_complete_responses() {
         let mut piece = vec![0; 64 << 10];
         let begun = Instant::now();
         while size < SIZE {
-            // 20 KB/s: the kernel takes nothing more from the gateway for longer than `idle_timeout`.
+            // 20 KB/s: the kernel takes nothing more from the gateway for longer than
+            // `idle_timeout`.
             let slow = begun.elapsed() < Duration::from_secs(7);
             let room = if slow { 4 << 10 } else { piece.len() };
             if slow {

@@ -1,4 +1,5 @@
-//! Sends random requests directly and through the gateway, and compares what the upstream and the client receive.
+//! Sends random requests directly and through the gateway, and compares what the upstream and the
+//! client receive.
 
 use dgate_tests::client::{Conn, send_raw};
 use dgate_tests::gateway::{TestGateway, proxy_to};

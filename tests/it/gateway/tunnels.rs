@@ -1,4 +1,5 @@
-//! Tests of connection upgrades: the handshake passes the hooks, and then bytes are copied in both directions.
+//! Tests of connection upgrades: the handshake passes the hooks, and then bytes are copied in both
+//! directions.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -234,8 +235,9 @@ async fn forwards_upgrades_to_websocket_but_not_to_http() {
     assert_eq!(conn.read_response().await.status, 101);
 }
 
-/// Whether the kernel sends keep-alive probes within a minute on the connection to `remote`, or from `local` to it
-/// (proc_pid_net(5): timer `tr` 2 is keep-alive, and `when` is in hundredths of a second).
+/// Whether the kernel sends keep-alive probes within a minute on the connection to `remote`, or
+/// from `local` to it (proc_pid_net(5): timer `tr` 2 is keep-alive, and `when` is in hundredths of
+/// a second).
 #[cfg(target_os = "linux")]
 fn has_keep_alive(local: Option<u16>, remote: u16) -> bool {
     let port = |field: &str| u16::from_str_radix(field.split_once(':')?.1, 16).ok();
@@ -303,8 +305,8 @@ async fn tunnels_count_as_load() {
     poll_until(DEADLINE, "the end", async || load().await == 0).await;
 }
 
-/// A TLS server that prefers HTTP/2 if the client offers it. It switches protocols over HTTP/1.1, and responds with
-/// `h2` over HTTP/2.
+/// A TLS server that prefers HTTP/2 if the client offers it. It switches protocols over HTTP/1.1,
+/// and responds with `h2` over HTTP/2.
 async fn secure() -> SocketAddr {
     let acceptor = acceptor(&authority(), &["h2", "http/1.1"]);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

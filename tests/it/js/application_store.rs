@@ -1,4 +1,5 @@
-//! Conditions and outcomes of `dgate/state` with the stores that an application passes to its engine.
+//! Conditions and outcomes of `dgate/state` with the stores that an application passes to its
+//! engine.
 
 use dgate::js::{Document, Engine, MemoryState, Page, Query, Source, StateStore, StoreError};
 use dgate::resource::{Language, Module};

@@ -57,8 +57,8 @@ fn gated() -> (tokio::sync::watch::Sender<bool>, TestUpstream) {
     (open, upstream)
 }
 
-/// A client that has sent half of its request body. The module's handler records when the request ends, which `?gone`
-/// returns.
+/// A client that has sent half of its request body. The module's handler records when the request
+/// ends, which `?gone` returns.
 async fn half(gateway: &TestGateway, path: &str) -> Conn {
     let mut conn = Conn::open(gateway.addr()).await;
     let head = format!("POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nx");
@@ -107,7 +107,8 @@ async fn shared_promises_survive_a_disconnect() {
     assert_eq!(upstream.requests().len(), 1);
 }
 
-/// Otherwise, a module that stores a promise in a global would wait forever for an operation of a disconnected client.
+/// Otherwise, a module that stores a promise in a global would wait forever for an operation of a
+/// disconnected client.
 #[tokio::test]
 async fn rejects_operations_of_disconnected_clients() {
     let (open, upstream) = gated();
@@ -133,8 +134,8 @@ async fn rejects_operations_of_disconnected_clients() {
     drop(open);
 }
 
-/// The code that runs because another request has ended belongs to the waiting request, and may start the operation
-/// again.
+/// The code that runs because another request has ended belongs to the waiting request, and may
+/// start the operation again.
 #[tokio::test]
 async fn waiting_requests_can_retry_after_another_reached_a_limit() {
     let (open, upstream) = gated();

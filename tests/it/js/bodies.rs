@@ -1,4 +1,5 @@
-//! Tests of bodies through modules. They are complete, framed by the gateway, and streamed where possible.
+//! Tests of bodies through modules. They are complete, framed by the gateway, and streamed where
+//! possible.
 
 use super::{gateway, loopback_permissions};
 use dgate_tests::client::{get, send_raw};

@@ -31,7 +31,8 @@ fn last(upstream: &TestUpstream) -> RecordedRequest {
     upstream.requests().pop().unwrap()
 }
 
-/// A transform that adds fields. With `remove`, it runs after a route's authentication plugin that reads the same header.
+/// A transform that adds fields. With `remove`, it runs after a route's authentication plugin that
+/// reads the same header.
 fn adds(fields: Value) -> Value {
     plugin(
         "request-transform",

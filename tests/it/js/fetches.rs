@@ -62,7 +62,8 @@ async fn private_addresses_need_a_permission_for_all_names() {
             .await
             .json()
     };
-    // Only addresses of this machine, in case the check fails. The unit tests of `upstream::public` have the others.
+    // Only addresses of this machine, in case the check fails. The unit tests of `upstream::public`
+    // have the others.
     for host in [
         "127.0.0.1",
         "localhost",
@@ -330,8 +331,8 @@ async fn fetch_upstream_may_choose_only_service_urls_and_public_addresses() {
     }
 }
 
-/// All requests wait in one slot at the same time, because the upstream responds only after it has received all of
-/// them.
+/// All requests wait in one slot at the same time, because the upstream responds only after it has
+/// received all of them.
 #[tokio::test]
 async fn two_thousand_waiting_requests_get_their_own_responses() {
     const REQUESTS: usize = 2000;

@@ -1,4 +1,5 @@
-//! Tests of the timers and sockets that belong to an engine, and of how such an engine ends. `tcp` tests the sockets themselves.
+//! Tests of the timers and sockets that belong to an engine, and of how such an engine ends. `tcp`
+//! tests the sockets themselves.
 
 use super::lifetimes::{one_worker, regions, says};
 use super::{assert_problem, metric};

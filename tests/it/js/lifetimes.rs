@@ -34,7 +34,8 @@ pub(super) async fn says(addr: SocketAddr, path: &str, wanted: &str) {
     .await;
 }
 
-/// `/north/?NAME` runs `ways.NAME`, which waits until a request to `/south` calls `release`. The `/south` request then continues in several ways and reports which request it runs as.
+/// `/north/?NAME` runs `ways.NAME`, which waits until a request to `/south` calls `release`. The
+/// `/south` request then continues in several ways and reports which request it runs as.
 const WAITING: &str = "let release;
     const region = () => process.env.REGION;
     const later = () => new Promise((resolve) => { release = resolve; });
@@ -105,7 +106,8 @@ async fn code_with_its_own_then_continues_as_the_request_that_waited() {
     .await;
 }
 
-/// `/north` runs `after` when a request of `/south` has released it. `/north/?leave` responds without waiting for that.
+/// `/north` runs `after` when a request of `/south` has released it. `/north/?leave` responds
+/// without waiting for that.
 fn released(after: &str) -> String {
     format!(
         "let release, seen = 'nothing';
@@ -258,7 +260,8 @@ async fn log_lines_and_lost_rejections_name_the_request_that_waited() {
     }
 }
 
-/// An upstream whose `/side` responds at once, and whose other paths respond only after that one was called.
+/// An upstream whose `/side` responds at once, and whose other paths respond only after that one
+/// was called.
 fn service_after_side() -> TestUpstream {
     let (called, _) = tokio::sync::watch::channel(false);
     TestUpstream::with(move |req| {

@@ -173,8 +173,8 @@ async fn limits_end_only_their_own_invocation() {
         let gateway = gateway(&[(&module, &source, fields)], None);
         let path = |query: &str| format!("/{module}/?{query}");
         let mut waiting = Vec::new();
-        // Waiting requests in the slot continue, except if their common memory was exceeded, or after their own wall
-        // limit.
+        // Waiting requests in the slot continue, except if their common memory was exceeded, or
+        // after their own wall limit.
         if !matches!(limit, "memory" | "wall") {
             for n in 0..8 {
                 let mut conn = Conn::open(gateway.addr()).await;
@@ -358,7 +358,8 @@ fn begin(addr: SocketAddr, path: &str) -> tokio::task::JoinHandle<Reply> {
     })
 }
 
-/// Responds immediately, or after some seconds in a native call that cannot be interrupted. `?blocked` counts those calls.
+/// Responds immediately, or after some seconds in a native call that cannot be interrupted.
+/// `?blocked` counts those calls.
 const NATIVE: &str = "import * as cache from 'dgate/cache';
 export const requestHandler = async (ctx) => {
     if (ctx.query.has('blocked')) return (await cache.get('blocked')) ?? 0;

@@ -1,4 +1,5 @@
-//! Tests that long native calls let the only worker serve other requests, and count towards the `cpu` limit.
+//! Tests that long native calls let the only worker serve other requests, and count towards the
+//! `cpu` limit.
 
 use super::{assert_problem, gateway};
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
@@ -34,7 +35,8 @@ const CALLS: &str = "import * as cache from 'dgate/cache';
     };
     const ticks = async () => (await cache.get('ticks')) ?? 0;";
 
-/// Repeats a call until five other requests were answered during a single one. Pauses between calls let through fewer.
+/// Repeats a call until five other requests were answered during a single one. Pauses between calls
+/// let through fewer.
 const DURING_ONE_CALL: &str = "export const requestHandler = async (ctx) => {
         const call = await calls[ctx.query.get('call')]();
         for (;;) {
@@ -47,7 +49,8 @@ const DURING_ONE_CALL: &str = "export const requestHandler = async (ctx) => {
 const TICK: &str = "import * as cache from 'dgate/cache';
     export const requestHandler = async () => { await cache.set('ticks', ((await cache.get('ticks')) ?? 0) + 1); return ''; };";
 
-/// Sends requests to the module `tick`, one after the other, until this one is answered. Returns its text.
+/// Sends requests to the module `tick`, one after the other, until this one is answered. Returns
+/// its text.
 async fn beside_ticks(gateway: &TestGateway, path: &str) -> String {
     let mut busy = Conn::open(gateway.addr())
         .await
@@ -71,7 +74,8 @@ async fn beside_ticks(gateway: &TestGateway, path: &str) -> String {
 async fn other_requests_are_answered_during_one_native_call() {
     let source = format!("{CALLS}{DURING_ONE_CALL}");
     let limits = json!({"cpu": "10s", "wall": "2m", "memory": "256MiB"});
-    // An engine that has computed for long would leave the worker before the call, so each request gets a new one.
+    // An engine that has computed for long would leave the worker before the call, so each request
+    // gets a new one.
     let fresh = json!({"limits": limits, "isolation": "request"});
     let modules = [
         ("fresh", &*source, fresh),
@@ -92,7 +96,8 @@ async fn other_requests_are_answered_during_one_native_call() {
 
 #[tokio::test]
 async fn other_requests_are_answered_during_the_top_level_of_a_request() {
-    // The cache is not available at the top level, so the other module records the times of its requests.
+    // The cache is not available at the top level, so the other module records the times of its
+    // requests.
     let slow = "const begun = Date.now(); while (Date.now() - begun < 300); const ended = Date.now();
         import * as cache from 'dgate/cache';
         export const requestHandler = async () => ((await cache.get('times')) ?? []).some((at) => at > begun && at < ended);";
@@ -104,7 +109,8 @@ async fn other_requests_are_answered_during_the_top_level_of_a_request() {
     ];
     let gateway = gateway(&modules, None);
     get(gateway.addr(), "/tick/").await;
-    // A descheduled client can miss one top level. A top level that blocks the worker never overlaps with a tick.
+    // A descheduled client can miss one top level. A top level that blocks the worker never
+    // overlaps with a tick.
     poll_until(DEADLINE, "a tick during the top level", async || {
         let overlapped = beside_ticks(&gateway, "/slow/").await;
         overlapped.parse::<bool>().expect(&overlapped)

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(30);
 
-/// A gateway with a module for each hook and its code, which can use `req`, `res` and the `url` of the upstream.
+/// A gateway with a module for each hook and its code, which can use `req`, `res` and the `url` of
+/// the upstream.
 pub(super) fn gateway_of(hooks: &[(&str, &str)], url: &str) -> TestGateway {
     let mut fields = loopback_permissions();
     fields["limits"] = json!({"cpu": "10s"});

@@ -1,5 +1,5 @@
-//! Tests of modules at run time with real listeners and upstreams. Some use a single worker, so that requests share a
-//! slot.
+//! Tests of modules at run time with real listeners and upstreams. Some use a single worker, so
+//! that requests share a slot.
 
 mod api_v1;
 mod application_store;
@@ -83,8 +83,8 @@ fn assert_problem(response: &Reply, status: u16, code: &str) {
     assert_eq!(response.json()["code"], code, "{}", response.text());
 }
 
-/// The sum of all lines of a metric that contain these words. The recorder belongs to the process, so other tests count
-/// too.
+/// The sum of all lines of a metric that contain these words. The recorder belongs to the process,
+/// so other tests count too.
 async fn metric(gateway: &TestGateway, name: &str, words: &[&str]) -> f64 {
     let text = get(gateway.admin_addr(), "/metrics").await.text();
     let lines = text.lines().filter(|l| l.starts_with(name));

@@ -1,4 +1,5 @@
-//! Tests of `AsyncLocalStorage`, `node:stream` and `scrypt` with real requests. `tests/modules` has their details.
+//! Tests of `AsyncLocalStorage`, `node:stream` and `scrypt` with real requests. `tests/modules` has
+//! their details.
 
 use super::{assert_problem, gateway, modules_bundle};
 use dgate_tests::client::{get, send_raw};

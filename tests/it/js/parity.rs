@@ -1,5 +1,5 @@
-//! Compares native plugins with equal TypeScript modules. One table of cases runs with each of them, and with both in
-//! one stack.
+//! Compares native plugins with equal TypeScript modules. One table of cases runs with each of
+//! them, and with both in one stack.
 //!
 //! All of them record their calls in `ctx.state`.
 

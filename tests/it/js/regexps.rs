@@ -1,5 +1,6 @@
-//! Tests that the binary has the faster matcher for regular expressions, and that the limits apply to it. A gateway in
-//! this process keeps the engine's matcher. A debug build compares both matchers in each call.
+//! Tests that the binary has the faster matcher for regular expressions, and that the limits apply
+//! to it. A gateway in this process keeps the engine's matcher. A debug build compares both
+//! matchers in each call.
 
 use super::{assert_problem, modules_bundle};
 use dgate_tests::client::{Conn, get};

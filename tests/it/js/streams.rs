@@ -1,5 +1,5 @@
-//! Tests of streams from modules. A receiver sees either the end or an error, and the module is informed when
-//! the receiver disconnects.
+//! Tests of streams from modules. A receiver sees either the end or an error, and the module is
+//! informed when the receiver disconnects.
 
 use super::{assert_problem, gateway};
 use dgate_tests::client::{Cause, Conn, get, poll_until, send_raw};

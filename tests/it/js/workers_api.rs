@@ -1,4 +1,5 @@
-//! Tests of Cloudflare Workers compatibility: the `cloudflare:*` modules, `Headers`, `scheduler`, logging and client disconnects.
+//! Tests of Cloudflare Workers compatibility: the `cloudflare:*` modules, `Headers`, `scheduler`,
+//! logging and client disconnects.
 
 use super::{gateway, loopback_permissions, modules_bundle};
 use dgate_tests::client::{Conn, get, poll_until, send_raw};

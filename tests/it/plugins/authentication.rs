@@ -1,5 +1,5 @@
-//! Tests of authentication in a whole gateway, including headers for upstreams, modules, the log, and changes of
-//! consumers. The tests of each plugin are in its crate.
+//! Tests of authentication in a whole gateway, including headers for upstreams, modules, the log,
+//! and changes of consumers. The tests of each plugin are in its crate.
 
 use data_encoding::BASE64;
 use dgate::consumer::Credential;
@@ -11,7 +11,8 @@ use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-/// The consumers `ann` with a key and two groups, `bob` with a key, and `guest` without either. `/**` has the plugins.
+/// The consumers `ann` with a key and two groups, `bob` with a key, and `guest` without either.
+/// `/**` has the plugins.
 fn site(upstream: &TestUpstream, plugins: Value) -> Value {
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = plugins;

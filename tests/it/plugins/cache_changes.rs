@@ -30,7 +30,8 @@ async fn is_hit(site: &Site, request: &str) -> bool {
     reply.header("cache-status") == Some("dgate; hit")
 }
 
-/// Each row contains the expected effect on the cached response, a resource, and a patch for it. Patches are cumulative.
+/// Each row contains the expected effect on the cached response, a resource, and a patch for it.
+/// Patches are cumulative.
 async fn check(site: &Site, request: &str, rows: Value) {
     for row in rows.as_array().unwrap() {
         is_hit(site, request).await;

@@ -1,4 +1,5 @@
-//! Tests of the cache's `per_consumer` setting: a consumer never receives another consumer's response.
+//! Tests of the cache's `per_consumer` setting: a consumer never receives another consumer's
+//! response.
 
 #![allow(
     deprecated,

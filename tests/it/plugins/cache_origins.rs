@@ -1,4 +1,5 @@
-//! Tests that the cache preserves a response's provenance: the spelling of its path, and whether it is a file.
+//! Tests that the cache preserves a response's provenance: the spelling of its path, and whether it
+//! is a file.
 
 use crate::tables::send;
 use dgate_tests::client::{DEADLINE, poll_until};

@@ -28,7 +28,8 @@ fn page(age: u64) -> Response {
     head.body(Body::from("old")).unwrap()
 }
 
-/// The first request gets a page. Later ones fail after `delay`, with `kind` or else with status 500.
+/// The first request gets a page. Later ones fail after `delay`, with `kind` or else with
+/// status 500.
 fn failing(kind: Option<ErrorKind>, delay: Duration, calls: Arc<AtomicUsize>) -> Pipeline {
     let upstream = service_fn(move |_: Request| {
         let is_first = calls.fetch_add(1, SeqCst) == 0;

@@ -1,4 +1,5 @@
-//! Tests of what the cache stores, how it revalidates, and how it handles conditional and range requests.
+//! Tests of what the cache stores, how it revalidates, and how it handles conditional and range
+//! requests.
 
 use super::{Site, metrics};
 use crate::tables::{assert_diagnostics, send};

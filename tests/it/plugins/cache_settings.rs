@@ -1,4 +1,5 @@
-//! `force_ttl`, removed query parameters, precompressed files, the access log and the warnings of the cache.
+//! `force_ttl`, removed query parameters, precompressed files, the access log and the warnings of
+//! the cache.
 
 use super::{Site, header_driven_upstream};
 use crate::tables::{assert_diagnostics, assert_responses, send};

@@ -1,6 +1,8 @@
-//! Tests random combinations of modules and plugins on all four levels, in random order. Each combination includes authentication.
+//! Tests random combinations of modules and plugins on all four levels, in random order. Each
+//! combination includes authentication.
 //!
-//! A combination without a warning must serve members their own pages, and unauthenticated clients none. `DGATE_TEST_SEEDS` sets the number of seeds.
+//! A combination without a warning must serve members their own pages, and unauthenticated clients
+//! none. `DGATE_TEST_SEEDS` sets the number of seeds.
 
 use crate::tables::send;
 use dgate_tests::fixtures::plugin;
@@ -25,7 +27,8 @@ fn member(req: &RecordedRequest) -> Option<&str> {
     named.or_else(|| req.header("x-token")?.strip_prefix("token-of-"))
 }
 
-/// Protected pages without a lifetime, with one, and for all members. `/auth` is the service for `forward-auth`.
+/// Protected pages without a lifetime, with one, and for all members. `/auth` is the service for
+/// `forward-auth`.
 fn upstream() -> TestUpstream {
     TestUpstream::with(|req: RecordedRequest| {
         let response = http::Response::builder().header("content-type", "text/html");
@@ -187,7 +190,8 @@ fn random_bundle(rng: &mut Rng, login: Login, url: &str) -> Value {
     bundle
 }
 
-/// Checks the response for a member or an unauthenticated client. Returns whether it was a cache hit.
+/// Checks the response for a member or an unauthenticated client. Returns whether it was a cache
+/// hit.
 async fn visit(
     gateway: &TestGateway,
     login: Login,
@@ -237,7 +241,8 @@ async fn visit_all(rng: &mut Rng, gateway: &TestGateway, login: Login, set: &str
     has_hit
 }
 
-/// A cache warning only means that fewer responses are stored, so it does not excuse a wrong response.
+/// A cache warning only means that fewer responses are stored, so it does not excuse a wrong
+/// response.
 fn is_about_the_cache(warning: &Value) -> bool {
     warning["detail"]
         .as_str()

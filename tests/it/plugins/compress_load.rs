@@ -1,4 +1,5 @@
-//! Tests of the limits of `compress` under load. The limits apply per thread, so the layer runs on the test's thread.
+//! Tests of the limits of `compress` under load. The limits apply per thread, so the layer runs on
+//! the test's thread.
 
 use bytes::Bytes;
 use dgate_core::{Body, Exchange, Pipeline, Response};

@@ -1,4 +1,5 @@
-//! Tests of files and hashes of htpasswd, of `keep` in `request-transform`, and of `jwt` without an issuer.
+//! Tests of files and hashes of htpasswd, of `keep` in `request-transform`, and of `jwt` without an
+//! issuer.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

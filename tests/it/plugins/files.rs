@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 
 use crate::tables::{assert_diagnostics, assert_responses, send};
 
-/// A folder whose root is `.site`: only the names below a root count as hidden. Each file contains its name.
+/// A folder whose root is `.site`: only the names below a root count as hidden. Each file contains
+/// its name.
 fn site() -> TestDir {
     let names = "index.html index.html.gz docs/index.html docs/start.htm bare/x.txt app.js app.js.gz app.js.br app.js.zst \
         style.css style.css.gz LICENSE LICENSE.gz only.js.gz a.tar.gz ü.svg .env .git/config .well-known/acme/x \

@@ -13,7 +13,8 @@ struct Site {
     _place: TestDir,
 }
 
-/// The upstream responds with each header `Send-NAME` of a request as `NAME`, and repeats `X-Accel-Redirect`.
+/// The upstream responds with each header `Send-NAME` of a request as `NAME`, and repeats
+/// `X-Accel-Redirect`.
 fn site(before: &[Value], after: &[Value]) -> Site {
     let mut dir = TestDir::new().file("secret.txt", "secret");
     for name in ["ü @!.txt", "90%?.txt", ".env", "sub/index.html", "plain"] {

@@ -1,5 +1,6 @@
-//! Tests of the plugin `jwt` in a whole gateway: changes of consumers, the keys of an issuer during unrelated changes,
-//! and errors in the Admin API. The tests of single tokens are in the plugin's crate.
+//! Tests of the plugin `jwt` in a whole gateway: changes of consumers, the keys of an issuer during
+//! unrelated changes, and errors in the Admin API. The tests of single tokens are in the plugin's
+//! crate.
 
 use std::io::Read;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Tests of native plugins in a whole gateway: their state across configuration changes, and errors in the Admin API.
-//! The tests of each plugin are in its crate.
+//! Tests of native plugins in a whole gateway: their state across configuration changes, and errors
+//! in the Admin API. The tests of each plugin are in its crate.
 
 use std::sync::Arc;
 

@@ -68,7 +68,9 @@ impl Site {
     }
 }
 
-/// An upstream controlled by request headers: `Status` sets the status, each `Say-X` sets the response header `X`, and `Size` sets the body length. The request's sequence number starts the body and is also sent in the `N` header.
+/// An upstream controlled by request headers: `Status` sets the status, each `Say-X` sets the
+/// response header `X`, and `Size` sets the body length. The request's sequence number starts the
+/// body and is also sent in the `N` header.
 fn header_driven_upstream() -> TestUpstream {
     let count = AtomicUsize::new(0);
     TestUpstream::with(move |req: RecordedRequest| {

@@ -1,4 +1,5 @@
-//! Tests of `response-transform` in a gateway. The tests of the import from nginx serve its replacements.
+//! Tests of `response-transform` in a gateway. The tests of the import from nginx serve its
+//! replacements.
 
 use super::Site;
 use crate::tables::assert_diagnostics;

@@ -93,7 +93,8 @@ async fn a_team_sees_only_the_tokens_of_its_namespace() {
     assert_eq!(rows(TOKEN).await, json!([red]));
 }
 
-/// Sends a POST to each service in the query, whatever the client has sent, and returns the last response.
+/// Sends a POST to each service in the query, whatever the client has sent, and returns the last
+/// response.
 const CALL_EACH: &str = r#"export async function requestHandler(ctx) {
   let response;
   for (const service of ctx.query.getAll("to")) {

@@ -1,4 +1,5 @@
-//! `set` of the transforms, and the other ways in which the operator's value wins over the client's.
+//! `set` of the transforms, and the other ways in which the operator's value wins over the
+//! client's.
 
 use super::Site;
 use crate::tables::{assert_diagnostics, send};

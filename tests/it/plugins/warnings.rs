@@ -7,7 +7,8 @@ fn gateway() -> TestGateway {
     TestGateway::start(proxy_to("http://127.0.0.1:9"))
 }
 
-/// Checks that a route with these fields gets one warning with the `expected` text, or none if that is empty.
+/// Checks that a route with these fields gets one warning with the `expected` text, or none if that
+/// is empty.
 async fn expect(gateway: &TestGateway, mut route: Value, expected: &str) {
     route["paths"] = json!(["~^/old/(?<rest>.*)"]);
     route["service"] = json!("svc");

@@ -1,4 +1,5 @@
-//! Tests of `dgate module new`, of the stacks that `dgate dev` prints, and of the output for tables and spies.
+//! Tests of `dgate module new`, of the stacks that `dgate dev` prints, and of the output for tables
+//! and spies.
 
 use dgate_tests::client::get;
 use dgate_tests::process::TestDir;

@@ -7,7 +7,8 @@ use dgate_tests::upstream::TestUpstream;
 use std::fs;
 use std::net::SocketAddr;
 
-/// Replaces a file atomically. A write in place truncates it first, and an empty module is a valid revision.
+/// Replaces a file atomically. A write in place truncates it first, and an empty module is a valid
+/// revision.
 pub(super) fn replace_file(process: &Process, name: &str, text: &str) {
     let staging = TestDir::new().file(name, text);
     fs::rename(staging.path().join(name), process.dir().path().join(name)).unwrap();

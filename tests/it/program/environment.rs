@@ -1,4 +1,5 @@
-//! Tests of a gateway in a container: settings from environment variables and files, the health check, and startup errors.
+//! Tests of a gateway in a container: settings from environment variables and files, the health
+//! check, and startup errors.
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::call;
@@ -238,7 +239,8 @@ fn healthcheck_asks_at_the_configured_address() {
         place.env("DGATE_CLUSTER__SECRET_FILE", "missing")
     };
     let status = place().env("DGATE_ADMIN__LISTEN", "none");
-    // The file of a running gateway has got a syntax error, or a status listener that opens after a restart.
+    // The file of a running gateway has got a syntax error, or a status listener that opens after a
+    // restart.
     let unreadable = format!("admin:\n  listen: {address}\nlog: [");
     let unreadable_json = format!(r#"{{"admin":{{"listen":"{address}"}}"#);
     let later = format!(

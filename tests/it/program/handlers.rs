@@ -191,7 +191,8 @@ async fn request_handlers_run_whatever_state_axum_has() {
     assert_handler_runs(Layer::layer(&on_response, inner)).await;
 }
 
-/// Puts a third-party layer between a handler and a service. The layer may perform authentication, so it must run first.
+/// Puts a third-party layer between a handler and a service. The layer may perform authentication,
+/// so it must run first.
 async fn assert_layer_runs_first<S: Inner>(service: S) {
     let stack = ServiceBuilder::new().layer(hook()).map_request(note);
     let response = fetch(gateway_with_stack(stack.service(service)), "/").await;

@@ -1,4 +1,5 @@
-//! Tests of `dgate-program`: the builder, the binary's startup and commands, and applications that combine a gateway with tower and axum.
+//! Tests of `dgate-program`: the builder, the binary's startup and commands, and applications that
+//! combine a gateway with tower and axum.
 
 mod attempts;
 mod builder;

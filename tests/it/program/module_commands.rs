@@ -1,4 +1,5 @@
-//! Tests of developing modules with the real binary: `dgate module types`, `run` and `test`, and `dgate dev`.
+//! Tests of developing modules with the real binary: `dgate module types`, `run` and `test`, and
+//! `dgate dev`.
 
 use super::dev::replace_file;
 use dgate_tests::client::{get, poll_until};

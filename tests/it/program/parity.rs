@@ -1,4 +1,5 @@
-//! One table of cases for two forms of a route: built by hand from the public layers, and from a configuration.
+//! One table of cases for two forms of a route: built by hand from the public layers, and from a
+//! configuration.
 
 use dgate::layer::{
     BodyLimitLayer, CircuitBreakerLayer, MaxInflightLayer, RetryLayer, StripPrefixLayer,
@@ -19,11 +20,13 @@ struct Case {
     name: &'static str,
     /// The fields of the service. `down` in `urls` is a closed port, and `up` the upstream.
     service: Value,
-    /// Method, path below `/api`, and body. The bodies `…` and `chunks` have no declared length, and the first never ends.
+    /// Method, path below `/api`, and body. The bodies `…` and `chunks` have no declared length,
+    /// and the first never ends.
     requests: &'static [(&'static str, &'static str, &'static str)],
     /// The status of each response, with its error code or its `Location`.
     responses: &'static [&'static str],
-    /// Path and body of the requests at the upstream. `None` if a timeout may end them before they arrive.
+    /// Path and body of the requests at the upstream. `None` if a timeout may end them before they
+    /// arrive.
     arrived: Option<&'static [&'static str]>,
 }
 

@@ -1,4 +1,5 @@
-//! Tests with malformed and ambiguous requests. They are rejected with 400 or 501, or framed again according to RFC
+//! Tests with malformed and ambiguous requests. They are rejected with 400 or 501, or framed again
+//! according to RFC
 //! 9112. Rejected requests never reach an upstream.
 
 use std::sync::Arc;

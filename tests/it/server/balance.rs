@@ -1,4 +1,5 @@
-//! Tests that long-lived connections are spread evenly over the workers, and that transferred connections behave normally.
+//! Tests that long-lived connections are spread evenly over the workers, and that transferred
+//! connections behave normally.
 
 use dgate_tests::client::{Conn, DEADLINE};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -8,7 +9,8 @@ use serde_json::json;
 const WORKERS: usize = 4;
 const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
 
-/// Responds with the index of its connection. That identifies the worker, because each worker has its own pool.
+/// Responds with the index of its connection. That identifies the worker, because each worker has
+/// its own pool.
 fn worker_naming_upstream() -> RawUpstream {
     RawUpstream::start(|mut conn| async move {
         let response = format!(

@@ -1,5 +1,5 @@
-//! Tests of client connections: pipelining, HTTP/1.0, incomplete responses, disconnects, and rejected requests with
-//! further data.
+//! Tests of client connections: pipelining, HTTP/1.0, incomplete responses, disconnects, and
+//! rejected requests with further data.
 
 use std::time::Duration;
 
@@ -343,7 +343,8 @@ async fn connections_stay_open_after_short_unread_uploads() {
 
 #[tokio::test]
 async fn delivers_requests_of_clients_that_close_at_once() {
-    // `TestUpstream` would not record a request that the gateway has cancelled by the time it is read.
+    // `TestUpstream` would not record a request that the gateway has cancelled by the time it is
+    // read.
     let upstream = RawUpstream::silent();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     for _ in 0..20 {

@@ -16,7 +16,8 @@ use tokio::sync::Semaphore;
 
 const GET: &str = "GET /held HTTP/1.1\r\nHost: h\r\n\r\n";
 
-/// An upstream that responds to `/held` when it gets a permit, and to all other requests immediately.
+/// An upstream that responds to `/held` when it gets a permit, and to all other requests
+/// immediately.
 fn holding() -> (TestUpstream, Arc<Semaphore>) {
     let gate = Arc::new(Semaphore::new(0));
     let held = gate.clone();
@@ -271,7 +272,8 @@ async fn tunnels_of_stalled_clients_end_with_shutdown_timeout() {
         .unwrap()
         .unwrap();
     process.signal("TERM");
-    // It takes about five seconds, and more on a busy machine. Without a forced end, it would take a minute.
+    // It takes about five seconds, and more on a busy machine. Without a forced end, it would take
+    // a minute.
     assert_eq!(process.wait(Duration::from_secs(8)), Some(0));
     drop(conn);
 }

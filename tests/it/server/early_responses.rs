@@ -12,13 +12,15 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// Longer than a shutdown waits for an idle connection. A slow machine makes these tests weaker, but does not fail them.
+/// Longer than a shutdown waits for an idle connection. A slow machine makes these tests weaker,
+/// but does not fail them.
 const PAUSE: Duration = Duration::from_millis(2500);
 
 /// Longer than [`with_idle_timeout`] keeps an idle connection.
 const IDLE_PAUSE: Duration = Duration::from_secs(7);
 
-/// The timeout is so long that a stall of the machine does not close a connection before its request.
+/// The timeout is so long that a stall of the machine does not close a connection before its
+/// request.
 fn with_idle_timeout(upstream: &RawUpstream) -> Process {
     let proxy = json!({"limits": {"idle_timeout": "3s"}});
     Process::start(json!({"proxy": proxy, "resources": proxy_to(upstream.url())}))

@@ -1,4 +1,5 @@
-//! Tests of `dgate-server`: listeners, TLS and client protocols. `tests/python` tests them with real peers.
+//! Tests of `dgate-server`: listeners, TLS and client protocols. `tests/python` tests them with
+//! real peers.
 
 mod ambiguous;
 mod balance;

@@ -1,4 +1,5 @@
-//! Tests of what a gateway reports about its connections and workers, and of a gateway that is full.
+//! Tests of what a gateway reports about its connections and workers, and of a gateway that is
+//! full.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -252,7 +253,8 @@ async fn a_full_gateway_lets_a_slow_http2_client_read_the_end_of_its_response() 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     const WINDOW_UPDATE: u8 = 8;
-    // It fits into the windows of HTTP/2 and into the buffer of the kernel, so its stream ends at once.
+    // It fits into the windows of HTTP/2 and into the buffer of the kernel, so its stream ends at
+    // once.
     const LENGTH: usize = 60_000;
     let upstream = TestUpstream::with(|_| async { http::Response::new("x".repeat(LENGTH)) });
     let gateway = limited(upstream.url(), json!({"max_connections": 1}));
@@ -455,7 +457,8 @@ async fn a_worker_that_stands_still_is_busy_and_reported() {
     assert!((1.0..=2.0).contains(&both("stalls_total").await));
 }
 
-/// Responds with a body that panics when it is dropped. Other panics of a plugin end only their request.
+/// Responds with a body that panics when it is dropped. Other panics of a plugin end only their
+/// request.
 struct Panicking;
 
 struct PanicsOnDrop;

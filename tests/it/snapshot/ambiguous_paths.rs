@@ -1,5 +1,5 @@
-//! Tests of ambiguous paths. An upstream must interpret a path like the protecting route, and unambiguous paths are
-//! forwarded unchanged.
+//! Tests of ambiguous paths. An upstream must interpret a path like the protecting route, and
+//! unambiguous paths are forwarded unchanged.
 
 use dgate_tests::client::send_raw;
 use dgate_tests::gateway::TestGateway;

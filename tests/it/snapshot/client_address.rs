@@ -1,4 +1,5 @@
-//! The client address from `proxy.client_ip_headers`, and its country and network from `proxy.geoip_file`.
+//! The client address from `proxy.client_ip_headers`, and its country and network from
+//! `proxy.geoip_file`.
 
 use crate::client::assert_exit_code;
 use axum::extract::ConnectInfo;
@@ -12,7 +13,8 @@ use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tower::ServiceExt;
 
-/// A configuration that trusts the test as a proxy, and has the values of the client in the header `X-Seen`.
+/// A configuration that trusts the test as a proxy, and has the values of the client in the header
+/// `X-Seen`.
 fn config(mut proxy: Value) -> Value {
     proxy["trusted_proxies"] = json!(["127.0.0.1", "10.0.0.0/8"]);
     proxy["placeholders"] = true.into();
@@ -163,7 +165,8 @@ async fn a_proxy_on_a_unix_socket_can_send_the_header() {
     assert!(response.contains(": 192.0.2.1||\r\n"), "{response}");
 }
 
-/// A value in the MaxMind format: a byte with the type and the size, and then the content. Sizes are below 29.
+/// A value in the MaxMind format: a byte with the type and the size, and then the content. Sizes
+/// are below 29.
 fn encoded(value: &Value) -> Vec<u8> {
     match value {
         Value::String(text) => [&[0x40 | text.len() as u8], text.as_bytes()].concat(),

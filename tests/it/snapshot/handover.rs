@@ -1,5 +1,5 @@
-//! Tests of the state that survives a configuration change: upstream connections, plugins, metrics and client
-//! connections.
+//! Tests of the state that survives a configuration change: upstream connections, plugins, metrics
+//! and client connections.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

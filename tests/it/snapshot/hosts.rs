@@ -1,4 +1,5 @@
-//! The `hosts` of a route: matching, precedence, errors, and the commands that put an application on a host.
+//! The `hosts` of a route: matching, precedence, errors, and the commands that put an application
+//! on a host.
 
 use super::Table;
 use crate::client::{assert_fails, assert_succeeds, client, json_output};
@@ -24,7 +25,8 @@ pub(super) async fn send_http2(
     response.await.unwrap().into_parts().0
 }
 
-/// Applies each table of routes and sends each request with `send_to_url`. Expects a route's name, a status, or `308 LOCATION`.
+/// Applies each table of routes and sends each request with `send_to_url`. Expects a route's name,
+/// a status, or `308 LOCATION`.
 pub(super) async fn routed(cases: Value) {
     let table = Table::new();
     for case in cases.as_array().unwrap() {

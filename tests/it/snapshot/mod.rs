@@ -1,4 +1,5 @@
-//! Tests of `dgate-snapshot`. This file contains table-driven router tests that use a real listener.
+//! Tests of `dgate-snapshot`. This file contains table-driven router tests that use a real
+//! listener.
 
 mod access;
 mod ambiguous_paths;
@@ -34,7 +35,8 @@ impl Table {
         Self { upstream, gateway }
     }
 
-    /// Replaces all routes of the namespace. Each has a name with a path, or with the fields of a route.
+    /// Replaces all routes of the namespace. Each has a name with a path, or with the fields of a
+    /// route.
     async fn set(&self, routes: &Value) {
         let routes = routes.as_object().unwrap();
         let services: Vec<_> = routes

@@ -1,4 +1,5 @@
-//! Placeholders in the texts of plugins and of `proxy.response_headers`: their values, escaping, errors and warnings.
+//! Placeholders in the texts of plugins and of `proxy.response_headers`: their values, escaping,
+//! errors and warnings.
 
 use super::Table;
 use super::hosts::{assert_route_rejected, send_http2, try_apply_routes};
@@ -338,7 +339,8 @@ async fn texts_stay_literal_without_the_setting() {
     assert_eq!(found, [Some(text); 3]);
 }
 
-/// Each place for placeholders with this text: the plugin, its configuration, and the pointer in it.
+/// Each place for placeholders with this text: the plugin, its configuration, and the pointer in
+/// it.
 fn places(text: &str) -> [(&'static str, Value, &'static str); 6] {
     let headers = json!({"headers": {"X-A": text}});
     [

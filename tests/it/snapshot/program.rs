@@ -1,4 +1,5 @@
-//! Tests of routing in applications: `RouteMatch`, `UpstreamPathLayer`, and placeholders in manually built stacks.
+//! Tests of routing in applications: `RouteMatch`, `UpstreamPathLayer`, and placeholders in
+//! manually built stacks.
 
 #![allow(
     deprecated,

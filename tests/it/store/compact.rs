@@ -126,7 +126,8 @@ fn refuses_a_disk_without_room_for_the_copy() {
         store.write(batch).and_then(|()| store.sync()).unwrap();
     }
     store.close().unwrap();
-    // Unused segments and the reserve would count as room. This removes the first, and takes most of the second.
+    // Unused segments and the reserve would count as room. This removes the first, and takes most
+    // of the second.
     assert_eq!(place_for(&path).run(&["storage", "compact"]).code, Some(0));
     let free = open(&path).disk().unwrap().free as usize;
     fs::write(disk.path().join("other"), vec![0; free]).unwrap();

@@ -1,8 +1,9 @@
-//! The real store on a disk that fails: at its creation, its start, its writes, its end, and its compaction.
+//! The real store on a disk that fails: at its creation, its start, its writes, its end, and its
+//! compaction.
 //!
-//! Another process works on the store while one of its system calls fails. The next start must then have every
-//! acknowledged batch, and no part of another one. The tests try each of the first calls and a sample of the later
-//! ones. With `DGATE_ALL_FAULTS=1`, they try every call.
+//! Another process works on the store while one of its system calls fails. The next start must then
+//! have every acknowledged batch, and no part of another one. The tests try each of the first calls
+//! and a sample of the later ones. With `DGATE_ALL_FAULTS=1`, they try every call.
 
 use super::{DIRECTORY, WAIT_LIMIT, number, open, parse_report, report_number};
 use dgate::store::{Batch, MemoryStore, SledStore, Store, StoreError};
@@ -44,7 +45,8 @@ fn expected(last: u64) -> Content {
     content(&model).unwrap()
 }
 
-/// Writes the first batches, with a restart in between so that the next start has a table of pages and a log after it.
+/// Writes the first batches, with a restart in between so that the next start has a table of pages
+/// and a log after it.
 pub(super) fn fill(dir: &Path) {
     for batches in [1..=3, 4..=STORED] {
         let store = open(dir);
@@ -123,7 +125,8 @@ impl Faults {
         self.dir.path().join("filled")
     }
 
-    /// Calls `run` with the variables for one failing call after the other. It returns the stderr of its process.
+    /// Calls `run` with the variables for one failing call after the other. It returns the stderr
+    /// of its process.
     fn each(&self, mut run: impl FnMut(&[(&str, &str)]) -> String) {
         let library = self.dir.path().join("disk.so");
         let all = self.calls == "scan" || std::env::var_os("DGATE_ALL_FAULTS").is_some();

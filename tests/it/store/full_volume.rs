@@ -1,4 +1,5 @@
-//! A storage that has filled its volume, or reached its quota, can be emptied and then accepts documents again.
+//! A storage that has filled its volume, or reached its quota, can be emptied and then accepts
+//! documents again.
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::disk::Disk;
@@ -27,7 +28,8 @@ fn storage_on(disk: &Disk) -> Value {
     json!({"path": disk.path().join("data")})
 }
 
-/// Repeats a request until it succeeds. Elections, and the removal of deleted documents, take a moment.
+/// Repeats a request until it succeeds. Elections, and the removal of deleted documents, take a
+/// moment.
 async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>) {
     let succeeds = async || process.call_api(method, path, body.clone()).await.status < 300;
     poll_until(4 * DEADLINE, &format!("{method} {path}"), succeeds).await;
@@ -85,8 +87,8 @@ async fn fill(process: &Process, size: usize) -> usize {
     fill_in_step(process, &[], size).await
 }
 
-/// Like [`fill`], and waits for `nodes` after each batch. A node that falls `max_log` behind needs a snapshot, for which
-/// full volumes have no room.
+/// Like [`fill`], and waits for `nodes` after each batch. A node that falls `max_log` behind needs
+/// a snapshot, for which full volumes have no room.
 async fn fill_in_step(process: &Process, nodes: &[Process], size: usize) -> usize {
     let mut count = 0;
     for batch in [BATCH_BYTES / size, (2 * LARGE).div_ceil(size)] {
@@ -163,7 +165,8 @@ fn log_size(storage: &Path) -> u64 {
 /// `count` sessions have filled the volume before.
 async fn accepts_sessions_again(process: &Process, count: usize, size: usize) {
     let batch = BATCH_BYTES / size;
-    // sled keeps a segment until half of it is unused, so the same space may hold only half as many documents the next time.
+    // sled keeps a segment until half of it is unused, so the same space may hold only half as many
+    // documents the next time.
     for first in (0..count / 3).step_by(batch) {
         let documents = sessions(first..first + batch, size);
         insist(process, "POST", "apply", Some(documents)).await;

@@ -1,4 +1,5 @@
-//! Tests of the store on disk with several processes: kills during writes, handover, and full or read-only disks.
+//! Tests of the store on disk with several processes: kills during writes, handover, and full or
+//! read-only disks.
 //!
 //! The other processes run this test executable again. A variable selects their role.
 
@@ -95,7 +96,8 @@ fn acknowledged_writes_survive_kill_9() {
     let mut acknowledged = 0;
     for round in 0..10 {
         let (mut child, mut lines) = spawn_role("store::role_of_a_writer", dir.path());
-        // Killed after a number of writes instead of a time, so that a slow machine writes the same amount.
+        // Killed after a number of writes instead of a time, so that a slow machine writes the same
+        // amount.
         let until = acknowledged + 5 + 17 * round;
         let mut line = String::new();
         while lines.read_line(&mut line).unwrap() > 0 {

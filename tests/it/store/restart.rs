@@ -1,4 +1,5 @@
-//! Tests of what the store reads and repairs at startup: after a clean shutdown, after a crash, and without its page table.
+//! Tests of what the store reads and repairs at startup: after a clean shutdown, after a crash, and
+//! without its page table.
 
 use super::{WAIT_LIMIT, open};
 use dgate::store::{Batch, SledStore, Store, StoreError};
@@ -79,7 +80,8 @@ fn a_lost_table_does_not_hide_a_damaged_log() {
     assert!(matches!(opened, Err(StoreError::Damaged { .. })));
 }
 
-/// Corrupts every copy of a value without changing the file's modification time, like a failing disk.
+/// Corrupts every copy of a value without changing the file's modification time, like a failing
+/// disk.
 fn rot(storage: &Path, number: usize) {
     let path = storage.join("state/db");
     let log = File::options().write(true).open(&path).unwrap();

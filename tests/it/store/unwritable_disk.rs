@@ -1,4 +1,5 @@
-//! A gateway that starts on a full or read-only disk serves what is stored, and writes again when it can.
+//! A gateway that starts on a full or read-only disk serves what is stored, and writes again when
+//! it can.
 
 use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::disk::Disk;

@@ -24,7 +24,8 @@ async fn debugged(gateway: &TestGateway, path: &str) -> Reply {
     send_raw(gateway.addr(), request(path, &token)).await
 }
 
-/// The gateway's entries as `name description`. Each must be well-formed, and none longer than the total.
+/// The gateway's entries as `name description`. Each must be well-formed, and none longer than the
+/// total.
 fn entries(reply: &Reply) -> Vec<String> {
     let value = reply.headers_named("server-timing").last().unwrap();
     let total: f64 = value.rsplit_once("total;dur=").unwrap().1.parse().unwrap();

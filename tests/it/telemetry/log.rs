@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
-/// Responds with 200, except for `/throw` (500) and `/keyed` (401 without the key). It logs the parameter `say`.
+/// Responds with 200, except for `/throw` (500) and `/keyed` (401 without the key). It logs the
+/// parameter `say`.
 fn site() -> Value {
     let source = "export function requestHandler(ctx) {
         const url = new URL(ctx.request.url), say = url.searchParams.get('say');

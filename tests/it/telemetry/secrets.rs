@@ -1,4 +1,5 @@
-//! Tests of the search for the secrets of plugins. Each test has a namespace of its own, because they share the index.
+//! Tests of the search for the secrets of plugins. Each test has a namespace of its own, because
+//! they share the index.
 
 use dgate_core::internal::secrets::{Registration, Scope, SecretUse, forget_unused, hide};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Mistakes in the settings of telemetry. `tests/node/telemetry.test.js` tests the export against a collector.
+//! Mistakes in the settings of telemetry. `tests/node/telemetry.test.js` tests the export against a
+//! collector.
 
 use dgate_tests::process::TestDir;
 use dgate_tests::upstream::ClosedPort;

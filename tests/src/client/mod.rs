@@ -1,5 +1,5 @@
-//! A strict HTTP/1.1 client that sends the given bytes unchanged, and rejects malformed responses that a browser would
-//! accept.
+//! A strict HTTP/1.1 client that sends the given bytes unchanged, and rejects malformed responses
+//! that a browser would accept.
 //!
 //! It uses real time, because its timeouts would fire immediately with a paused tokio clock.
 //!
@@ -30,19 +30,22 @@ use tokio::net::TcpStream;
 pub use reply::{Cause, Reply, ResponseError};
 use reply::{Parsed, head, lossy, response};
 
-/// The default timeout. It is much longer than a busy machine with two cores needs, and much shorter than the limit of
-/// the test runner. It stays below the gateway's default timeouts of 60 s, which could hide a missing close.
+/// The default timeout. It is much longer than a busy machine with two cores needs, and much
+/// shorter than the limit of the test runner. It stays below the gateway's default timeouts of 60
+/// s, which could hide a missing close.
 pub const DEADLINE: Duration = Duration::from_secs(50);
 
-/// Sends `request` on a new connection. Returns all bytes of the response: up to the end of the complete response,
-/// including interim responses, or up to the close or reset if that comes first.
+/// Sends `request` on a new connection. Returns all bytes of the response: up to the end of the
+/// complete response, including interim responses, or up to the close or reset if that comes first.
 ///
 /// # Panics
-/// If the connection is refused, or if neither the response nor the connection ends within [`DEADLINE`].
+/// If the connection is refused, or if neither the response nor the connection ends within
+/// [`DEADLINE`].
 pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
     let request = request.as_ref();
     let mut conn = Conn::open(addr).await;
-    // A server may respond and close the connection before it has read everything. Only the response matters.
+    // A server may respond and close the connection before it has read everything. Only the
+    // response matters.
     let _ = conn.try_send(request).await;
     match conn.try_response_to(method_of(request)).await {
         Ok(reply) => reply.raw,
@@ -85,7 +88,8 @@ pub async fn send_head(addr: SocketAddr, method: &str, target: &str, headers: &s
     send_raw(addr, format!("{method} {target} HTTP/1.1\r\n{headers}\r\n")).await
 }
 
-/// Sends a request such as `POST a.test/x?y`. The default method is GET, and the default host is `any.test`. Each line in `headers` must end with CRLF.
+/// Sends a request such as `POST a.test/x?y`. The default method is GET, and the default host is
+/// `any.test`. Each line in `headers` must end with CRLF.
 pub async fn send_to_url(addr: SocketAddr, request: &str, headers: &str) -> Reply {
     let (method, url) = request.split_once(' ').unwrap_or(("GET", request));
     let (host, target) = url.split_at(url.find('/').expect("the URL has a path"));
@@ -93,7 +97,8 @@ pub async fn send_to_url(addr: SocketAddr, request: &str, headers: &str) -> Repl
     send_head(addr, method, target, &format!("Host: {host}\r\n{headers}")).await
 }
 
-/// Sends a request such as `GET /a\nAccept: */*`, in which a body can follow an empty line. `base_headers` precede the request's own headers, and each must end with CRLF.
+/// Sends a request such as `GET /a\nAccept: */*`, in which a body can follow an empty line.
+/// `base_headers` precede the request's own headers, and each must end with CRLF.
 pub async fn send_lines(addr: SocketAddr, base_headers: &str, request: &str) -> Reply {
     let (head, body) = request.split_once("\n\n").unwrap_or((request, ""));
     let mut lines = head.lines();
@@ -230,8 +235,8 @@ impl Conn {
             .await
     }
 
-    /// Reads only the next head, interim or final, without its body. Use it for `100 Continue`, or to check that a head
-    /// arrives before its body.
+    /// Reads only the next head, interim or final, without its body. Use it for `100 Continue`, or
+    /// to check that a head arrives before its body.
     ///
     /// # Panics
     /// If it does not arrive in time.
@@ -276,7 +281,8 @@ impl Conn {
         }
     }
 
-    /// Reads until `parse` returns a result for the bytes. `parse` also gets whether the connection has ended.
+    /// Reads until `parse` returns a result for the bytes. `parse` also gets whether the connection
+    /// has ended.
     async fn try_until<P>(&mut self, mut parse: P) -> Result<Reply, ResponseError>
     where
         P: FnMut(&[u8], bool) -> Parsed<Reply>,

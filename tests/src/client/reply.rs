@@ -1,4 +1,5 @@
-//! A strict HTTP/1.1 response parser (RFC 9112). It produces a [`Reply`], or a [`ResponseError`] for a malformed or incomplete response.
+//! A strict HTTP/1.1 response parser (RFC 9112). It produces a [`Reply`], or a [`ResponseError`]
+//! for a malformed or incomplete response.
 
 use std::fmt;
 
@@ -62,7 +63,8 @@ pub struct ResponseError {
 }
 
 impl ResponseError {
-    /// Returns the first response head if it was received completely. It may belong to an interim response.
+    /// Returns the first response head if it was received completely. It may belong to an interim
+    /// response.
     pub fn head(&self) -> Option<Reply> {
         head(&self.raw).ok().flatten().map(|(reply, _)| reply)
     }
@@ -98,7 +100,8 @@ pub enum Cause {
 /// A parsed value and the number of bytes consumed, or `None` if more data is needed.
 pub(super) type Parsed<T> = Result<Option<(T, usize)>, String>;
 
-/// Parses a complete response at the start of `bytes`, and returns its length. `None` if more data is needed.
+/// Parses a complete response at the start of `bytes`, and returns its length. `None` if more data
+/// is needed.
 pub(super) fn response(bytes: &[u8], method: &str, ended: bool) -> Parsed<Reply> {
     let mut interim = Vec::new();
     let mut start = 0;
@@ -163,7 +166,8 @@ fn fields<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<(String, Strin
 
 type BodyParts = (Vec<u8>, Vec<(String, String)>, usize);
 
-/// Parses the body according to RFC 9112 §6.3. Returns it with its trailers and its length in bytes.
+/// Parses the body according to RFC 9112 §6.3. Returns it with its trailers and its length in
+/// bytes.
 fn body(
     reply: &Reply,
     bytes: &[u8],

@@ -1,8 +1,9 @@
-//! Upstreams for tests: [`TestUpstream`] is a normal HTTP server that records its requests, [`RawUpstream`] controls
-//! every byte and can misbehave, and [`ClosedPort`] refuses connections.
+//! Upstreams for tests: [`TestUpstream`] is a normal HTTP server that records its requests,
+//! [`RawUpstream`] controls every byte and can misbehave, and [`ClosedPort`] refuses connections.
 //!
-//! Each runs in a separate thread with its own runtime. It therefore works in a plain `#[test]`, continues while the
-//! test blocks, uses real time if the test has paused its clock, and closes all its connections on drop.
+//! Each runs in a separate thread with its own runtime. It therefore works in a plain `#[test]`,
+//! continues while the test blocks, uses real time if the test has paused its clock, and closes all
+//! its connections on drop.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -38,7 +39,8 @@ use tokio::sync::oneshot;
 
 pub use raw::{RawConn, RawUpstream};
 
-/// An HTTP server on a free loopback port, for HTTP/1.1 and HTTP/2 with prior knowledge. It stops on drop.
+/// An HTTP server on a free loopback port, for HTTP/1.1 and HTTP/2 with prior knowledge. It stops
+/// on drop.
 pub struct TestUpstream {
     origin: ServerThread,
     log: Arc<Mutex<Log>>,
@@ -71,8 +73,9 @@ impl TestUpstream {
         )
     }
 
-    /// Responds with the result of `responder`, which is called after the whole request body was read. Response bodies may
-    /// stream (`Body::from_stream`, `Body::new`). It must not block the thread, because all connections share it.
+    /// Responds with the result of `responder`, which is called after the whole request body was
+    /// read. Response bodies may stream (`Body::from_stream`, `Body::new`). It must not block the
+    /// thread, because all connections share it.
     pub fn with<F, Fut, B>(responder: F) -> Self
     where
         F: Fn(RecordedRequest) -> Fut + Send + Sync + 'static,
@@ -126,7 +129,8 @@ pub struct RecordedRequest {
     pub uri: Uri,
     /// The HTTP version.
     pub version: Version,
-    /// The headers. hyper converts names to lower case. For tests of the original bytes, use [`RawUpstream`].
+    /// The headers. hyper converts names to lower case. For tests of the original bytes, use
+    /// [`RawUpstream`].
     pub headers: HeaderMap,
     /// The body, or the received part of an incomplete one.
     pub body: Bytes,
@@ -134,7 +138,8 @@ pub struct RecordedRequest {
     pub trailers: Option<HeaderMap>,
     /// Whether the body was complete.
     pub complete: bool,
-    /// The zero-based index of the request's connection. Equal indexes indicate a reused connection.
+    /// The zero-based index of the request's connection. Equal indexes indicate a reused
+    /// connection.
     pub connection: usize,
 }
 
@@ -214,8 +219,8 @@ async fn serve(listener: TcpListener, responder: Responder, log: Arc<Mutex<Log>>
                 let responder = responder.clone();
                 let log = log.clone();
                 async move {
-                    // In a task, because hyper drops the service when the connection fails, and incomplete requests
-                    // must be recorded too.
+                    // In a task, because hyper drops the service when the connection fails, and
+                    // incomplete requests must be recorded too.
                     let reading = tokio::spawn(read(req, connection));
                     let recorded = reading.await.map_err(std::io::Error::other)?;
                     locked(&log).requests.push(recorded.clone());
@@ -284,7 +289,8 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
         .expect("nothing panics while it holds the lock")
 }
 
-/// A listener with its own thread and runtime. Dropping it stops the thread and closes all connections.
+/// A listener with its own thread and runtime. Dropping it stops the thread and closes all
+/// connections.
 struct ServerThread {
     addr: SocketAddr,
     stop: Option<oneshot::Sender<Infallible>>,
@@ -297,11 +303,13 @@ impl ServerThread {
         F: FnOnce(TcpListener) -> Fut + Send + 'static,
         Fut: Future<Output = ()>,
     {
-        // Bound here, so that the address is known and connections can queue before the thread runs.
+        // Bound here, so that the address is known and connections can queue before the thread
+        // runs.
         let listener = std::net::TcpListener::bind(addr).expect("the address is free");
         let addr = listener.local_addr().expect("the address just bound");
-        // With the standard library's backlog of 128, some of thousands of simultaneous connections would be dropped.
-        // They would be retried only after a second, which exceeds the gateway's connect timeout.
+        // With the standard library's backlog of 128, some of thousands of simultaneous connections
+        // would be dropped. They would be retried only after a second, which exceeds the gateway's
+        // connect timeout.
         socket2::SockRef::from(&listener)
             .listen(4096)
             .expect("a listening socket takes another backlog");

@@ -1,7 +1,7 @@
 //! [`RawUpstream`]: runs a TCP script instead of an HTTP server, to simulate misbehaviour.
 //!
-//! The script runs once per accepted connection. All bytes that it reads are recorded, so tests can check the exact
-//! bytes on the wire.
+//! The script runs once per accepted connection. All bytes that it reads are recorded, so tests can
+//! check the exact bytes on the wire.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -41,9 +41,10 @@ pub struct RawUpstream {
 type RunningScript = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 impl RawUpstream {
-    /// Runs `script` for each connection. Afterwards, the connection is closed as if the process had ended: with a
-    /// reset if there are unread bytes. Errors are stored in [`failures`](Self::failures) and not raised, because tests
-    /// often expect the gateway to disconnect.
+    /// Runs `script` for each connection. Afterwards, the connection is closed as if the process
+    /// had ended: with a reset if there are unread bytes. Errors are stored in
+    /// [`failures`](Self::failures) and not raised, because tests often expect the gateway to
+    /// disconnect.
     pub fn start<F, Fut>(script: F) -> Self
     where
         F: Fn(RawConn) -> Fut + Send + 'static,
@@ -116,7 +117,8 @@ impl RawUpstream {
         locked(&self.log).len()
     }
 
-    /// The bytes that the script has read from connection `index` (from 0). Empty if the connection does not exist yet.
+    /// The bytes that the script has read from connection `index` (from 0). Empty if the connection
+    /// does not exist yet.
     pub fn received(&self, index: usize) -> Vec<u8> {
         locked(&self.log)
             .get(index)
@@ -149,8 +151,8 @@ impl RawConn {
         self.index
     }
 
-    /// Reads the next message head including its empty line, up to 1 MiB. Fails with `UnexpectedEof` if the peer closes
-    /// before.
+    /// Reads the next message head including its empty line, up to 1 MiB. Fails with
+    /// `UnexpectedEof` if the peer closes before.
     pub async fn read_head(&mut self) -> io::Result<String> {
         loop {
             if let Some(at) = self.unread.windows(4).position(|w| w == b"\r\n\r\n") {
@@ -204,7 +206,8 @@ impl RawConn {
         Ok(())
     }
 
-    /// Neither reads nor writes while the upstream exists, so that the peer's writes fill the socket buffers.
+    /// Neither reads nor writes while the upstream exists, so that the peer's writes fill the
+    /// socket buffers.
     pub async fn stall(&mut self) -> io::Result<()> {
         std::future::pending().await
     }
@@ -214,8 +217,8 @@ impl RawConn {
         self.read_to_end().await.map(drop)
     }
 
-    /// Closes the sending side (FIN) and waits until the peer closes, so that unread bytes do not cause a reset. At
-    /// most 10 s.
+    /// Closes the sending side (FIN) and waits until the peer closes, so that unread bytes do not
+    /// cause a reset. At most 10 s.
     pub async fn close(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;
         match tokio::time::timeout(Duration::from_secs(10), self.hold()).await {

@@ -35,7 +35,8 @@ use dgate_plugin_response_transform::ResponseTransform;
 use dgate_plugin_token_usage::TokenUsage;
 use dgate_plugin_traffic_split::TrafficSplit;
 
-/// Returns a registry of all native plugins. Routes share instances of stateless plugins, so a plugin that holds a counter, a cache or a connection must be registered with `add`.
+/// Returns a registry of all native plugins. Routes share instances of stateless plugins, so a
+/// plugin that holds a counter, a cache or a connection must be registered with `add`.
 pub fn built_in() -> Registry {
     let mut registry = Registry::default();
     registry

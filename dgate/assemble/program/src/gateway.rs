@@ -1,4 +1,5 @@
-//! The public gateway type, which applications mount, call or serve. It wraps `dgate-gateway`'s implementation so that this crate can add methods that depend on higher-level crates.
+//! The public gateway type, which applications mount, call or serve. It wraps `dgate-gateway`'s
+//! implementation so that this crate can add methods that depend on higher-level crates.
 
 use bytes::Bytes;
 use dgate_control::Control;
@@ -39,7 +40,8 @@ impl DGate {
         self.0.set_settings(settings);
     }
 
-    /// Enables, reconfigures or disables trace export for new requests. Public only for the integration tests.
+    /// Enables, reconfigures or disables trace export for new requests. Public only for the
+    /// integration tests.
     #[doc(hidden)]
     pub fn set_tracer(&self, tracer: Option<dgate_core::internal::timeline::Tracer>) {
         self.0.set_tracer(tracer);

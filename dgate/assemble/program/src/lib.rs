@@ -9,7 +9,8 @@
     missing_docs,
     reason = "the API check requires them for what `dgate` exports"
 )]
-// The modules are organized for the full binary, so builds with fewer features leave some code unused.
+// The modules are organized for the full binary, so builds with fewer features leave some code
+// unused.
 #![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports, unused_mut))]
 
 #[cfg(feature = "admin")]

@@ -16,7 +16,8 @@ use std::time::Duration;
 pub struct Server(dgate_server::Server);
 
 impl Server {
-    /// Binds addresses for plain HTTP and starts the workers. 0 workers means one per core. Port 0 selects a free port.
+    /// Binds addresses for plain HTTP and starts the workers. 0 workers means one per core. Port 0
+    /// selects a free port.
     ///
     /// # Errors
     /// An address is invalid or cannot be bound.

@@ -1,6 +1,7 @@
 //! `fetch_upstream`: selects the target of a call's attempts.
 //!
-//! The selection is stored in the call, either as a fixed target or as hooks that the upstream invokes before each attempt. It therefore persists across retries and ends with the call.
+//! The selection is stored in the call, either as a fixed target or as hooks that the upstream
+//! invokes before each attempt. It therefore persists across retries and ends with the call.
 //!
 //! ```
 //! use dgate_core::{Exchange, Flow, Target, hook::FetchUpstreamLayer};

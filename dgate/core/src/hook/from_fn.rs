@@ -1,4 +1,5 @@
-//! Adapters that implement `Hooks` for async functions, used by each hook layer's `from_fn` constructor. Arguments are passed by value, so that an `async fn` needs no lifetimes.
+//! Adapters that implement `Hooks` for async functions, used by each hook layer's `from_fn`
+//! constructor. Arguments are passed by value, so that an `async fn` needs no lifetimes.
 
 use super::{Flow, HookSet, Hooks};
 use crate::body::{Request, Response};

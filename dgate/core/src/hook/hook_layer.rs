@@ -1,4 +1,5 @@
-//! Wraps a module or plugin as an ordinary tower layer. Its request handler runs at the layer's position instead of being deferred to the end of the stack.
+//! Wraps a module or plugin as an ordinary tower layer. Its request handler runs at the layer's
+//! position instead of being deferred to the end of the stack.
 
 use super::module_layer::ModuleLayer;
 use super::request_handler::into_handler;
@@ -15,10 +16,12 @@ use tower_layer::Layer;
 
 /// Runs the hooks of a module or a plugin at its position in a stack.
 ///
-/// The `request_handler` gets the inner service as its [`Next`](crate::Next), so put authentication outside anything that
-/// responds, such as a cache. `fetch_upstream` runs before each attempt of an inner [`Upstream`](crate::Upstream).
+/// The `request_handler` gets the inner service as its [`Next`](crate::Next), so put authentication
+/// outside anything that responds, such as a cache. `fetch_upstream` runs before each attempt of an
+/// inner [`Upstream`](crate::Upstream).
 ///
-/// [`plugin::new`](crate::plugin::new) creates this layer from a plugin's configuration. A `JsModule` is a layer itself.
+/// [`plugin::new`](crate::plugin::new) creates this layer from a plugin's configuration. A
+/// `JsModule` is a layer itself.
 ///
 /// ```
 /// use dgate_core::{Body, Exchange, Flow, Hooks, HookSet, HookLayer, Pipeline, Response};

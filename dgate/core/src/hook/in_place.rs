@@ -1,7 +1,8 @@
-//! Request and response modifiers that borrow the message instead of taking ownership. JavaScript modules implement them, because most of their hooks complete synchronously.
+//! Request and response modifiers that borrow the message instead of taking ownership. JavaScript
+//! modules implement them, because most of their hooks complete synchronously.
 //!
-//! The methods of [`Hooks`](super::Hooks) take the message and return it from a boxed future. That costs an allocation
-//! and about ten copies of the message.
+//! The methods of [`Hooks`](super::Hooks) take the message and return it from a boxed future. That
+//! costs an allocation and about ten copies of the message.
 
 use super::Flow;
 use crate::body::{Request, Response};

@@ -1,4 +1,5 @@
-//! Hooks, the gateway's extension points. JavaScript modules and native plugins both implement [`Hooks`].
+//! Hooks, the gateway's extension points. JavaScript modules and native plugins both implement
+//! [`Hooks`].
 //!
 //! ```text
 //!             ┌ request_modifier ┐   ┌ request_handler (responds, or passes the request on)
@@ -91,14 +92,17 @@ impl Interrupt {
     }
 }
 
-// `Interrupt` must not implement `Error` itself, or this implementation would conflict with `From<T> for T`.
+// `Interrupt` must not implement `Error` itself, or this implementation would conflict with
+// `From<T> for T`.
 impl<E: Into<BoxError>> From<E> for Interrupt {
     fn from(error: E) -> Self {
         Self::Fail(error.into())
     }
 }
 
-// `?` cannot convert a status code, because that would conflict with the blanket implementation above. This implementation never applies. It exists so that the compiler's error message quotes the hint in its trailing comment.
+// `?` cannot convert a status code, because that would conflict with the blanket implementation
+// above. This implementation never applies. It exists so that the compiler's error message quotes
+// the hint in its trailing comment.
 #[doc(hidden)]
 impl From<http::StatusCode> for Interrupt
 where
@@ -192,8 +196,8 @@ impl std::fmt::Debug for HookSet {
     }
 }
 
-/// The hooks as an object-safe trait. The gateway calls only the hooks in [`Hooks::points`]; the defaults do
-/// nothing.
+/// The hooks as an object-safe trait. The gateway calls only the hooks in [`Hooks::points`]; the
+/// defaults do nothing.
 #[async_trait]
 pub trait Hooks: Send + Sync + 'static {
     /// Returns the set of hooks that this type implements.
@@ -204,7 +208,8 @@ pub trait Hooks: Send + Sync + 'static {
         std::any::type_name::<Self>()
     }
 
-    /// Whether the hooks can access request extensions. If not, the exchange need not be attached to the request.
+    /// Whether the hooks can access request extensions. If not, the exchange need not be attached
+    /// to the request.
     // Used by `dgate-js` and `dgate-snapshot`.
     #[doc(hidden)]
     fn sees_extensions(&self) -> bool {
@@ -225,15 +230,16 @@ pub trait Hooks: Send + Sync + 'static {
         false
     }
 
-    /// Returns the cheaper in-place versions of `request_modifier` and `response_modifier`, if available.
+    /// Returns the cheaper in-place versions of `request_modifier` and `response_modifier`, if
+    /// available.
     // Used by `dgate-js`.
     #[doc(hidden)]
     fn in_place(&self) -> Option<&dyn InPlaceModifiers> {
         None
     }
 
-    /// Runs before each attempt and chooses its target. `None` leaves the choice to the next module, or to the load
-    /// balancer.
+    /// Runs before each attempt and chooses its target. `None` leaves the choice to the next
+    /// module, or to the load balancer.
     async fn fetch_upstream(&self, _ctx: &Exchange, _head: &Parts) -> Flow<Option<Target>> {
         Ok(None)
     }

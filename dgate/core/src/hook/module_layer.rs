@@ -1,6 +1,8 @@
 //! Runs all of a module's or plugin's hooks as a single layer in a configured route.
 //!
-//! The modifiers and the error handler run in this layer. `request_handler` and `fetch_upstream` are registered in the exchange and deferred to the end of the stack, so that they run after all request modifiers.
+//! The modifiers and the error handler run in this layer. `request_handler` and `fetch_upstream`
+//! are registered in the exchange and deferred to the end of the stack, so that they run after all
+//! request modifiers.
 
 use super::timed::TracedHooks;
 use super::{
@@ -23,11 +25,11 @@ use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use tower_layer::Layer;
 
-/// The hooks of a module or a plugin, with the `request_handler` deferred to the end of the stack. **Use
-/// [`HookLayer`](super::HookLayer) in new code.**
+/// The hooks of a module or a plugin, with the `request_handler` deferred to the end of the stack.
+/// **Use [`HookLayer`](super::HookLayer) in new code.**
 ///
-/// This layer has to guess where a stack of tower services ends. It warns when the stack is built if the guess is
-/// ambiguous, or if the handler would run inside another tower layer.
+/// This layer has to guess where a stack of tower services ends. It warns when the stack is built
+/// if the guess is ambiguous, or if the handler would run inside another tower layer.
 #[derive(Clone)]
 pub struct ModuleLayer {
     pub(super) hooks: Arc<dyn Hooks>,
@@ -38,7 +40,8 @@ pub struct ModuleLayer {
     /// The name of the plugin, if it authenticates requests.
     pub(crate) authentication: Option<&'static str>,
     warning: WarnOnce,
-    /// Suppresses the warning about an unknown stack end. Set if the caller may be the route compiler, which always terminates its stacks correctly.
+    /// Suppresses the warning about an unknown stack end. Set if the caller may be the route
+    /// compiler, which always terminates its stacks correctly.
     trusts_unknown_end: bool,
 }
 
@@ -172,7 +175,8 @@ pub(super) fn run_single_hook(
         modifiers.note_request(&Exchange::ensure(&mut req), &mut req);
     }
     if points == HookSet::REQUEST_MODIFIER && hooks.points().contains(HookSet::GUARD) {
-        // Include `request_modifier` only if it is implemented, so that an undecided guard cannot fall through to the default, which accepts every request.
+        // Include `request_modifier` only if it is implemented, so that an undecided guard cannot
+        // fall through to the default, which accepts every request.
         points = HookSet(hooks.points().0 & (points | HookSet::GUARD).0);
     }
     Module {
@@ -376,7 +380,9 @@ impl From<&Error> for VisibleError {
     }
 }
 
-/// Calls the error handler for an error that has already been converted to a response. If the handler returns the error unchanged, the response is preserved, including any headers that layers added.
+/// Calls the error handler for an error that has already been converted to a response. If the
+/// handler returns the error unchanged, the response is preserved, including any headers that
+/// layers added.
 async fn handle_error_response(
     hooks: &dyn Hooks,
     ctx: &Exchange,

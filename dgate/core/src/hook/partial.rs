@@ -51,7 +51,8 @@ impl RangeRequest {
         Request::from_parts(head, body)
     }
 
-    /// Records that the first attempt failed, so that limits apply to a repetition even if a hook hides the failure.
+    /// Records that the first attempt failed, so that limits apply to a repetition even if a hook
+    /// hides the failure.
     pub(super) fn mark_failed(&self) {
         self.has_failed.store(true, Relaxed);
     }
@@ -78,8 +79,8 @@ impl RangeRequest {
 #[derive(Clone, Copy)]
 struct Repeated;
 
-/// Whether the gateway is repeating a successful `Range` request, because a module needs the whole body. A plugin that counts
-/// requests has already counted this one.
+/// Whether the gateway is repeating a successful `Range` request, because a module needs the whole
+/// body. A plugin that counts requests has already counted this one.
 #[inline]
 pub fn is_repeated(req: &Request) -> bool {
     req.extensions().get::<Repeated>().is_some()

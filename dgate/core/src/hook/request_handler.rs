@@ -121,7 +121,8 @@ impl Handler for Arc<dyn Hooks> {
                     note_response(&ctx, self, &response);
                     Ok(*response)
                 }
-                // The handler may only be propagating an inner error, so do not attribute the error to it with `with_plugin`.
+                // The handler may only be propagating an inner error, so do not attribute the error
+                // to it with `with_plugin`.
                 Err(Interrupt::Fail(error)) => {
                     if !self.is_internal() {
                         ctx.note_failed_handler(self.name());

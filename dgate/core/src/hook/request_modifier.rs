@@ -25,7 +25,8 @@ use crate::body::Request;
 use crate::exchange::Exchange;
 
 hook_layer! {
-    /// Runs one `request_modifier`, and its `guard` if it has one. If it responds, the inner service does not run.
+    /// Runs one `request_modifier`, and its `guard` if it has one. If it responds, the inner
+    /// service does not run.
     RequestModifierLayer,
     /// The service created by [`RequestModifierLayer`].
     RequestModifier,

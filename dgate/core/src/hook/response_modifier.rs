@@ -1,4 +1,5 @@
-//! `response_modifier`: inspects or modifies a response before it is sent to the client. Responses from error handlers are skipped.
+//! `response_modifier`: inspects or modifies a response before it is sent to the client. Responses
+//! from error handlers are skipped.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Flow, Pipeline, Response, hook::ResponseModifierLayer};

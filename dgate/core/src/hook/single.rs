@@ -39,7 +39,8 @@ impl<S: Inner> HookedService<S> {
     }
 }
 
-/// Implements `Layer` and `Service` for one hook. `$answer` takes the hooks, the inner service and the request.
+/// Implements `Layer` and `Service` for one hook. `$answer` takes the hooks, the inner service and
+/// the request.
 macro_rules! hook_layer {
     ($(#[$layer_doc:meta])* $layer:ident, $(#[$doc:meta])* $name:ident, $answer:expr) => {
         $(#[$layer_doc])*

@@ -1,4 +1,5 @@
-//! Wraps hooks so that each invocation records a span. Used only for requests with a [timeline](crate::timeline).
+//! Wraps hooks so that each invocation records a span. Used only for requests with a
+//! [timeline](crate::timeline).
 
 use super::{Flow, Guard, HookSet, Hooks, Interrupt};
 use crate::body::{Request, Response};
@@ -19,7 +20,8 @@ pub(super) struct TracedHooks {
 }
 
 impl TracedHooks {
-    /// The span is named after the phase, because hooks have different names in Rust and JavaScript.
+    /// The span is named after the phase, because hooks have different names in Rust and
+    /// JavaScript.
     fn begin(&self, ctx: &Exchange, phase: Phase) -> HookSpan {
         let name = self.hooks.name();
         let mut timing = ctx

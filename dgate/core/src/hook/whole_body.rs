@@ -83,7 +83,8 @@ impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> 
                 .await?;
             let is_changed = (self.is_changed)(&whole);
             if has_several_ranges(&first) && whole.status() == StatusCode::OK && !is_changed {
-                // The body is not transformed, so request the ranges again instead of sending a potentially large file.
+                // The body is not transformed, so request the ranges again instead of sending a
+                // potentially large file.
                 drop(whole);
                 return next.forward(Request::from_parts(head, Body::empty())).await;
             }

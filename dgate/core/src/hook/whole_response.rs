@@ -1,6 +1,9 @@
-//! Serves the full response to a `Range` request if a module modifies the partial response's body (RFC 9110 §14.2).
+//! Serves the full response to a `Range` request if a module modifies the partial response's body
+//! (RFC 9110 §14.2).
 //!
-//! Always removing `Range` would be simpler, but most modules modify only headers or HTML, and video playback needs ranges. Request modifiers do not run again for the repeated request, because they may count it or consume a single-use token.
+//! Always removing `Range` would be simpler, but most modules modify only headers or HTML, and
+//! video playback needs ranges. Request modifiers do not run again for the repeated request,
+//! because they may count it or consume a single-use token.
 
 use super::module_layer::run_response_hooks;
 use super::partial::{RangeRequest, drop_body, request_full_response};
@@ -15,7 +18,9 @@ use http_body::Body as _;
 use std::future::ready;
 use std::sync::Arc;
 
-/// Adds range request handling around `inner`, the stack that contains `modules` (listed outermost first). Set `has_plugin_handler` if a module used as a plugin defers a request handler to the end of this stack.
+/// Adds range request handling around `inner`, the stack that contains `modules` (listed outermost
+/// first). Set `has_plugin_handler` if a module used as a plugin defers a request handler to the
+/// end of this stack.
 pub fn with_whole_responses(
     modules: &[Arc<dyn Hooks>],
     has_plugin_handler: bool,
@@ -61,7 +66,8 @@ impl Answer for WholeResponses {
 
 /// Adds a module that runs as a plugin to a stack. `layer` applies its hooks.
 ///
-/// A repeated request passes through all of `inner` again, because a later plugin may have to filter the response.
+/// A repeated request passes through all of `inner` again, because a later plugin may have to
+/// filter the response.
 pub fn plugin_with_whole_responses(
     module: Arc<dyn Hooks>,
     layer: impl FnOnce(Pipeline) -> Pipeline,
@@ -102,7 +108,8 @@ impl Answer for PluginResponses {
     }
 }
 
-/// The inner stack of a [`PluginResponses`]. Saves the request as modified by the module, so that it can be resent.
+/// The inner stack of a [`PluginResponses`]. Saves the request as modified by the module, so that
+/// it can be resent.
 struct Repeatable(Pipeline);
 
 impl Answer for Repeatable {

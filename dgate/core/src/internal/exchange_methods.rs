@@ -1,4 +1,5 @@
-//! Exposes crate-private [`Exchange`] methods to DGate's other internal crates through an extension trait.
+//! Exposes crate-private [`Exchange`] methods to DGate's other internal crates through an extension
+//! trait.
 
 use crate::exchange::authentication::SuppliedCredential;
 use crate::exchange::locals::Locals;
@@ -9,7 +10,8 @@ use parking_lot::MutexGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Defines [`ExchangeInternals`]. Each method delegates to the `pub(crate)` method of the same name, where it is documented.
+/// Defines [`ExchangeInternals`]. Each method delegates to the `pub(crate)` method of the same
+/// name, where it is documented.
 macro_rules! define_exchange_internals {
     ($(fn $name:ident(&self $(, $argument:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
         /// Import this trait to call these methods on an [`Exchange`].

@@ -1,9 +1,11 @@
-//! Items exported only for DGate's other internal crates. **This is not a public API: any release may change it.**
+//! Items exported only for DGate's other internal crates. **This is not a public API: any release
+//! may change it.**
 //!
-//! Internal `Exchange` methods are provided by `ExchangeInternals`. Internal methods on other types are marked `#[doc(hidden)]`.
+//! Internal `Exchange` methods are provided by `ExchangeInternals`. Internal methods on other types
+//! are marked `#[doc(hidden)]`.
 //!
-//! Plugins must use none of this, and a test checks that the built-in ones do not. If a plugin needs an item, make
-//! it public and document it.
+//! Plugins must use none of this, and a test checks that the built-in ones do not. If a plugin
+//! needs an item, make it public and document it.
 
 mod exchange_methods;
 

@@ -44,7 +44,9 @@ pub fn proof_of(claims: Claims) -> Result<Proof, Rejected> {
     })
 }
 
-/// Extracts group names from a claim. Providers send an array of strings or numbers, a single name, or an object keyed by name. All forms are supported, because a dropped group would bypass a deny rule.
+/// Extracts group names from a claim. Providers send an array of strings or numbers, a single name,
+/// or an object keyed by name. All forms are supported, because a dropped group would bypass a deny
+/// rule.
 fn group_names(claim: &Value) -> Vec<String> {
     let name_of = |value: &Value| match value {
         Value::String(name) if !name.is_empty() => Some(name.clone()),
@@ -58,7 +60,8 @@ fn group_names(claim: &Value) -> Vec<String> {
     }
 }
 
-/// Returns whether a name can be sent in a header unchanged. Surrounding whitespace is rejected, because trimming it would produce a different name.
+/// Returns whether a name can be sent in a header unchanged. Surrounding whitespace is rejected,
+/// because trimming it would produce a different name.
 fn is_valid_name(text: &str) -> bool {
     !text.is_empty() && text.trim() == text && !text.contains(|c: char| c.is_control())
 }

@@ -163,7 +163,8 @@ impl Issuer {
         error.with_cause(format!("the key set cannot be fetched: {failure}"))
     }
 
-    /// Parses a token and validates its claims. This happens first, because verifying a signature and fetching a key set are expensive.
+    /// Parses a token and validates its claims. This happens first, because verifying a signature
+    /// and fetching a key set are expensive.
     fn parse_and_validate<'t>(&self, encoded: &'t [u8]) -> Result<Token<'t>, Rejected> {
         let token = Token::parse_up_to(encoded, self.max_size)?;
         self.rules.check(&token.claims)?;

@@ -1,4 +1,5 @@
-//! JWT verification keys. Each key is bound to one algorithm, which is determined by the credential or key set, never by the token (RFC 8725 §3.1).
+//! JWT verification keys. Each key is bound to one algorithm, which is determined by the credential
+//! or key set, never by the token (RFC 8725 §3.1).
 
 use super::algorithm::{Algorithm, Method};
 use crate::consumer::JwtCredential;
@@ -14,7 +15,8 @@ const MIN_MODULUS_BYTES: usize = 256;
 /// Verifying with a larger RSA key would block a worker for too long.
 const MAX_MODULUS_BYTES: usize = 1024;
 
-/// A key that verifies signatures of one algorithm. A public key is parsed when the `Key` is created.
+/// A key that verifies signatures of one algorithm. A public key is parsed when the `Key` is
+/// created.
 pub struct Key {
     /// Unique in the process.
     id: u64,

@@ -1,8 +1,8 @@
 //! JSON Web Token (RFC 7519) verification for the `jwt` plugin and the Admin API.
 //!
-//! An [`Issuer`] verifies tokens with a single key or with the key set that the issuer publishes. For tokens that
-//! consumers sign, the caller selects the key: it parses a [`Token`], checks the claims with [`Rules`], and verifies the
-//! signature with [`Signatures`] and a [`Key`].
+//! An [`Issuer`] verifies tokens with a single key or with the key set that the issuer publishes.
+//! For tokens that consumers sign, the caller selects the key: it parses a [`Token`], checks the
+//! claims with [`Rules`], and verifies the signature with [`Signatures`] and a [`Key`].
 //!
 //! ```
 //! use dgate_core::jwt::{Algorithm, Issuer, Key, Rules};

@@ -1,4 +1,6 @@
-//! Fetches and caches an issuer's key set (JWKS). The set is fetched on first use, when it is stale, and when a token has an unknown key ID. Clients control key IDs, so fetches are serialized and rate limited.
+//! Fetches and caches an issuer's key set (JWKS). The set is fetched on first use, when it is
+//! stale, and when a token has an unknown key ID. Clients control key IDs, so fetches are
+//! serialized and rate limited.
 
 use super::algorithm::Algorithm;
 use super::key::Key;
@@ -21,7 +23,8 @@ use tokio::time::Instant;
 
 /// The timeout for a fetch, and for a request that waits for one.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The minimum time that an issuer is considered unavailable after a failed fetch. It is long enough to cover the next fetch.
+/// The minimum time that an issuer is considered unavailable after a failed fetch. It is long
+/// enough to cover the next fetch.
 const MIN_UNAVAILABLE_TIME: Duration = Duration::from_secs(10);
 /// The maximum key set size. A set of 100 RSA keys takes about 100 KiB.
 const MAX_SIZE: usize = 512 * 1024;
@@ -40,7 +43,8 @@ pub struct Refresh {
     pub apart: Duration,
 }
 
-/// How long a failed fetch is reported. The report must expire by itself, because fetches are triggered only by requests and another may never happen.
+/// How long a failed fetch is reported. The report must expire by itself, because fetches are
+/// triggered only by requests and another may never happen.
 const OUTAGE_REPORT_TIME: Duration = Duration::from_secs(300);
 
 /// The key set at a URL. Dropping it cancels a running fetch.
@@ -66,7 +70,8 @@ struct KeySetState {
 #[derive(Clone)]
 struct CachedSet {
     keys: Arc<KeySet>,
-    /// The raw JWKS document. If a refresh returns the same bytes, the keys are reused so that cached signatures remain valid.
+    /// The raw JWKS document. If a refresh returns the same bytes, the keys are reused so that
+    /// cached signatures remain valid.
     text: Bytes,
     fetched_at: Instant,
     /// When a refresh last failed, if any has failed since `fetched_at`.
@@ -129,7 +134,8 @@ impl RemoteKeySet {
         self.0.namespace.get_or_init(|| namespace.to_owned());
     }
 
-    /// Finds the key for a token with this key id and algorithm. Returns `None` if the set has to be fetched first.
+    /// Finds the key for a token with this key id and algorithm. Returns `None` if the set has to
+    /// be fetched first.
     pub(super) fn cached_key(
         &self,
         kid: Option<&str>,
@@ -147,7 +153,8 @@ impl RemoteKeySet {
         if age >= shared.refresh.age {
             shared.refresh();
         }
-        // Even with little traffic, a withdrawn key stops working after twice the refresh age. The exception is an issuer outage, during which requests use the cached keys without waiting.
+        // Even with little traffic, a withdrawn key stops working after twice the refresh age. The
+        // exception is an issuer outage, during which requests use the cached keys without waiting.
         let is_unavailable = cached
             .failed_at
             .is_some_and(|at| at.elapsed() < shared.refresh.age.max(MIN_UNAVAILABLE_TIME));
@@ -229,7 +236,8 @@ impl KeySetState {
         self.begin(&mut self.last_fetch.lock())
     }
 
-    /// Spawns the fetch as a separate task, because the request that started it may be cancelled while others wait.
+    /// Spawns the fetch as a separate task, because the request that started it may be cancelled
+    /// while others wait.
     fn begin(self: &Arc<Self>, last_fetch: &mut LastFetch) -> Option<watch::Receiver<()>> {
         if last_fetch.is_running() {
             return Some(self.ended.subscribe());
@@ -273,7 +281,8 @@ impl KeySetState {
                     }
                 }
             }
-            // Notify while holding the lock, so that no request that saw the running task misses the notification.
+            // Notify while holding the lock, so that no request that saw the running task misses
+            // the notification.
             let mut last_fetch = shared.last_fetch.lock();
             last_fetch.task = None;
             shared.ended.send_replace(());

@@ -21,10 +21,12 @@ struct Jwk {
 }
 
 impl KeySet {
-    /// Parses a key set, ignoring keys that support none of the `accepted` algorithms (RFC 7517 §5).
+    /// Parses a key set, ignoring keys that support none of the `accepted` algorithms (RFC 7517
+    /// §5).
     ///
     /// # Errors
-    /// Fails if the input is not a key set. A set without usable keys is valid, because that is how issuers withdraw their keys.
+    /// Fails if the input is not a key set. A set without usable keys is valid, because that is how
+    /// issuers withdraw their keys.
     pub(crate) fn parse(text: &[u8], accepted: &[Algorithm]) -> Result<Self, &'static str> {
         // Editors on Windows write a byte order mark.
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
@@ -103,7 +105,8 @@ impl Jwk {
     }
 }
 
-/// Strips the ASN.1 sign byte that some issuers prepend to a modulus. RFC 7518 §6.3.1.1 forbids it, but most parsers accept it.
+/// Strips the ASN.1 sign byte that some issuers prepend to a modulus. RFC 7518 §6.3.1.1 forbids it,
+/// but most parsers accept it.
 fn trim_leading_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]

@@ -1,5 +1,6 @@
-//! Verifies signatures, and caches parsed keys and valid signatures. Clients send the same token with many requests, and
-//! verifying an ECDSA signature takes fifty times as long as hashing a token.
+//! Verifies signatures, and caches parsed keys and valid signatures. Clients send the same token
+//! with many requests, and verifying an ECDSA signature takes fifty times as long as hashing a
+//! token.
 
 use super::key::{self, Key};
 use super::rejection::Rejected;
@@ -19,7 +20,8 @@ const MAX_TOKENS: u64 = 8192;
 pub struct Signatures {
     /// Parsed keys, indexed by algorithm and PEM, so that a changed credential gets a new entry.
     keys: ExpiringCache<(String, String), Arc<Key>>,
-    /// Valid signatures, indexed by the SHA-256 of the key ID and the encoded token. Claims are still checked on every request, and entries for a removed key are never looked up again.
+    /// Valid signatures, indexed by the SHA-256 of the key ID and the encoded token. Claims are
+    /// still checked on every request, and entries for a removed key are never looked up again.
     tokens: ExpiringCache<[u8; 32], ()>,
 }
 

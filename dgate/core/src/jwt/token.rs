@@ -1,4 +1,5 @@
-//! Parses JWTs (RFC 7519) in the compact serialization (RFC 7515), rejecting ambiguous tokens. A parsed token must not be trusted until its signature is verified.
+//! Parses JWTs (RFC 7519) in the compact serialization (RFC 7515), rejecting ambiguous tokens. A
+//! parsed token must not be trusted until its signature is verified.
 
 use super::algorithm::Algorithm;
 use super::claims::Claims;
@@ -95,7 +96,8 @@ fn parse_object(part: &[u8]) -> Result<Claims, Rejected> {
     }
 }
 
-/// A JSON object that detects duplicate names, because parsers disagree on which one takes precedence.
+/// A JSON object that detects duplicate names, because parsers disagree on which one takes
+/// precedence.
 struct Object {
     members: Claims,
     has_duplicate: bool,

@@ -153,7 +153,8 @@ pub fn apply_named(req: &mut Request, limit: u64, field: &'static str) -> Result
 
 const BUFFERED_BODY_SETTING: &str = "`proxy.limits.max_buffered_body`";
 
-/// Limits a request body to [`Exchange::max_buffered_body`]. Call it before you read the body into memory.
+/// Limits a request body to [`Exchange::max_buffered_body`]. Call it before you read the body into
+/// memory.
 ///
 /// # Errors
 /// The declared length is above the limit.
@@ -166,7 +167,8 @@ pub fn buffered(ctx: &Exchange, mut body: Body) -> Result<Body, Error> {
     Ok(body)
 }
 
-/// Like [`buffered`], for code that counts the bytes itself. `limit` is [`Exchange::max_buffered_body`].
+/// Like [`buffered`], for code that counts the bytes itself. `limit` is
+/// [`Exchange::max_buffered_body`].
 ///
 /// # Errors
 /// `length` is above the limit.

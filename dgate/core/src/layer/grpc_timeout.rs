@@ -1,4 +1,5 @@
-//! Fails gRPC calls that exceed their `grpc-timeout`, either before the response head or during the body.
+//! Fails gRPC calls that exceed their `grpc-timeout`, either before the response head or during the
+//! body.
 //!
 //! The timeout runs from the request's arrival. Both the route's and the service's stacks contain
 //! this layer, with the same deadline. The inner layer fails first so that error handlers see the

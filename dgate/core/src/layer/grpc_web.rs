@@ -1,7 +1,8 @@
 //! Translates gRPC-Web, which browsers can send, to gRPC and back.
 //!
-//! The messages are the same in both protocols. gRPC-Web uses different media types, sends the trailers as the last frame of
-//! the body, and encodes the body in base64 if its type ends in `-text`.
+//! The messages are the same in both protocols. gRPC-Web uses different media types, sends the
+//! trailers as the last frame of the body, and encodes the body in base64 if its type ends in
+//! `-text`.
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
@@ -17,7 +18,8 @@ use std::task::{Context, Poll, ready};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Translates gRPC-Web requests for an inner service that speaks gRPC. Other requests pass unchanged.
+/// Translates gRPC-Web requests for an inner service that speaks gRPC. Other requests pass
+/// unchanged.
 ///
 /// ```
 /// use dgate_core::{Body, Pipeline, Request, layer::GrpcWebLayer};
@@ -112,7 +114,8 @@ fn to_grpc(req: &mut Request) -> Option<ResponseFormat> {
     let accepted = headers.remove(header::ACCEPT);
     let accepted = accepted.as_ref().and_then(Variant::of_type);
     let variant = accepted.filter(|variant| variant.is_web()).unwrap_or(sent);
-    // An HTTP-compressed body cannot be translated. gRPC negotiates compression with `grpc-accept-encoding` instead.
+    // An HTTP-compressed body cannot be translated. gRPC negotiates compression with
+    // `grpc-accept-encoding` instead.
     headers.remove(header::ACCEPT_ENCODING);
     // Both fail only if the map is full.
     let _ = headers.try_insert(header::CONTENT_TYPE, Variant::Native.media_type(suffix));
@@ -130,7 +133,8 @@ fn to_grpc(req: &mut Request) -> Option<ResponseFormat> {
 }
 
 impl ResponseFormat {
-    /// Translates a gRPC response. Other responses, such as a proxy's error page, pass through unchanged.
+    /// Translates a gRPC response. Other responses, such as a proxy's error page, pass through
+    /// unchanged.
     fn response(self, mut response: Response) -> Result<Response, Error> {
         let has_status = response.headers().contains_key(grpc::STATUS);
         let is_empty = response.body().is_end_stream();
@@ -145,7 +149,8 @@ impl ResponseFormat {
         // Fails only if the map is full.
         let _ = headers.try_insert(header::CONTENT_TYPE, self.media_type);
         if is_empty {
-            // Keep a trailers-only response as is, because an empty trailer frame would hide its status from some clients.
+            // Keep a trailers-only response as is, because an empty trailer frame would hide its
+            // status from some clients.
             if !has_status {
                 return Err(no_status());
             }
@@ -266,7 +271,8 @@ impl http_body::Body for FramedBody {
         let send = |data| Poll::Ready(Some(Ok(Frame::data(data))));
         let (data, last) = loop {
             let Poll::Ready(next) = Pin::new(&mut this.body).poll_frame(cx) else {
-                // Flush with padding, or the last bytes of a message would be delayed until the next message.
+                // Flush with padding, or the last bytes of a message would be delayed until the
+                // next message.
                 let rest = this.flush(Bytes::new());
                 return if rest.is_empty() {
                     Poll::Pending

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, ready};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Sets response headers and replaces existing values. List headers (`Set-Cookie`, `Vary`, `Link`, `Server-Timing`)
-/// keep their existing values, which still apply.
+/// Sets response headers and replaces existing values. List headers (`Set-Cookie`, `Vary`, `Link`,
+/// `Server-Timing`) keep their existing values, which still apply.
 ///
 /// ```
 /// use dgate_core::{Body, Exchange, Pipeline, layer::SetHeadersLayer};
@@ -110,7 +110,8 @@ const LIST_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static("server-timing"),
 ];
 
-/// Sets all headers of `from` in the same way as [`SetHeadersLayer`]. Repeated names keep all their values.
+/// Sets all headers of `from` in the same way as [`SetHeadersLayer`]. Repeated names keep all their
+/// values.
 pub fn set(headers: &mut HeaderMap, from: &HeaderMap) {
     for name in from.keys().filter(|name| !LIST_HEADERS.contains(name)) {
         headers.remove(name);

@@ -1,6 +1,8 @@
-//! Limits the number of concurrent requests. The limit, its queue, the queue timeout and load shedding are one layer.
+//! Limits the number of concurrent requests. The limit, its queue, the queue timeout and load
+//! shedding are one layer.
 //!
-//! A request holds its slot until the response body ends or is dropped. An upgrade (101) releases the slot.
+//! A request holds its slot until the response body ends or is dropped. An upgrade (101) releases
+//! the slot.
 
 use crate::body::{BoxError, BoxFuture, Request, Response, hold};
 use crate::error::{Error, ErrorKind};
@@ -30,8 +32,8 @@ pub struct MaxInflightConfig {
     #[serde(default)]
     #[schemars(range(max = 1_000_000))]
     pub queue: u32,
-    /// Maximum time that a request waits in the queue. Default 1s, because clients often disconnect after a longer
-    /// wait.
+    /// Maximum time that a request waits in the queue. Default 1s, because clients often disconnect
+    /// after a longer wait.
     #[serde(default = "default_queue_timeout")]
     pub queue_timeout: Duration,
 }

@@ -1,6 +1,8 @@
-//! Implements `timeouts.ping`, which sends comments on an idle server-sent event stream so that intermediate load balancers keep it open.
+//! Implements `timeouts.ping`, which sends comments on an idle server-sent event stream so that
+//! intermediate load balancers keep it open.
 //!
-//! A ping is one comment line. A blank line after it would make some client libraries report an empty event.
+//! A ping is one comment line. A blank line after it would make some client libraries report an
+//! empty event.
 //!
 //! ```
 //! use dgate_core::layer::PingLayer;
@@ -75,7 +77,8 @@ impl PingLayer {
         }
     }
 
-    /// Creates the layer for an upstream's stack. It can safely change `Accept-Encoding`, because authentication plugins have already verified any request signature.
+    /// Creates the layer for an upstream's stack. It can safely change `Accept-Encoding`, because
+    /// authentication plugins have already verified any request signature.
     pub(crate) fn for_upstream(interval: Duration) -> Self {
         Self {
             asks_for_plain_streams: true,
@@ -129,7 +132,8 @@ impl Answer for Ping {
         if req.method() == Method::HEAD || ctx.locals().get::<HasOuterLayer>().is_some() {
             return self.inner.answer_in(ctx, req);
         }
-        // An upstream's layer sets no marker, because it is the innermost one and an outer retry may call it again.
+        // An upstream's layer sets no marker, because it is the innermost one and an outer retry
+        // may call it again.
         if !self.layer.asks_for_plain_streams {
             ctx.locals().insert(HasOuterLayer);
         }
@@ -147,7 +151,8 @@ impl Answer for Ping {
     }
 }
 
-/// Returns whether the response may be an event stream. Any `POST` qualifies, because LLM clients request streaming in the body rather than in `Accept`.
+/// Returns whether the response may be an event stream. Any `POST` qualifies, because LLM clients
+/// request streaming in the body rather than in `Accept`.
 fn may_return_event_stream(req: &Request) -> bool {
     let lists = req.headers().get_all(header::ACCEPT).iter();
     let mut accepted = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
@@ -198,7 +203,8 @@ struct BodyWithPings {
 
 impl BodyWithPings {
     fn forward_data(&mut self, mut data: Bytes) -> Bytes {
-        // Clients skip a byte order mark only at the start of the stream, so remove it if a ping came first.
+        // Clients skip a byte order mark only at the start of the stream, so remove it if a ping
+        // came first.
         if self.position.last_byte.is_none() && data.starts_with(BYTE_ORDER_MARK) {
             if self.began_with_ping {
                 data.advance(BYTE_ORDER_MARK.len());

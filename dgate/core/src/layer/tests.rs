@@ -1,4 +1,5 @@
-//! Tests that combine `dgate-core`'s traffic layers with each other and with tower and tower-http layers.
+//! Tests that combine `dgate-core`'s traffic layers with each other and with tower and tower-http
+//! layers.
 
 use std::future::poll_fn;
 use std::pin::Pin;

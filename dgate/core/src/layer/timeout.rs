@@ -13,7 +13,8 @@ use std::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Fails with [`ErrorKind::UpstreamTimeout`](crate::ErrorKind::UpstreamTimeout) (504) if the response head does not arrive in time.
+/// Fails with [`ErrorKind::UpstreamTimeout`](crate::ErrorKind::UpstreamTimeout) (504) if the
+/// response head does not arrive in time.
 ///
 /// ```
 /// use dgate_core::{Body, Pipeline, layer::TimeoutLayer};

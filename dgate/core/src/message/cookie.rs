@@ -1,4 +1,5 @@
-//! Reads the `Cookie` headers of a request (RFC 6265 §4.2). Placeholders, the load balancer and plugins all use it.
+//! Reads the `Cookie` headers of a request (RFC 6265 §4.2). Placeholders, the load balancer and
+//! plugins all use it.
 //!
 //! Names and values are returned verbatim: nothing is decoded, and quotes remain part of the value.
 
@@ -11,7 +12,8 @@ use http::{HeaderMap, HeaderValue};
 pub struct Cookie<'a> {
     /// The whole cookie, without the white space around it.
     pub raw: &'a [u8],
-    /// The text before the first `=`. Browsers send no white space before that sign, so it counts as part of the name.
+    /// The text before the first `=`. Browsers send no white space before that sign, so it counts
+    /// as part of the name.
     pub name: &'a [u8],
     /// The cookie's value, or `None` if the cookie contains no `=`.
     pub value: Option<&'a [u8]>,
@@ -29,7 +31,8 @@ impl<'a> Cookie<'a> {
 /// Iterates over the cookies in one `Cookie` header value.
 pub fn in_line(line: &HeaderValue) -> impl Iterator<Item = Cookie<'_>> {
     let bytes = line.as_bytes();
-    // Session cookies can be several kilobytes long, and `memchr` scans them much faster than `split`.
+    // Session cookies can be several kilobytes long, and `memchr` scans them much faster than
+    // `split`.
     let ends = memchr::memchr_iter(b';', bytes).chain([bytes.len()]);
     let mut start = 0;
     ends.filter_map(move |end| {

@@ -80,8 +80,8 @@ macro_rules! kinds {
 kinds! {
     /// Malformed or ambiguous HTTP (RFC 9112).
     BadRequest = 400 "bad_request" Client "The request is malformed";
-    /// The request has no credentials, or invalid ones. `WWW-Authenticate` names the accepted scheme (RFC 9110
-    /// §15.5.2).
+    /// The request has no credentials, or invalid ones. `WWW-Authenticate` names the accepted
+    /// scheme (RFC 9110 §15.5.2).
     Unauthorized = 401 "unauthorized" Client "The request is not authenticated";
     /// The client is not allowed to make this request.
     Forbidden = 403 "forbidden" Client "The request is not allowed";
@@ -91,13 +91,15 @@ kinds! {
     MethodNotAllowed = 405 "method_not_allowed" Client "The method is not allowed on this path";
     /// The request did not arrive in time.
     RequestTimeout = 408 "request_timeout" Client "The request did not arrive in time";
-    /// The request does not declare the length of its body, which is required here (RFC 9110 §15.5.12).
+    /// The request does not declare the length of its body, which is required here (RFC 9110
+    /// §15.5.12).
     LengthRequired = 411 "length_required" Client "The length of the request body must be declared";
     /// The body is larger than `max_body`.
     BodyTooLarge = 413 "body_too_large" Client "The request body is too large";
     /// The request target is longer than `max_uri`.
     UriTooLong = 414 "uri_too_long" Client "The request target is too long";
-    /// The host requires client certificates, and the connection was made for another host (RFC 9110 §15.5.20).
+    /// The host requires client certificates, and the connection was made for another host (RFC
+    /// 9110 §15.5.20).
     Misdirected = 421 "misdirected" Client "The connection does not serve the host of the request";
     /// The request exceeds a rate limit.
     RateLimited = 429 "rate_limited" Client "Too many requests";
@@ -164,7 +166,8 @@ impl ErrorKind {
         matches!(self, Self::UpstreamReset | Self::UpstreamTimeout)
     }
 
-    /// Classifies a well-known third-party error. This also covers reqwest, which exposes hyper's client error as its source.
+    /// Classifies a well-known third-party error. This also covers reqwest, which exposes hyper's
+    /// client error as its source.
     pub(crate) fn from_foreign(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         if error.is::<http_body_util::LengthLimitError>() {
             Some(Self::BodyTooLarge)
@@ -292,7 +295,8 @@ impl Error {
         self.0.page.as_deref()
     }
 
-    /// Sets the problem document's `errors` list, which describes individual problems to the client.
+    /// Sets the problem document's `errors` list, which describes individual problems to the
+    /// client.
     pub fn with_errors(mut self, errors: Vec<serde_json::Value>) -> Self {
         self.0.errors = errors;
         self

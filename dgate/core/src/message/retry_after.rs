@@ -1,4 +1,5 @@
-//! Reads `Retry-After` (RFC 9110 §10.2.3), for upstreams, webhooks, certificate authorities and collectors.
+//! Reads `Retry-After` (RFC 9110 §10.2.3), for upstreams, webhooks, certificate authorities and
+//! collectors.
 
 use http::HeaderMap;
 use http::header::{DATE, RETRY_AFTER};

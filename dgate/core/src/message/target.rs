@@ -71,7 +71,8 @@ impl<T> PartialEq for IgnoredInEq<T> {
 }
 impl<T> Eq for IgnoredInEq<T> {}
 
-// Hashes only the fields that distinguish nearly all targets, because every module `fetch` computes this hash.
+// Hashes only the fields that distinguish nearly all targets, because every module `fetch` computes
+// this hash.
 impl Hash for Target {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.host.hash(state);
@@ -265,7 +266,8 @@ impl Target {
     pub fn is_elsewhere_only(&self) -> bool {
         self.allowed_addresses == AllowedAddresses::NonLocal
     }
-    /// Returns a copy that connects to `pinned_ip`, or to `alternative` if that accepts the connection first.
+    /// Returns a copy that connects to `pinned_ip`, or to `alternative` if that accepts the
+    /// connection first.
     pub(crate) fn pinned(&self, pinned_ip: IpAddr, alternative: Option<IpAddr>) -> Self {
         Self {
             pinned_ip: Some(pinned_ip),
@@ -283,13 +285,15 @@ impl Target {
     pub(crate) fn is_selection(&self) -> bool {
         self.is_selection.0
     }
-    /// Whether the host has the form `_web._tcp.DOMAIN`. The second label need not be a protocol, because Consul uses it for tags.
+    /// Whether the host has the form `_web._tcp.DOMAIN`. The second label need not be a protocol,
+    /// because Consul uses it for tags.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn has_srv_name(&self) -> bool {
         self.srv_parts().is_some()
     }
-    /// Whether the host is resolved through SRV records. An explicit port makes it an ordinary host name.
+    /// Whether the host is resolved through SRV records. An explicit port makes it an ordinary host
+    /// name.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_srv(&self) -> bool {
@@ -302,10 +306,13 @@ impl Target {
         let domain = domain.trim_end_matches('.');
         (!service.is_empty() && !domain.is_empty()).then_some((service, domain))
     }
-    /// Returns the target for an SRV record's port. Its host is the domain part of the SRV name, because many servers reject underscores, and the record's own host must not determine which certificate is valid (RFC 9525 §6.1.1).
+    /// Returns the target for an SRV record's port. Its host is the domain part of the SRV name,
+    /// because many servers reject underscores, and the record's own host must not determine which
+    /// certificate is valid (RFC 9525 §6.1.1).
     pub(crate) fn for_srv_record(&self, port: u16) -> Self {
         let host = match self.srv_parts() {
-            // All Consul services share one domain, so use Consul's `SERVICE.DOMAIN` form to distinguish them.
+            // All Consul services share one domain, so use Consul's `SERVICE.DOMAIN` form to
+            // distinguish them.
             Some((service, domain))
                 if domain.starts_with("service.") && domain.ends_with(".consul") =>
             {
@@ -417,7 +424,8 @@ impl Target {
     pub fn port(&self) -> u16 {
         self.port
     }
-    /// Host and port as written in the URL. This is the `Host` header of requests. It is `localhost` for a unix socket.
+    /// Host and port as written in the URL. This is the `Host` header of requests. It is
+    /// `localhost` for a unix socket.
     pub fn authority(&self) -> &str {
         &self.authority
     }
@@ -435,7 +443,8 @@ impl Target {
     pub fn base_path(&self) -> &str {
         &self.base_path
     }
-    /// Returns the suffix to append to the base path when the request path is empty, which preserves the URL's trailing slash.
+    /// Returns the suffix to append to the base path when the request path is empty, which
+    /// preserves the URL's trailing slash.
     pub(crate) fn trailing_slash(&self) -> &'static str {
         if self.ends_in_slash || self.base_path.is_empty() {
             "/"
@@ -506,7 +515,8 @@ fn strip_tcp_scheme(url: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("tcp").then_some(rest)
 }
 
-/// Redacts a URL's credentials for error messages, even if the password contains an unescaped `/` or `?`.
+/// Redacts a URL's credentials for error messages, even if the password contains an unescaped `/`
+/// or `?`.
 fn without_userinfo(url: &str) -> String {
     let start = url.find("://").map_or(0, |index| index + 3);
     match url[start..].rfind('@') {

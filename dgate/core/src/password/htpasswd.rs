@@ -1,4 +1,5 @@
-//! Legacy hash formats produced by `htpasswd` and `openssl passwd`. They are cheap to brute-force, so DGate verifies them but never creates them.
+//! Legacy hash formats produced by `htpasswd` and `openssl passwd`. They are cheap to brute-force,
+//! so DGate verifies them but never creates them.
 
 use data_encoding::BASE64;
 use md5::{Digest, Md5};
@@ -6,7 +7,8 @@ use sha1::Sha1;
 
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Hashes a password using the same method and salt as `stored`. Returns `None` unless `stored` is an `$apr1$`, `$1$` or `{SHA}` hash.
+/// Hashes a password using the same method and salt as `stored`. Returns `None` unless `stored` is
+/// an `$apr1$`, `$1$` or `{SHA}` hash.
 pub(super) fn rehash(password: &str, stored: &str) -> Option<String> {
     if stored.starts_with("{SHA}") {
         return Some(format!("{{SHA}}{}", BASE64.encode(&Sha1::digest(password))));

@@ -1,4 +1,5 @@
-//! Verifies passwords on blocking threads behind a bounded queue, and caches successful results for a minute.
+//! Verifies passwords on blocking threads behind a bounded queue, and caches successful results for
+//! a minute.
 
 use super::{Digests, fits};
 use crate::expiring::{Entry, ExpiringCache};
@@ -12,7 +13,8 @@ use tokio::sync::{OnceCell, Semaphore};
 const CACHE_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of cached results, which take about 10 MB.
 const CACHE_CAPACITY: u64 = 65_536;
-/// The maximum time in the queue. With the slowest hashes, a full queue would otherwise outlast client timeouts.
+/// The maximum time in the queue. With the slowest hashes, a full queue would otherwise outlast
+/// client timeouts.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Concurrency limits for password verification, which prevent a brute-force attack from occupying
@@ -107,7 +109,8 @@ impl Drop for SharedVerification<'_> {
     /// Removes the verification from the map once it completes or its last request is cancelled.
     fn drop(&mut self) {
         let mut running = self.verifier.running.lock();
-        // Release the reference under the lock, so that one of two concurrently cancelled requests always sees itself as the last.
+        // Release the reference under the lock, so that one of two concurrently cancelled requests
+        // always sees itself as the last.
         let own = std::mem::take(&mut self.verdict);
         let is_current = running
             .get(&self.digest)

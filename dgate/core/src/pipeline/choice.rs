@@ -1,10 +1,12 @@
-//! Lets a request handler send a request to another service of its namespace, as `ctx.next(request, {service})` does.
+//! Lets a request handler send a request to another service of its namespace, as
+//! `ctx.next(request, {service})` does.
 
 use super::{Next, Pipeline};
 use crate::body::Request;
 use crate::exchange::ServiceChoice;
 
-/// Looks up a service by name. The route compiler stores one in `RouteInternals::choosable_services`.
+/// Looks up a service by name. The route compiler stores one in
+/// `RouteInternals::choosable_services`.
 pub struct ServiceFinder(Box<FindService>);
 
 type FindService = dyn Fn(&str) -> Option<FoundService> + Send + Sync;

@@ -1,5 +1,6 @@
-//! Calls the tower and axum services that an application adds to a pipeline, and gives them what they expect from a
-//! server: extensions for extractors, upgrades, and 413 for a body that is too large.
+//! Calls the tower and axum services that an application adds to a pipeline, and gives them what
+//! they expect from a server: extensions for extractors, upgrades, and 413 for a body that is too
+//! large.
 
 use super::{Answer, Inner, call_when_ready};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
@@ -96,15 +97,16 @@ fn extractors(ctx: &Exchange) -> Option<&dyn Extractors> {
 fn offer_upgrade(req: &mut Request) {
     if let Some(upgrade) = Exchange::of(req).and_then(Exchange::pending_upgrade) {
         req.extensions_mut().insert(upgrade);
-        // An HTTP/2 WebSocket request has already been converted to the HTTP/1.1 handshake, and axum selects the handshake by version.
+        // An HTTP/2 WebSocket request has already been converted to the HTTP/1.1 handshake, and
+        // axum selects the handshake by version.
         if req.version() > Version::HTTP_11 && req.method() == Method::GET {
             *req.version_mut() = Version::HTTP_11;
         }
     }
 }
 
-/// Holds the error message if a streamed request body exceeds a DGate limit. axum's extractors do not recognize that
-/// error, and report it as 400 or 500.
+/// Holds the error message if a streamed request body exceeds a DGate limit. axum's extractors do
+/// not recognize that error, and report it as 400 or 500.
 pub(crate) struct BodyOverflow(Option<Arc<OnceLock<String>>>);
 
 impl BodyOverflow {

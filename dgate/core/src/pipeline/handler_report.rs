@@ -1,4 +1,5 @@
-//! Records whether a request handler forwarded a request and which headers it read. An outer cache uses this to decide which clients may share the response.
+//! Records whether a request handler forwarded a request and which headers it read. An outer cache
+//! uses this to decide which clients may share the response.
 
 use http::HeaderName;
 use parking_lot::Mutex;

@@ -1,7 +1,8 @@
 //! A pipeline that forwards the readiness of its innermost service.
 //!
-//! A plugin's layers are applied once, because they may create state, but tower requires each call to reach the instance
-//! that was polled. So `call` reserves that instance for its exchange, and the end of the pipeline picks it up.
+//! A plugin's layers are applied once, because they may create state, but tower requires each call
+//! to reach the instance that was polled. So `call` reserves that instance for its exchange, and
+//! the end of the pipeline picks it up.
 
 use super::compat::ServiceShape;
 use super::foreign::{self, Recipient, take_polled};
@@ -146,7 +147,8 @@ struct Reservation<S> {
 
 type Reservations<S> = Vec<Weak<Reservation<S>>>;
 
-/// The end of the pipeline. A handler's first call uses the reservation, and further calls wait for a clone to be ready.
+/// The end of the pipeline. A handler's first call uses the reservation, and further calls wait for
+/// a clone to be ready.
 struct InnerService<S> {
     service: S,
     recipient: Recipient,

@@ -146,18 +146,20 @@ impl Pipeline {
         shape.into_pipeline(foreign::Cloned(service, shape.recipient))
     }
 
-    /// Boxes a service and declares it the end of its stack. Deferred request handlers, such as a global `cache`, run
-    /// directly before it.
+    /// Boxes a service and declares it the end of its stack. Deferred request handlers, such as a
+    /// global `cache`, run directly before it.
     pub fn end<S: Inner>(service: S) -> Self {
         Self::of(foreign::Cloned(service, compat::recipient::<S>())).with_handlers()
     }
 
-    /// Marks this pipeline as the end of a stack, so that deferred request handlers run just before it.
+    /// Marks this pipeline as the end of a stack, so that deferred request handlers run just before
+    /// it.
     pub(crate) fn with_handlers(self) -> Self {
         Self::from_parts(End::Declared.into(), StackEnd(self))
     }
 
-    /// Boxes a service for one request. The first call goes to the instance that was polled for readiness.
+    /// Boxes a service for one request. The first call goes to the instance that was polled for
+    /// readiness.
     pub(crate) fn from_polled<S: Inner>(service: &mut S, shape: ServiceShape) -> Self {
         let any: &dyn Any = service;
         if let Some(pipeline) = any.downcast_ref::<Self>() {

@@ -1,4 +1,5 @@
-//! Lets a plugin intercept each request that an inner module sends with `ctx.next`. Plugins run before modules, so they would otherwise see only the client's request and the final response.
+//! Lets a plugin intercept each request that an inner module sends with `ctx.next`. Plugins run
+//! before modules, so they would otherwise see only the client's request and the final response.
 
 use super::Next;
 use crate::body::{BoxError, BoxFuture, Request, Response};

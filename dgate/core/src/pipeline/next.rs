@@ -1,7 +1,8 @@
 //! Request handlers, and the [`Next`] through which they call the rest of a stack.
 //!
-//! A `HookLayer` calls its handler [in place](call_in_place). A configured route defers its handlers so that all request
-//! modifiers run first: each layer [records](record) its handler in the call, and the end of the stack calls them.
+//! A `HookLayer` calls its handler [in place](call_in_place). A configured route defers its
+//! handlers so that all request modifiers run first: each layer [records](record) its handler in
+//! the call, and the end of the stack calls them.
 
 use super::handler_report::HandlerReport;
 use super::{Answer, Pipeline};
@@ -18,12 +19,14 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Calls the handler.
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>>;
 
-    /// Whether the handler may perform authentication. Plugin and module handlers return `true` unless they declare otherwise.
+    /// Whether the handler may perform authentication. Plugin and module handlers return `true`
+    /// unless they declare otherwise.
     fn may_authenticate(&self) -> bool {
         false
     }
 
-    /// Whether the handler remains deferred to the end of the stack when an inner layer calls a handler in place.
+    /// Whether the handler remains deferred to the end of the stack when an inner layer calls a
+    /// handler in place.
     fn stays_deferred(&self) -> bool {
         false
     }
@@ -96,7 +99,8 @@ impl Next {
         })
     }
 
-    /// Like [`Self::run`], for the gateway's internal handlers, which return the inner response unchanged.
+    /// Like [`Self::run`], for the gateway's internal handlers, which return the inner response
+    /// unchanged.
     pub(crate) fn forward(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.run_in(self.ctx.new_call(&mut req), req)
     }
@@ -201,7 +205,8 @@ impl Next {
         &self.ctx
     }
 
-    /// Switches to a new call without pending handlers. Otherwise, a handler that passes the request to its own stack would be invoked again at the end of that stack.
+    /// Switches to a new call without pending handlers. Otherwise, a handler that passes the
+    /// request to its own stack would be invoked again at the end of that stack.
     pub(crate) fn leave_pending_handlers(&mut self, req: &mut Request) {
         if has_pending(&self.ctx) {
             self.ctx = self.ctx.new_call(req);
@@ -290,7 +295,8 @@ pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
     pending.insert(0, handler);
 }
 
-/// Returns the first deferred handler, and a `Next` that runs the remaining handlers and then `service`.
+/// Returns the first deferred handler, and a `Next` that runs the remaining handlers and then
+/// `service`.
 pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Handler>, Next)> {
     if !ctx.has_recorded_hook() {
         return None;
@@ -326,7 +332,9 @@ pub(super) fn awaits_authentication(ctx: &Exchange) -> bool {
 
 /// Calls a handler immediately, with `inner` as its [`Next`].
 ///
-/// Outer layers, such as global plugins, may have deferred their handlers. Handlers that may authenticate run first, because this handler may respond. A cache stays deferred, because this handler or an inner layer may authenticate.
+/// Outer layers, such as global plugins, may have deferred their handlers. Handlers that may
+/// authenticate run first, because this handler may respond. A cache stays deferred, because this
+/// handler or an inner layer may authenticate.
 pub(crate) fn call_in_place(
     handler: Arc<dyn Handler>,
     ctx: Exchange,

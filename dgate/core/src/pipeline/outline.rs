@@ -1,4 +1,5 @@
-//! Structural metadata about a pipeline, which lets a layer warn about an unsafe position when the stack is built.
+//! Structural metadata about a pipeline, which lets a layer warn about an unsafe position when the
+//! stack is built.
 
 use std::fmt::Arguments;
 use std::sync::Arc;

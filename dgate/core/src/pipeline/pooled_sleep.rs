@@ -1,6 +1,8 @@
 //! Pooled timers for deadlines that rarely expire, such as request timeouts.
 //!
-//! A new tokio timer needs an allocation, and locks the timer wheel when it is registered and dropped. Each worker therefore leaves the timers of finished requests running and reuses them. A reused timer fires early, and only then is it reset to the real deadline.
+//! A new tokio timer needs an allocation, and locks the timer wheel when it is registered and
+//! dropped. Each worker therefore leaves the timers of finished requests running and reuses them. A
+//! reused timer fires early, and only then is it reset to the real deadline.
 
 use std::cell::RefCell;
 use std::pin::Pin;

@@ -1,9 +1,10 @@
 //! Steps: layers that form a statically typed stack, which is boxed only once.
 //!
-//! A tower service owns its request and its future. A retry would therefore copy the head and clone the inner stack for
-//! each attempt. A [`Step`] borrows both, so a stack of steps is one future.
+//! A tower service owns its request and its future. A retry would therefore copy the head and clone
+//! the inner stack for each attempt. A [`Step`] borrows both, so a stack of steps is one future.
 //!
-//! A layer implements its policy once, as a step. As a tower service, it runs that step around [`TowerStep`].
+//! A layer implements its policy once, as a step. As a tower service, it runs that step around
+//! [`TowerStep`].
 
 use super::{Inner, call_when_ready};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};
@@ -139,7 +140,8 @@ impl<S: Inner> Step<S> for TowerStep {
     }
 }
 
-/// Runs steps around a tower service. It calls the instance that was polled for readiness, as tower requires.
+/// Runs steps around a tower service. It calls the instance that was polled for readiness, as tower
+/// requires.
 pub(crate) fn serve<S: Inner>(
     steps: impl Step<S> + 'static,
     inner: &mut S,

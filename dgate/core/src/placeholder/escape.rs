@@ -121,7 +121,8 @@ fn push_to_json_string(out: &mut Vec<u8>, value: &[u8]) {
     for byte in String::from_utf8_lossy(value).bytes() {
         match byte {
             b'"' | b'\\' => out.extend([b'\\', byte]),
-            // JavaScript also has single quotes, backticks and `${…}`, and `</script>` would terminate an inline script.
+            // JavaScript also has single quotes, backticks and `${…}`, and `</script>` would
+            // terminate an inline script.
             ..b' ' | b'\'' | b'`' | b'$' | b'<' => {
                 out.extend(format!("\\u{byte:04x}").as_bytes());
             }

@@ -1,4 +1,5 @@
-//! Detects other proxies' variable syntax, such as `$1` and `$host`, in templates. DGate does not expand these variables, so it warns and suggests the equivalent placeholder.
+//! Detects other proxies' variable syntax, such as `$1` and `$host`, in templates. DGate does not
+//! expand these variables, so it warns and suggests the equivalent placeholder.
 
 use super::Escape;
 
@@ -79,7 +80,8 @@ pub fn foreign_variable(text: &str, escape: Escape) -> Option<String> {
     None
 }
 
-/// Returns a warning for `{NAME}` on a route without that parameter, or `None` if the braces may be intended literally.
+/// Returns a warning for `{NAME}` on a route without that parameter, or `None` if the braces may be
+/// intended literally.
 pub(crate) fn unknown_parameter(name: &str, escape: Escape) -> Option<String> {
     if !matches!(escape, Escape::Url | Escape::Header) {
         return None;
@@ -94,13 +96,15 @@ pub(crate) fn unknown_parameter(name: &str, escape: Escape) -> Option<String> {
     Some(format!("`{{{name}}}` is sent literally: {hint}"))
 }
 
-/// Whether the template looks like a body containing prose or a script, where a literal `$host` may be intentional.
+/// Whether the template looks like a body containing prose or a script, where a literal `$host` may
+/// be intentional.
 fn is_document(text: &str, escape: Escape) -> bool {
     matches!(escape, Escape::None | Escape::Html | Escape::Json)
         && text.trim().contains(char::is_whitespace)
 }
 
-/// Finds a capture group reference such as `$1` or `${1}`. Outside a URL or path, it must be the entire string, because it is otherwise more likely a price or part of a password.
+/// Finds a capture group reference such as `$1` or `${1}`. Outside a URL or path, it must be the
+/// entire string, because it is otherwise more likely a price or part of a password.
 fn numbered_group(text: &str, escape: Escape) -> Option<String> {
     let is_url = escape == Escape::Url || text.starts_with('/');
     if !is_url && !matches!(text, "$1" | "${1}") {

@@ -57,10 +57,12 @@ enum Part {
         /// The placeholder as written, with its braces.
         written: String,
         quoting: Quoting,
-        /// Whether the name starts with `raw.`, which inserts the value into a URL query without re-encoding it.
+        /// Whether the name starts with `raw.`, which inserts the value into a URL query without
+        /// re-encoding it.
         is_raw: bool,
     },
-    /// `{{NAME}}`, which renders as a literal `{NAME}` if the route has that parameter, and unchanged otherwise.
+    /// `{{NAME}}`, which renders as a literal `{NAME}` if the route has that parameter, and
+    /// unchanged otherwise.
     Doubled(String),
 }
 
@@ -140,7 +142,8 @@ impl Template {
                     url.out.extend(format!("{{{name}}}").as_bytes());
                 }
                 Part::Doubled(name) => url.out.extend(format!("{{{{{name}}}}}").as_bytes()),
-                // An unknown `{NAME}` is literal text, except in a path, which cannot contain braces.
+                // An unknown `{NAME}` is literal text, except in a path, which cannot contain
+                // braces.
                 Part::Value {
                     name: Name::Bare(name),
                     written,
@@ -155,7 +158,8 @@ impl Template {
                     let next = self.parts.get(at + 1).and_then(Part::text);
                     url.push_value(name, &values, next)?;
                 }
-                // When a header with attributes, such as `Cookie`, is copied whole, its separators are preserved.
+                // When a header with attributes, such as `Cookie`, is copied whole, its separators
+                // are preserved.
                 Part::Value {
                     name: name @ Name::Header(header),
                     quoting: Quoting::OutsideQuotes,

@@ -4,7 +4,8 @@ use super::*;
 use crate::exchange::{Client, RouteInfo};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Renders a template for a request in which query parameter `v` and path parameter `p` both equal `value`.
+/// Renders a template for a request in which query parameter `v` and path parameter `p` both equal
+/// `value`.
 fn rendered(text: &str, escape: Escape, value: &str) -> Result<String, u16> {
     let target = format!("/a%20b?v={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
     let request = http::Request::get(target)

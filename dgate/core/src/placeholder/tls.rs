@@ -12,7 +12,8 @@ pub(super) enum TlsField {
     Version,
     Cipher,
     ServerName,
-    /// `SUCCESS` if the client sent a certificate, otherwise `NONE`. An invalid certificate fails the handshake, so it needs no status.
+    /// `SUCCESS` if the client sent a certificate, otherwise `NONE`. An invalid certificate fails
+    /// the handshake, so it needs no status.
     Status,
     Subject,
     Issuer,

@@ -1,4 +1,5 @@
-//! Renders URL templates. Each placeholder value is encoded for the component that it appears in: host, path or query.
+//! Renders URL templates. Each placeholder value is encoded for the component that it appears in:
+//! host, path or query.
 //!
 //! | Template | Request | Result |
 //! | --- | --- | --- |
@@ -13,7 +14,8 @@ use super::values::Values;
 use crate::error::{Error, ErrorKind};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
-/// Characters that are percent-encoded in every URL component. Includes the backslash, which browsers treat as a slash.
+/// Characters that are percent-encoded in every URL component. Includes the backslash, which
+/// browsers treat as a slash.
 pub(crate) const INVALID_IN_URL: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -22,7 +24,8 @@ pub(crate) const INVALID_IN_URL: &AsciiSet = &CONTROLS
     .add(b'`')
     .add(b'\\');
 
-/// The form of a URL. It is determined by the template's literal text, so placeholder values cannot change it.
+/// The form of a URL. It is determined by the template's literal text, so placeholder values cannot
+/// change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UrlForm {
     /// `https://host/…` or `//host/…`.
@@ -111,7 +114,8 @@ impl Url {
                 let is_whole = host
                     .last()
                     .is_some_and(|last| last.is_ascii_alphanumeric() || *last == b']');
-                // A suffix such as `.html` belongs to the path, but in `https://shard{n}.internal` and `https://api.eu{n}.example.com` the value is part of the host.
+                // A suffix such as `.html` belongs to the path, but in `https://shard{n}.internal`
+                // and `https://api.eu{n}.example.com` the value is part of the host.
                 let after = next
                     .unwrap_or("")
                     .split(['/', '?', '#'])
@@ -152,12 +156,14 @@ impl Url {
         Ok(())
     }
 
-    /// Whether the query or the fragment has begun, so that no value can change the host or the path.
+    /// Whether the query or the fragment has begun, so that no value can change the host or the
+    /// path.
     pub(super) fn is_in_query(&self) -> bool {
         self.out.iter().any(|byte| matches!(byte, b'?' | b'#'))
     }
 
-    /// Appends a value to the query in its original encoding. The value can add parameters, but not a fragment.
+    /// Appends a value to the query in its original encoding. The value can add parameters, but not
+    /// a fragment.
     pub(super) fn push_raw(&mut self, name: &Name, values: &Values<'_>) {
         const INVALID_IN_QUERY: &AsciiSet = &INVALID_IN_URL.add(b'#');
         // A literal `+` from the path would be decoded as a space in the query.
@@ -197,7 +203,8 @@ impl Url {
         Ok(self.out)
     }
 
-    /// Returns the output from the host onwards, or `None` if the URL has no host or `//` has not been written yet.
+    /// Returns the output from the host onwards, or `None` if the URL has no host or `//` has not
+    /// been written yet.
     fn after_slashes(&self) -> Option<&[u8]> {
         if self.form != UrlForm::WithHost {
             return None;
@@ -222,7 +229,8 @@ impl Url {
         Ok(())
     }
 
-    /// Appends a normalized path, encoded as in an nginx `rewrite` redirect. Any query keeps its original encoding.
+    /// Appends a normalized path, encoded as in an nginx `rewrite` redirect. Any query keeps its
+    /// original encoding.
     fn push_normalized(&mut self, target: &[u8]) {
         const STAYS_ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%');
         let path_length = target.iter().take_while(|byte| **byte != b'?').count();

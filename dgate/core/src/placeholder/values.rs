@@ -80,7 +80,8 @@ impl RequestParts {
     }
 }
 
-/// Calls `read` with the client's original URI and headers. Returns `None` unless they were captured with [`RequestParts::Headers`].
+/// Calls `read` with the client's original URI and headers. Returns `None` unless they were
+/// captured with [`RequestParts::Headers`].
 pub fn read_original_head<T>(
     ctx: &Exchange,
     read: impl FnOnce(&Uri, &HeaderMap) -> T,
@@ -127,7 +128,8 @@ pub fn set_locator(ctx: &Exchange, locator: Arc<dyn GeoLocator>) {
 #[derive(Clone, Default)]
 struct RawParameters(Vec<(String, String)>);
 
-/// Records a path parameter's original percent-encoded form, because the exchange stores only the decoded value.
+/// Records a path parameter's original percent-encoded form, because the exchange stores only the
+/// decoded value.
 pub fn record_raw_parameter(ctx: &Exchange, name: &str, sent: &str) {
     let mut locals = ctx.locals();
     locals
@@ -185,7 +187,8 @@ impl<'a> Values<'a> {
 
     /// Returns a path parameter in its original percent-encoded form.
     pub(super) fn raw_parameter(&self, name: &str) -> Option<Cow<'a, str>> {
-        /// Encoded when the original form is unknown, so that the value cannot end the path or start an escape sequence.
+        /// Encoded when the original form is unknown, so that the value cannot end the path or
+        /// start an escape sequence.
         const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#');
         let value = self.ctx.unchecked_param(name)?;
         let locals = self.ctx.locals();
@@ -331,7 +334,8 @@ impl<'a> Values<'a> {
         self.ctx.client().is_https()
     }
 
-    /// Returns the host and port that the client requested, as reported by a trusted proxy if there is one.
+    /// Returns the host and port that the client requested, as reported by a trusted proxy if there
+    /// is one.
     fn host_and_port(&self) -> Option<(&str, Option<&str>)> {
         let whole = match &self.ctx.client().address {
             Some(address) => address.host.to_str().ok()?,
@@ -350,7 +354,8 @@ impl<'a> Values<'a> {
     }
 }
 
-/// Returns `X-Forwarded-For` with its last entry, which the gateway added for the peer, replaced by the client's IP address.
+/// Returns `X-Forwarded-For` with its last entry, which the gateway added for the peer, replaced by
+/// the client's IP address.
 fn chain(headers: &HeaderMap, client: IpAddr) -> String {
     let list = headers.get("x-forwarded-for");
     let list = list.and_then(|list| list.to_str().ok()).unwrap_or_default();

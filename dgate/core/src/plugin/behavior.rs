@@ -1,4 +1,5 @@
-//! Plugin behavior declarations that do not affect plugin order. A plugin cannot see its route or the other plugins, so the gateway uses these declarations to detect conflicts between them.
+//! Plugin behavior declarations that do not affect plugin order. A plugin cannot see its route or
+//! the other plugins, so the gateway uses these declarations to detect conflicts between them.
 
 use crate::units::Size;
 use http::Method;
@@ -46,8 +47,8 @@ pub enum Behavior {
     /// public.
     RejectsTemporarily,
     /// The plugin transforms responses, as `response-transform` does. The gateway warns if an
-    /// earlier plugin in the same list [always responds](super::Setup::always_responds), unless that
-    /// plugin rejects every request.
+    /// earlier plugin in the same list [always responds](super::Setup::always_responds), unless
+    /// that plugin rejects every request.
     TransformsResponses,
     /// The plugin sets this header to a value that it computes, instead of copying one that the
     /// client sent. The gateway warns if `require_auth` may take the value for a credential.

@@ -1,4 +1,5 @@
-//! The interface through which the Admin API reads budget balances. The plugin stores balances under hashed keys, and the gateway supplies the consumer and route names.
+//! The interface through which the Admin API reads budget balances. The plugin stores balances
+//! under hashed keys, and the gateway supplies the consumer and route names.
 
 use crate::body::BoxFuture;
 use crate::consumer::IdentitySource;
@@ -38,7 +39,8 @@ pub trait BudgetView: Send + Sync {
     fn may_be_used(&self) -> bool {
         true
     }
-    /// Restores the full allowance of a consumer's account. Returns false if the account cannot be reset.
+    /// Restores the full allowance of a consumer's account. Returns false if the account cannot be
+    /// reset.
     fn reset(self: Arc<Self>, _account: BudgetAccount) -> BoxFuture<bool> {
         Box::pin(std::future::ready(false))
     }

@@ -1,4 +1,6 @@
-//! Declares how a plugin interacts with response caching. The route compiler uses this to decide whether cached responses survive a configuration change, and whether cache keys must include query parameters that a later plugin removes.
+//! Declares how a plugin interacts with response caching. The route compiler uses this to decide
+//! whether cached responses survive a configuration change, and whether cache keys must include
+//! query parameters that a later plugin removes.
 
 /// How a plugin affects response caching, as declared in
 /// [`Plugin::CACHE_ROLE`](super::Plugin::CACHE_ROLE).

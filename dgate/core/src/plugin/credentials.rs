@@ -171,7 +171,8 @@ impl CredentialLocation {
         query::decode(&text(new)) == query::decode(&text(old))
     }
 
-    /// Replaces the values in this location. Other parameters and cookies keep their original encoding.
+    /// Replaces the values in this location. Other parameters and cookies keep their original
+    /// encoding.
     fn write(&self, req: &mut Request, values: &[HeaderValue]) -> Result<(), Error> {
         match self {
             Self::Header(name) => {

@@ -1,4 +1,5 @@
-//! [`WatchedFile`], which keeps a plugin's parsed file in memory and reloads it when the file changes.
+//! [`WatchedFile`], which keeps a plugin's parsed file in memory and reloads it when the file
+//! changes.
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -116,7 +117,8 @@ impl<T> FileState<T> {
             }
             Err(error) => {
                 self.content.store(None);
-                // Store the error so that the next check retries, because fixing permissions changes neither the modification time nor the size.
+                // Store the error so that the next check retries, because fixing permissions
+                // changes neither the modification time nor the size.
                 if known.replace(Err(error.kind())) != Some(Err(error.kind())) {
                     warnings.push(format!("cannot be read: {error}"));
                 }

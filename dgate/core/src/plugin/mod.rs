@@ -1,5 +1,5 @@
-//! Native plugins. A plugin is a type with a name, a typed configuration and one or more hooks, written
-//! as `async fn`s in an `impl` with `#[dgate::plugin]`.
+//! Native plugins. A plugin is a type with a name, a typed configuration and one or more hooks,
+//! written as `async fn`s in an `impl` with `#[dgate::plugin]`.
 //!
 //! ```
 //! use dgate_core::{BoxError, Exchange, Flow, Plugin, Request, Setup, plugin};
@@ -72,7 +72,8 @@ use std::future::Future;
 use std::sync::Arc;
 use tower_layer::Layer;
 
-/// A native plugin. Put `#[dgate::plugin]` on the `impl`: it sets [`Plugin::HOOKS`] from the methods.
+/// A native plugin. Put `#[dgate::plugin]` on the `impl`: it sets [`Plugin::HOOKS`] from the
+/// methods.
 pub trait Plugin: Sized + Send + Sync + 'static {
     /// The name that identifies the plugin in the configuration, in lowercase with hyphens.
     const NAME: &'static str;
@@ -106,7 +107,8 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     /// whole configuration change. Use a [`FieldError`] to identify the invalid field.
     fn new(config: Self::Config, setup: &Setup) -> Result<Self, BoxError>;
 
-    /// The name of a consumer that the plugin needs. A configuration without this consumer is rejected.
+    /// The name of a consumer that the plugin needs. A configuration without this consumer is
+    /// rejected.
     fn consumer(&self) -> Option<&str> {
         None
     }
@@ -186,7 +188,8 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     }
 }
 
-/// An error in one field of a configuration, returned by [`Plugin::new`] for rules that a JSON Schema cannot express.
+/// An error in one field of a configuration, returned by [`Plugin::new`] for rules that a JSON
+/// Schema cannot express.
 ///
 /// ```
 /// use dgate_core::FieldError;
@@ -261,7 +264,8 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     ) -> Flow<Response> {
         self.0.request_handler_with_next(ctx, req, next).await
     }
-    // The two modifiers match the `#[async_trait]` expansion, but omit its wrapper future, which would move the request or response an extra time.
+    // The two modifiers match the `#[async_trait]` expansion, but omit its wrapper future, which
+    // would move the request or response an extra time.
     fn request_modifier<'s, 'c, 'f>(
         &'s self,
         ctx: &'c Exchange,

@@ -1,4 +1,5 @@
-//! [`Records`], a persistent, replicated JSON key-value store for plugins. The gateway provides the storage by implementing [`RecordStore`].
+//! [`Records`], a persistent, replicated JSON key-value store for plugins. The gateway provides the
+//! storage by implementing [`RecordStore`].
 
 use crate::body::BoxError;
 use serde::Serialize;
@@ -162,7 +163,8 @@ impl Records {
     ) -> Result<T, BoxError> {
         let store = self.store.clone().ok_or(NO_GATEWAY)?;
         let plugin = self.plugin;
-        // Limit concurrency, so that writes waiting for a quorum cannot exhaust the blocking threads that password checks and DNS need.
+        // Limit concurrency, so that writes waiting for a quorum cannot exhaust the blocking
+        // threads that password checks and DNS need.
         static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(128);
         let permit = THREADS.acquire().await?;
         let task = tokio::task::spawn_blocking(move || {

@@ -1,4 +1,6 @@
-//! Declarations of the request data that a plugin reads and writes, and of the access control that it performs. A plugin makes them through [`Setup`](super::Setup), and the gateway uses them to check the plugin order on each route.
+//! Declarations of the request data that a plugin reads and writes, and of the access control that
+//! it performs. A plugin makes them through [`Setup`](super::Setup), and the gateway uses them to
+//! check the plugin order on each route.
 
 use super::behavior::Behavior;
 use crate::authenticate::claims_identity;

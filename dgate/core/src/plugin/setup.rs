@@ -1,4 +1,6 @@
-//! [`Setup`], the context that a plugin receives at construction. The gateway prepares a [`PluginHost`], calls [`Plugin::new`](super::Plugin::new), and then collects the plugin's [`Declarations`].
+//! [`Setup`], the context that a plugin receives at construction. The gateway prepares a
+//! [`PluginHost`], calls [`Plugin::new`](super::Plugin::new), and then collects the plugin's
+//! [`Declarations`].
 
 use super::FieldError;
 use super::behavior::Behavior;
@@ -379,7 +381,8 @@ impl Setup {
         if let Some(known) = known.and_then(|value| value.downcast().ok()) {
             return Ok(known);
         }
-        // The lock is not held here, so that `create` can request another shared type. This cannot race, because the gateway creates one plugin at a time.
+        // The lock is not held here, so that `create` can request another shared type. This cannot
+        // race, because the gateway creates one plugin at a time.
         let value = Arc::new(create()?);
         let weak: Weak<T> = Arc::downgrade(&value);
         all.lock().insert(key, weak);
@@ -412,8 +415,9 @@ impl Setup {
         self.link.declared.lock().budget = Some(view);
     }
 
-    /// Numbers the entries of one `plugins` list that pass the same `name`, starting at 0. Use it to keep their stored
-    /// state apart. The gateway recreates an entry when its number changes. Call it at most once.
+    /// Numbers the entries of one `plugins` list that pass the same `name`, starting at 0. Use it
+    /// to keep their stored state apart. The gateway recreates an entry when its number changes.
+    /// Call it at most once.
     pub fn ordinal(&self, name: &str) -> usize {
         let name = format!("{} {name}", self.link.plugin);
         let ordinal = self.count_earlier(&name);
@@ -421,7 +425,8 @@ impl Setup {
         ordinal
     }
 
-    /// Records the name that an entry has passed to [`Self::ordinal`], for the later entries of its list.
+    /// Records the name that an entry has passed to [`Self::ordinal`], for the later entries of its
+    /// list.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn note_earlier_entry(&mut self, name: &str) {
@@ -474,7 +479,8 @@ impl Setup {
         Gauge::new(name, labels)
     }
 
-    /// Creates the setup for one plugin instance in a gateway. `secret_fields` are the JSON pointers of the configuration fields that contain secrets.
+    /// Creates the setup for one plugin instance in a gateway. `secret_fields` are the JSON
+    /// pointers of the configuration fields that contain secrets.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn for_instance(
@@ -496,7 +502,8 @@ impl Setup {
         }
     }
 
-    /// Moves the plugin's declarations out, so that a plugin that stores its `Setup` does not keep its own Admin API handler alive.
+    /// Moves the plugin's declarations out, so that a plugin that stores its `Setup` does not keep
+    /// its own Admin API handler alive.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn take_declarations(&self) -> Declarations {
@@ -504,7 +511,8 @@ impl Setup {
     }
 }
 
-/// Declarations that affect plugin order. If a plugin cannot work at its configured position, the gateway moves it or warns.
+/// Declarations that affect plugin order. If a plugin cannot work at its configured position, the
+/// gateway moves it or warns.
 impl Setup {
     /// Declares that an earlier plugin must provide `fact`, such as the consumer. `pointer`
     /// identifies the configuration field that creates the dependency, or is empty.
@@ -556,7 +564,8 @@ impl Setup {
         self.input(pointer.into(), fact, Dependence::ReadsEvenIfHidden);
     }
 
-    /// Like [`Self::reads`], for a plugin that reads the fact after all request modifiers, so that its position does not matter.
+    /// Like [`Self::reads`], for a plugin that reads the fact after all request modifiers, so that
+    /// its position does not matter.
     pub fn reads_later(&self, pointer: impl Into<String>, fact: Fact) {
         self.input(pointer.into(), fact, Dependence::ReadsLater);
     }
@@ -625,7 +634,9 @@ impl Setup {
     }
 }
 
-/// Declarations for the `dgate access` audit, which reports who can reach each route. Authentication plugins call [`Self::authenticates`]. A plugin that processes requests but declares nothing is reported as code that may reject them.
+/// Declarations for the `dgate access` audit, which reports who can reach each route.
+/// Authentication plugins call [`Self::authenticates`]. A plugin that processes requests but
+/// declares nothing is reported as code that may reject them.
 impl Setup {
     /// Declares that the plugin rejects requests unless they have a consumer whose groups satisfy
     /// `rule`.
@@ -698,7 +709,8 @@ impl PluginHost {
     }
 }
 
-/// Shared values, indexed by plugin name and type. The references are weak, so that a value is dropped with the last plugin instance.
+/// Shared values, indexed by plugin name and type. The references are weak, so that a value is
+/// dropped with the last plugin instance.
 type SharedValues = HashMap<(&'static str, TypeId), Weak<dyn Any + Send + Sync>>;
 
 /// The declarations made by one plugin instance.
@@ -738,11 +750,13 @@ pub struct Notice {
     pub pointer: String,
     /// The message.
     pub detail: String,
-    /// If set, the warning applies only on a route that has this path parameter (`true`) or lacks it (`false`).
+    /// If set, the warning applies only on a route that has this path parameter (`true`) or lacks
+    /// it (`false`).
     pub parameter: Option<(String, bool)>,
     /// If set, the warning applies only if nothing serves this host and path.
     pub unless_served: Option<(String, String)>,
-    /// If set, the warning applies only if no earlier plugin removes the client's value of this fact.
+    /// If set, the warning applies only if no earlier plugin removes the client's value of this
+    /// fact.
     pub unless_removed: Option<Fact>,
 }
 

@@ -1,4 +1,5 @@
-//! Turns a plugin into a tower layer, for stacks that an application builds in code rather than from a gateway configuration.
+//! Turns a plugin into a tower layer, for stacks that an application builds in code rather than
+//! from a gateway configuration.
 
 use super::setup::{Declarations, Setup};
 use super::{CacheRole, FieldError, Plugged, Plugin};
@@ -31,8 +32,8 @@ pub fn new<P: Plugin>(config: P::Config) -> Result<HookLayer, BoxError> {
     Ok(hook_layer::<P>(plugin, declared))
 }
 
-/// Like [`new`], but defers the plugin's `request_handler` to the end of the stack, as a [`ModuleLayer`] does. **Use
-/// [`new`] in new code.**
+/// Like [`new`], but defers the plugin's `request_handler` to the end of the stack, as a
+/// [`ModuleLayer`] does. **Use [`new`] in new code.**
 ///
 /// # Errors
 /// The same as for [`new`].
@@ -49,7 +50,8 @@ pub fn layer<P: Plugin>(config: P::Config) -> Result<PipelineLayer, BoxError> {
 }
 
 impl HookLayer {
-    /// Creates the layer from an existing plugin instance, with its hooks and its [own layer](Plugin::layer).
+    /// Creates the layer from an existing plugin instance, with its hooks and its [own
+    /// layer](Plugin::layer).
     ///
     /// Prefer [`plugin::new`](new), which also applies what the plugin declares in its [`Setup`].
     pub fn plugin<P: Plugin>(plugin: P) -> Self {

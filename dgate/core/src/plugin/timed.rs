@@ -1,4 +1,5 @@
-//! Records a trace span for a plugin's tower layer. The span lasts until the layer forwards the request or responds. Live traces also get a second step for the layer's response processing.
+//! Records a trace span for a plugin's tower layer. The span lasts until the layer forwards the
+//! request or responds. Live traces also get a second step for the layer's response processing.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::ErrorKind;
@@ -56,7 +57,8 @@ impl LayerTrace {
     }
 }
 
-/// A call-local reference to the state of the layer that is processing the request. The layer's future owns the state.
+/// A call-local reference to the state of the layer that is processing the request. The layer's
+/// future owns the state.
 #[derive(Clone)]
 struct ActiveLayerTrace(Weak<Mutex<LayerTrace>>);
 

@@ -211,7 +211,8 @@ impl FlagState {
 /// The namespaces that a reader may see. `None` stands for all.
 type VisibleNamespaces<'a> = Option<&'a BTreeSet<String>>;
 
-/// Removes the detail for namespace-restricted readers, because a gateway-wide condition may mention files and other teams' resources.
+/// Removes the detail for namespace-restricted readers, because a gateway-wide condition may
+/// mention files and other teams' resources.
 fn without_private_detail(mut condition: Condition, visible: VisibleNamespaces<'_>) -> Condition {
     if visible.is_some() {
         condition.detail = None;

@@ -1,4 +1,6 @@
-//! The parts of OpenTelemetry's [HTTP semantic conventions](https://opentelemetry.io/docs/specs/semconv/http/) that apply to both spans and metrics.
+//! The parts of OpenTelemetry's [HTTP semantic
+//! conventions](https://opentelemetry.io/docs/specs/semconv/http/) that apply to both spans and
+//! metrics.
 
 use crate::error::{ErrorKind, Origin};
 

@@ -1,6 +1,8 @@
 //! Plugin factories: application-provided constructors, which may be asynchronous.
 //!
-//! Configurations are compiled synchronously, sometimes outside a runtime, so factories run on a dedicated runtime. It never shuts down, so tasks and connection pools outlive the factory call that created them.
+//! Configurations are compiled synchronously, sometimes outside a runtime, so factories run on a
+//! dedicated runtime. It never shuts down, so tasks and connection pools outlive the factory call
+//! that created them.
 
 use crate::body::BoxError;
 use crate::error::catch_panic;

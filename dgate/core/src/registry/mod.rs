@@ -46,7 +46,8 @@ pub struct Entry {
     constructor: Box<Constructor>,
 }
 
-// Applications may rely on `Entry` being unwind safe, which the boxed function would otherwise prevent.
+// Applications may rely on `Entry` being unwind safe, which the boxed function would otherwise
+// prevent.
 impl std::panic::UnwindSafe for Entry {}
 impl std::panic::RefUnwindSafe for Entry {}
 
@@ -79,7 +80,8 @@ impl Registry {
         }))
     }
 
-    /// Like [`Self::add`], for a stateless plugin that does not read [`Setup::place`]. Routes in one namespace with identical plugin configuration may then share an instance.
+    /// Like [`Self::add`], for a stateless plugin that does not read [`Setup::place`]. Routes in
+    /// one namespace with identical plugin configuration may then share an instance.
     // Used by `dgate-plugin-list`.
     #[doc(hidden)]
     pub fn add_stateless<P: Plugin>(&mut self) -> &mut Self {

@@ -1,4 +1,5 @@
-//! Turns errors into responses before the outermost layer does, so that CORS, compression and metrics cover them.
+//! Turns errors into responses before the outermost layer does, so that CORS, compression and
+//! metrics cover them.
 //!
 //! The response carries the typed error in its extensions, where the access log, error handlers and
 //! retries can retrieve it.
@@ -88,7 +89,8 @@ pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: Endi
     run_completions(ctx, response);
 }
 
-/// Runs the callbacks that are due. Callbacks registered outside a request handler are deferred until the handler returns this response, because it may return a different one.
+/// Runs the callbacks that are due. Callbacks registered outside a request handler are deferred
+/// until the handler returns this response, because it may return a different one.
 fn run_completions(ctx: &Exchange, response: &mut Response) {
     let due: Vec<_> = match ctx.request_locals().get_mut() {
         Some(Completions(all)) => all
@@ -128,9 +130,9 @@ pub fn is_early(response: &Response) -> bool {
     response.extensions().get::<EarlyErrorResponse>().is_some()
 }
 
-/// Returns whether this is an error that a module received from `ctx.next` as a response, and passed
-/// on. A layer that leaves errors unchanged should also leave this response unchanged, so that the
-/// module makes no difference.
+/// Returns whether this is an error that a module received from `ctx.next` as a response, and
+/// passed on. A layer that leaves errors unchanged should also leave this response unchanged, so
+/// that the module makes no difference.
 pub fn is_relayed_error(response: &Response) -> bool {
     let early = response.extensions().get::<EarlyErrorResponse>();
     early.is_some_and(|early| early.is_relayed)

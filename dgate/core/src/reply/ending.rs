@@ -1,6 +1,8 @@
-//! Records which component produced a call's response or error, for plugins and for the `responded_by` log field.
+//! Records which component produced a call's response or error, for plugins and for the
+//! `responded_by` log field.
 //!
-//! The record is stored in the result itself, so concurrent calls cannot overwrite each other's. Ordinary upstream and handler responses carry no record, which avoids an allocation.
+//! The record is stored in the result itself, so concurrent calls cannot overwrite each other's.
+//! Ordinary upstream and handler responses carry no record, which avoids an allocation.
 
 use crate::body::{BoxError, Response};
 use crate::error::{Error, ErrorKind, Origin};
@@ -9,7 +11,8 @@ use std::sync::Arc;
 
 const GATEWAY: &str = "gateway";
 
-/// The component that ended a call, and the error if there was one. It is preserved when an error is converted to a response, including an error page or an error handler's response.
+/// The component that ended a call, and the error if there was one. It is preserved when an error
+/// is converted to a response, including an error page or an error handler's response.
 ///
 /// ```
 /// use dgate_core::reply::{EndedBy, Ending, respond_early};
@@ -77,7 +80,8 @@ impl Ending {
         ending
     }
 
-    /// Stores the client request's responder for [`write_responder`]. The error response for an upstream failure is attributed to the gateway.
+    /// Stores the client request's responder for [`write_responder`]. The error response for an
+    /// upstream failure is attributed to the gateway.
     pub(crate) fn record(&self, ctx: &Exchange) {
         let name = match &self.by {
             EndedBy::Plugin(name) => Some(name.clone()),

@@ -12,7 +12,8 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The ASCII characters that are percent-encoded in `grpc-message`, in addition to all non-ASCII bytes.
+/// The ASCII characters that are percent-encoded in `grpc-message`, in addition to all non-ASCII
+/// bytes.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The message formats that an error response echoes in its media type, because some clients
@@ -130,7 +131,8 @@ struct StatusOnErrorBody {
 type NextFrame = Option<Result<Frame<Bytes>, axum_core::Error>>;
 
 impl StatusOnErrorBody {
-    /// Returns the data that can be sent now. Base64 bodies are never buffered, because the `grpc_web` layer already emits whole messages.
+    /// Returns the data that can be sent now. Base64 bodies are never buffered, because the
+    /// `grpc_web` layer already emits whole messages.
     fn sendable_data(&mut self, data: Bytes) -> Bytes {
         if self.variant != Variant::WebText {
             return self.messages.push(data);
@@ -147,7 +149,8 @@ impl StatusOnErrorBody {
         let buffered = self.messages.take_buffered();
         let has_failed = trailers.as_ref().is_some_and(grpc::has_failed);
         self.trailers = if self.is_translated { None } else { trailers };
-        // Drop a partial message if the call failed, because it would hide the status from the client.
+        // Drop a partial message if the call failed, because it would hide the status from the
+        // client.
         if buffered.is_empty() || has_failed {
             return self.take_trailers();
         }

@@ -1,8 +1,8 @@
 //! Turns errors into responses. No other module does this.
 //!
-//! The response is a problem document (RFC 9457) with `type` (`urn:dgate:error:<code>`), `title`, `status`, `detail`,
-//! `code` and `request_id`. It contains no causes or addresses, except with [`problem_exposed`]. The client of a gRPC call
-//! gets a `grpc-status` instead.
+//! The response is a problem document (RFC 9457) with `type` (`urn:dgate:error:<code>`), `title`,
+//! `status`, `detail`, `code` and `request_id`. It contains no causes or addresses, except with
+//! [`problem_exposed`]. The client of a gRPC call gets a `grpc-status` instead.
 
 pub(crate) mod early;
 mod ending;
@@ -115,13 +115,13 @@ fn problem_with_detail(error: &Error, detail: &str, request_id: &str) -> Respons
     response
 }
 
-/// Marks a response to a request whose body is not read completely. An HTTP/1.1 connection then closes after the
-/// response, and the server should announce this (RFC 9112 §9.6).
+/// Marks a response to a request whose body is not read completely. An HTTP/1.1 connection then
+/// closes after the response, and the server should announce this (RFC 9112 §9.6).
 #[derive(Clone, Copy, Debug)]
 pub struct BodyRefused;
 
-/// Turns all errors of the inner service into responses. Use it as the outermost layer where errors must be
-/// `Infallible`, such as in an axum router. [`crate::layer::TraceLayer`] includes it.
+/// Turns all errors of the inner service into responses. Use it as the outermost layer where errors
+/// must be `Infallible`, such as in an axum router. [`crate::layer::TraceLayer`] includes it.
 ///
 /// ```
 /// use dgate_core::{Body, Error, ErrorKind, Pipeline, reply::ReplyLayer};

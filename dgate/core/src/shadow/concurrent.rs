@@ -1,4 +1,5 @@
-//! Mirrors a request, including its body, concurrently with the original. The response to the copy is discarded.
+//! Mirrors a request, including its body, concurrently with the original. The response to the copy
+//! is discarded.
 
 use super::{can_be_copied, copy_head};
 use crate::body::{Body, Request, observe};
@@ -95,7 +96,8 @@ impl RequestCopies {
         self.send(ctx, &mut head, service);
     }
 
-    /// Copies a request to a service. The copy starts when the original's body has been read to its end.
+    /// Copies a request to a service. The copy starts when the original's body has been read to its
+    /// end.
     pub fn send(&self, ctx: &Exchange, req: &mut Request, service: Pipeline) {
         let declared = declared_length(req.headers());
         if !can_be_copied(ctx, req) {

@@ -6,9 +6,11 @@
 //! 2. `PreparedCopy::after` captures the original response as it streams (`original.rs`).
 //! 3. `PreparedCopy::start` sends the copy in a separate task and reports both outcomes.
 //!
-//! `RequestCopies` instead mirrors a request with its body, without waiting for the original's response (`concurrent.rs`).
+//! `RequestCopies` instead mirrors a request with its body, without waiting for the original's
+//! response (`concurrent.rs`).
 //!
-//! Each copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true. Limits, circuit breakers and health checks ignore it.
+//! Each copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true. Limits, circuit
+//! breakers and health checks ignore it.
 
 mod concurrent;
 mod original;
@@ -48,7 +50,8 @@ pub trait Destination: Send + 'static {
     /// Selects the stack that handles the shadow request.
     fn route(&mut self, ctx: &Exchange, req: &mut Request) -> Result<Pipeline, Error>;
 
-    /// Receives both outcomes. `copy` is `None` if it was [discarded](Exchange::discard_shadow). The copy counts as in flight until the returned future completes.
+    /// Receives both outcomes. `copy` is `None` if it was [discarded](Exchange::discard_shadow).
+    /// The copy counts as in flight until the returned future completes.
     fn finish(
         self: Box<Self>,
         id: &HeaderValue,
@@ -62,7 +65,8 @@ pub trait Destination: Send + 'static {
 enum SkipReason {
     /// The request has a body, which can be read only once.
     Body,
-    /// The request is an upgrade, stream or long poll, or relies on connection-based authentication.
+    /// The request is an upgrade, stream or long poll, or relies on connection-based
+    /// authentication.
     Stream,
     /// A limit rejected the request, and the copy would bypass that limit.
     Limited,
@@ -151,7 +155,8 @@ impl Copies {
     }
 }
 
-/// Returns `false` for upgrades, event streams and requests that rely on connection-based authentication.
+/// Returns `false` for upgrades, event streams and requests that rely on connection-based
+/// authentication.
 fn can_be_copied(ctx: &Exchange, req: &Request) -> bool {
     let accepts_stream = req
         .headers()
@@ -220,7 +225,8 @@ impl PreparedCopy {
         let stack = destination.route(&ctx, &mut req);
         let mut copy = send(&copies, &ctx, req, stack, &original).await;
         ctx.set_ended();
-        // `waitUntil` tasks may still attempt a write or exceed a limit. The module's `wall` limit bounds this wait.
+        // `waitUntil` tasks may still attempt a write or exceed a limit. The module's `wall` limit
+        // bounds this wait.
         ctx.background_ended().await;
         original.module_limit |= observer.has_exceeded_limit();
         copy.module_limit |= own_observer.has_exceeded_limit();

@@ -1,4 +1,5 @@
-//! Captures the original response while it streams to the client, then starts the request's shadow copy.
+//! Captures the original response while it streams to the client, then starts the request's shadow
+//! copy.
 
 use super::{Outcome, PreparedCopy, SkipReason};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
@@ -21,7 +22,8 @@ const LONG_POLL_THRESHOLD: Duration = Duration::from_secs(10);
 const STREAM_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl PreparedCopy {
-    /// Wraps the original request's stack, so that the copy starts when its response ends. The returned pipeline handles only one request.
+    /// Wraps the original request's stack, so that the copy starts when its response ends. The
+    /// returned pipeline handles only one request.
     pub fn after(self, original: Result<Pipeline, Error>) -> Pipeline {
         Pipeline::of(Original(Mutex::new(Some((
             original,
@@ -135,13 +137,15 @@ fn observe_response(
     }))
 }
 
-/// Captures the original response body, and starts the copy when it is dropped after being fully read.
+/// Captures the original response body, and starts the copy when it is dropped after being fully
+/// read.
 struct OriginalBody {
     body: Body,
     waiting: WaitingCopy,
     /// `None` if there will be no copy.
     outcome: Option<Outcome>,
-    /// The number of bytes remaining, if known. It detects completion, because servers stop polling after the last byte.
+    /// The number of bytes remaining, if known. It detects completion, because servers stop polling
+    /// after the last byte.
     remaining: Option<u64>,
     started: Instant,
 }

@@ -1,4 +1,5 @@
-//! Captures a request's response and latency. The original request and its shadow copy are captured in the same way, so that a rollout can compare them.
+//! Captures a request's response and latency. The original request and its shadow copy are captured
+//! in the same way, so that a rollout can compare them.
 
 use super::Copies;
 use crate::body::Response;
@@ -74,7 +75,8 @@ impl Outcome {
         };
         match result {
             Ok(response) => {
-                // A layer may have generated this response from an error. Restore the error afterwards, because the access log needs it.
+                // A layer may have generated this response from an error. Restore the error
+                // afterwards, because the access log needs it.
                 let error = take_error(response);
                 let outcome = new(response, error.as_ref().map(Error::kind));
                 if let Some(error) = error {
@@ -93,7 +95,8 @@ impl Outcome {
         }
     }
 
-    /// Returns the captured body, or `None` if it is incomplete, is too large, or exceeded the total buffer budget.
+    /// Returns the captured body, or `None` if it is incomplete, is too large, or exceeded the
+    /// total buffer budget.
     pub fn body(&self) -> Option<&[u8]> {
         self.body.as_deref()
     }

@@ -1,4 +1,5 @@
-//! A copy-on-write hash table whose clones share unchanged buckets. Cloning a large table for a new configuration snapshot costs one reference count per bucket, and a lookup reads a single bucket.
+//! A copy-on-write hash table whose clones share unchanged buckets. Cloning a large table for a new
+//! configuration snapshot costs one reference count per bucket, and a lookup reads a single bucket.
 //!
 //! The caller computes the hashes and compares the values, so a value can contain its key.
 
@@ -26,7 +27,8 @@ impl<T> Default for Buckets<T> {
     }
 }
 
-/// Maps a hash to a bucket. The high bits are mixed in because a simple hash's low bits depend on only part of the input.
+/// Maps a hash to a bucket. The high bits are mixed in because a simple hash's low bits depend on
+/// only part of the input.
 #[inline]
 fn bucket_index(hash: u64, buckets: usize) -> usize {
     (hash ^ (hash >> 32)) as usize & buckets.wrapping_sub(1)
@@ -57,7 +59,8 @@ impl<T> Buckets<T> {
 }
 
 impl<T: Clone> Buckets<T> {
-    /// Inserts or replaces the value that [`find`](Self::find) would return. `None` removes it. Returns the old value.
+    /// Inserts or replaces the value that [`find`](Self::find) would return. `None` removes it.
+    /// Returns the old value.
     pub fn set(&mut self, hash: u64, is_match: impl Fn(&T) -> bool, value: Option<T>) -> Option<T> {
         if value.is_some() && self.len >= MAX_LOAD * self.buckets.len() {
             self.grow();

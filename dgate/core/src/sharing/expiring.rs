@@ -127,8 +127,8 @@ impl<K: Eq + Hash + Clone, V: Clone> ExpiringCache<K, V> {
         self.entries.insert(key, entry);
     }
 
-    /// Atomically changes a value, or inserts `initial` if there is none. A changed entry keeps its weight and expiry.
-    /// `update` runs under a lock, so it must be quick. Used by `dgate-js`.
+    /// Atomically changes a value, or inserts `initial` if there is none. A changed entry keeps its
+    /// weight and expiry. `update` runs under a lock, so it must be quick. Used by `dgate-js`.
     #[doc(hidden)]
     pub fn update_or_insert(&self, key: &K, initial: Entry<V>, update: impl FnOnce(&mut V)) {
         let found = self.entries.entry(key, None, |_, entry| {

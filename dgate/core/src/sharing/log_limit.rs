@@ -17,7 +17,8 @@ use std::time::Instant;
 #[derive(Debug)]
 pub struct LogRateLimit {
     per_second: u32,
-    /// The current second in the high 32 bits, and the number of records admitted during it in the low 32 bits.
+    /// The current second in the high 32 bits, and the number of records admitted during it in the
+    /// low 32 bits.
     window: AtomicU64,
     suppressed: AtomicU64,
 }

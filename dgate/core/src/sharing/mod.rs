@@ -1,4 +1,5 @@
-//! State shared between requests: caches, concurrency limits, quotas, log rate limits and the gateway clock.
+//! State shared between requests: caches, concurrency limits, quotas, log rate limits and the
+//! gateway clock.
 
 pub mod buckets;
 pub mod clock;

@@ -83,9 +83,10 @@ impl BodyTransform {
     }
 }
 
-/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`. That includes
-/// `application/grpc+json`: some servers read and write it as plain JSON, so a client could otherwise avoid a transformation.
-/// If `Content-Type` lists several types, one JSON type is enough.
+/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in
+/// `+json`. That includes `application/grpc+json`: some servers read and write it as plain JSON, so
+/// a client could otherwise avoid a transformation. If `Content-Type` lists several types, one JSON
+/// type is enough.
 pub fn is_json(headers: &HeaderMap) -> bool {
     ContentType::in_headers(headers).any(ContentType::is_json)
 }
@@ -94,8 +95,8 @@ pub fn is_json(headers: &HeaderMap) -> bool {
 /// describe it. The body may be UTF-8, with or without a byte order mark, or declared as Latin-1.
 ///
 /// # Errors
-/// `too_large` if the body exceeds the limit; `invalid` if it is compressed, cannot be decoded or is
-/// not valid JSON.
+/// `too_large` if the body exceeds the limit; `invalid` if it is compressed, cannot be decoded or
+/// is not valid JSON.
 pub async fn rewrite(
     operations: &JsonOperations,
     headers: &mut HeaderMap,

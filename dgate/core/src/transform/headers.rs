@@ -24,8 +24,9 @@ impl Text<HeaderValue> {
     }
 }
 
-/// Whether a header defines the length of a message or belongs to one connection (RFC 9110 §7.6.1, RFC 9112 §6). Only
-/// the sender of a message may set these headers; otherwise configuration could forge message boundaries.
+/// Whether a header defines the length of a message or belongs to one connection (RFC 9110 §7.6.1,
+/// RFC 9112 §6). Only the sender of a message may set these headers; otherwise configuration could
+/// forge message boundaries.
 pub fn is_framing(name: &HeaderName) -> bool {
     matches!(
         *name,
@@ -71,7 +72,8 @@ impl HeaderOperations {
         Self::with_placeholders(operations, false, &Setup::default())
     }
 
-    /// Like [`Self::new`], with placeholders in the values if they are `enabled`: see [`Setup::template`].
+    /// Like [`Self::new`], with placeholders in the values if they are `enabled`: see
+    /// [`Setup::template`].
     ///
     /// # Errors
     /// Fails in the same cases as [`Self::new`], or if a placeholder is unknown.
@@ -107,8 +109,8 @@ impl HeaderOperations {
         self.0.keep(ctx, req);
     }
 
-    /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run in the order of their
-    /// names, but `rename` reads all its sources first.
+    /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run
+    /// in the order of their names, but `rename` reads all its sources first.
     pub fn apply(&self, headers: &mut HeaderMap) {
         self.apply_operations(None, headers, false);
     }
@@ -170,7 +172,8 @@ impl HeaderOperations {
         }
     }
 
-    /// Applies `remove`, `rename`, `replace` and `set`. These are also valid for a 304, because they do not depend on the headers that it omits.
+    /// Applies `remove`, `rename`, `replace` and `set`. These are also valid for a 304, because
+    /// they do not depend on the headers that it omits.
     fn change(&self, ctx: Option<&Exchange>, headers: &mut HeaderMap) {
         for name in &self.0.remove {
             headers.remove(name);

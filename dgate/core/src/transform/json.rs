@@ -1,7 +1,7 @@
 //! Operations on JSON documents by JSON pointer (RFC 6901).
 //!
-//! Only the objects and arrays on the path to a field are parsed. Everything else is copied byte by byte, so numbers
-//! keep their digits and fields keep their order.
+//! Only the objects and arrays on the path to a field are parsed. Everything else is copied byte by
+//! byte, so numbers keep their digits and fields keep their order.
 
 use super::{Operations, ParsedOperations};
 use crate::plugin::FieldError;
@@ -70,7 +70,9 @@ impl JsonOperations {
         Ok(self)
     }
 
-    /// Hardens the operations for client-supplied documents. `set` then also removes fields whose names differ only in case, which Go and .NET treat as the same field, and fails if it cannot write its value.
+    /// Hardens the operations for client-supplied documents. `set` then also removes fields whose
+    /// names differ only in case, which Go and .NET treat as the same field, and fails if it cannot
+    /// write its value.
     pub(super) fn for_requests(mut self) -> Self {
         self.enforces_set = true;
         self
@@ -85,9 +87,9 @@ impl JsonOperations {
         self.operations.is_empty()
     }
 
-    /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run in the order of their
-    /// pointers, but `rename` reads all its sources first. In `remove`, a step that is not an index
-    /// applies to every item of a list.
+    /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run
+    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, a
+    /// step that is not an index applies to every item of a list.
     ///
     /// # Errors
     /// The document is not valid JSON.
@@ -183,7 +185,8 @@ fn cannot_set(steps: &[String]) -> serde_json::Error {
     ))
 }
 
-/// Compares names with Unicode case folding. As in Go, the long s (U+017F) matches `s`, and the Kelvin sign matches `k`.
+/// Compares names with Unicode case folding. As in Go, the long s (U+017F) matches `s`, and the
+/// Kelvin sign matches `k`.
 fn is_same_ignoring_case(one: &str, other: &str) -> bool {
     let fold = |c: char| c.to_lowercase().flat_map(char::to_uppercase);
     one.chars().flat_map(fold).eq(other.chars().flat_map(fold))
@@ -196,12 +199,14 @@ fn paths_below<'p>(paths: &[&'p [String]], step: &str) -> Vec<&'p [String]> {
     below.map(|(_, rest)| rest).collect()
 }
 
-/// A lazily parsed JSON value. If an object has duplicate keys, the last one wins, as in most parsers. The others are dropped, because they would otherwise survive the field's removal.
+/// A lazily parsed JSON value. If an object has duplicate keys, the last one wins, as in most
+/// parsers. The others are dropped, because they would otherwise survive the field's removal.
 enum Node {
     Raw(Box<RawValue>),
     Object(IndexMap<String, Node>),
     Array(Vec<Node>),
-    /// An object with a key that is not valid Unicode, such as `"\ud800"`. Other parsers accept it, so it must not be forwarded untransformed.
+    /// An object with a key that is not valid Unicode, such as `"\ud800"`. Other parsers accept it,
+    /// so it must not be forwarded untransformed.
     Unreadable,
     /// The position of a list item that was removed or renamed. It keeps the other indexes stable.
     Gap,
@@ -211,7 +216,8 @@ impl Node {
     /// Parses an object or array.
     fn open(&mut self) {
         let Self::Raw(raw) = self else { return };
-        // Raw parts were checked when the document was parsed. Values other than objects and arrays stay raw.
+        // Raw parts were checked when the document was parsed. Values other than objects and arrays
+        // stay raw.
         let opened = match raw.get().as_bytes().first() {
             Some(b'{') => serde_json::from_str::<IndexMap<String, Box<RawValue>>>(raw.get())
                 .map(|map| map.into_iter().map(|(k, v)| (k, Self::Raw(v))).collect())
@@ -310,7 +316,8 @@ impl Node {
         Ok(())
     }
 
-    /// Removes fields that match a step of the path case-insensitively, unless they are on one of the `named` paths.
+    /// Removes fields that match a step of the path case-insensitively, unless they are on one of
+    /// the `named` paths.
     fn remove_other_cases(&mut self, steps: &[String], named: &[&[String]]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
@@ -334,8 +341,8 @@ impl Node {
         }
     }
 
-    /// Sets the value of a field and creates missing objects on the path. If another type of value is on the path,
-    /// nothing changes, and the result is `false`.
+    /// Sets the value of a field and creates missing objects on the path. If another type of value
+    /// is on the path, nothing changes, and the result is `false`.
     fn set_at_path(&mut self, steps: &[String], value: Self) -> bool {
         let Some((step, rest)) = steps.split_first() else {
             *self = value;

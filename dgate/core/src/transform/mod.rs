@@ -35,8 +35,9 @@ pub use text::Text;
 use crate::plugin::FieldError;
 use std::collections::BTreeMap;
 
-/// The configured operations, in the order in which they run. `V` is the type of a value: text for headers, any JSON for
-/// bodies. [`HeaderOperations::with_set`] and [`JsonOperations::with_set`] add `set`, which runs before `add`.
+/// The configured operations, in the order in which they run. `V` is the type of a value: text for
+/// headers, any JSON for bodies. [`HeaderOperations::with_set`] and [`JsonOperations::with_set`]
+/// add `set`, which runs before `add`.
 #[derive(Clone, Copy, Debug)]
 pub struct Operations<'c, V> {
     /// The names of the headers or fields to remove.

@@ -1,4 +1,5 @@
-//! `UpstreamBuilder`, which validates settings and builds an `Upstream` for a configured service or for your application.
+//! `UpstreamBuilder`, which validates settings and builds an `Upstream` for a configured service or
+//! for your application.
 
 use super::Upstream;
 use super::client::{Client, HttpsProxy, Resolve, Tls};
@@ -83,8 +84,9 @@ pub struct UpstreamBuilder {
 }
 
 impl UpstreamBuilder {
-    /// Adds an endpoint: an `http://`, `https://` or `h2c://` URL with an optional base path, or a unix socket such as
-    /// `unix:/run/app.sock` or `unix:/run/app.sock:/base`. A host such as `_web._tcp.shop.internal` is looked up as SRV.
+    /// Adds an endpoint: an `http://`, `https://` or `h2c://` URL with an optional base path, or a
+    /// unix socket such as `unix:/run/app.sock` or `unix:/run/app.sock:/base`. A host such as
+    /// `_web._tcp.shop.internal` is looked up as SRV.
     pub fn endpoint(self, url: impl Into<String>) -> Self {
         self.weighted(url, 1)
     }
@@ -205,7 +207,8 @@ impl UpstreamBuilder {
         self.sticky_key = Some(key.into());
         self
     }
-    /// Adds a circuit breaker for each endpoint or for the whole upstream, depending on its `scope`.
+    /// Adds a circuit breaker for each endpoint or for the whole upstream, depending on its
+    /// `scope`.
     pub fn breaker(mut self, config: BreakerConfig) -> Self {
         self.breaker = Some(config);
         self
@@ -225,7 +228,8 @@ impl UpstreamBuilder {
     /// final URL and headers, so it is suitable for request signing. It may change anything except
     /// the endpoint, and must preserve the request's extensions.
     ///
-    /// If the layer reads the request body, failover works for bodies up to [`RetryConfig`]'s `max_body`.
+    /// If the layer reads the request body, failover works for bodies up to [`RetryConfig`]'s
+    /// `max_body`.
     pub fn layer<L>(mut self, layer: L) -> Self
     where
         L: Layer<Pipeline> + Send + Sync + 'static,
@@ -274,8 +278,8 @@ impl UpstreamBuilder {
         self.preserve_host = preserve;
         self
     }
-    /// Buffers request bodies of unknown length in memory, and sends them with `Content-Length`. Such a body gets 413 if it
-    /// exceeds `max_bytes`. Other bodies and gRPC calls still stream.
+    /// Buffers request bodies of unknown length in memory, and sends them with `Content-Length`.
+    /// Such a body gets 413 if it exceeds `max_bytes`. Other bodies and gRPC calls still stream.
     pub fn request_buffer(mut self, max_bytes: u64) -> Self {
         self.request_buffer = Some(max_bytes);
         self
@@ -322,7 +326,8 @@ impl UpstreamBuilder {
         self.hide_client = hide;
         self
     }
-    /// Sets the resolver for host names. The default uses the system's DNS servers and `/etc/hosts`.
+    /// Sets the resolver for host names. The default uses the system's DNS servers and
+    /// `/etc/hosts`.
     pub fn resolver(mut self, resolver: Arc<dyn Resolve>) -> Self {
         self.resolver = Some(resolver);
         self
@@ -400,7 +405,8 @@ impl UpstreamBuilder {
         Ok(rules)
     }
 
-    /// Returns whether an older client's connections and health checks can be reused. The header case must match too, because running health checks keep using the older client.
+    /// Returns whether an older client's connections and health checks can be reused. The header
+    /// case must match too, because running health checks keep using the older client.
     fn can_reuse(&self, client: &Client) -> bool {
         client.header_case == self.header_case
             && client.protocol == self.protocol
@@ -487,7 +493,8 @@ impl UpstreamBuilder {
                 ..config
             })
         };
-        // Scope the key to the service, so that services with the same `sticky_key`, cookie name and endpoints do not overwrite each other's sessions.
+        // Scope the key to the service, so that services with the same `sticky_key`, cookie name
+        // and endpoints do not overwrite each other's sessions.
         let configured_key = self.balancing.sticky_key.as_ref().map(|text| {
             let (namespace, name) = self.name.clone().unwrap_or_default();
             format!("{namespace}/{name}/{text}").into_bytes()
@@ -565,7 +572,8 @@ impl UpstreamBuilder {
         self
     }
 
-    /// Enforces a service's `require_auth`. Request handlers run before it, so a route needs `RouteInfo::may_require_auth`.
+    /// Enforces a service's `require_auth`. Request handlers run before it, so a route needs
+    /// `RouteInfo::may_require_auth`.
     pub fn require_auth(mut self, policy: RequireAuthLayer) -> Self {
         self.require_auth = Some(policy);
         self
@@ -637,7 +645,8 @@ impl UpstreamBuilder {
         Ok(())
     }
 
-    /// Allows `tcp://` URLs. An upstream with such URLs supports only [`Upstream::connect_tcp`] and rejects HTTP requests.
+    /// Allows `tcp://` URLs. An upstream with such URLs supports only [`Upstream::connect_tcp`] and
+    /// rejects HTTP requests.
     pub fn allow_tcp(mut self) -> Self {
         self.allows_tcp = true;
         self
@@ -669,7 +678,8 @@ fn can_speak_http2<'a>(protocol: Protocol, urls: impl Iterator<Item = &'a str>) 
     }
 }
 
-/// Reuses the retry policy of `older` if it is unchanged. Otherwise creates a policy that shares `live`'s retry budget.
+/// Reuses the retry policy of `older` if it is unchanged. Otherwise creates a policy that shares
+/// `live`'s retry budget.
 fn retry_policy(
     config: RetryConfig,
     older: Option<&UpstreamParts>,

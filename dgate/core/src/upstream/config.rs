@@ -54,7 +54,8 @@ pub enum HeaderCase {
     Title,
 }
 
-/// Upstream timeouts. Omitted fields use their defaults; on a route, they inherit the service's values.
+/// Upstream timeouts. Omitted fields use their defaults; on a route, they inherit the service's
+/// values.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -62,20 +63,20 @@ pub struct TimeoutsConfig {
     /// Maximum time to connect, including the TLS handshake but not the DNS lookup. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect: Option<Limit<ConfigDuration>>,
-    /// Maximum time to wait for the response headers, across all attempts. The timer restarts whenever a chunk of the
-    /// request body arrives. Default 60s.
+    /// Maximum time to wait for the response headers, across all attempts. The timer restarts
+    /// whenever a chunk of the request body arrives. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Limit<ConfigDuration>>,
-    /// Maximum time that one attempt waits for the response headers. The timer restarts whenever a chunk of the request
-    /// body arrives. Default none.
+    /// Maximum time that one attempt waits for the response headers. The timer restarts whenever a
+    /// chunk of the request body arrives. Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<Limit<ConfigDuration>>,
-    /// Maximum time between chunks of a response body while the client is also idle. The total transfer time is
-    /// unlimited. Default 60s.
+    /// Maximum time between chunks of a response body while the client is also idle. The total
+    /// transfer time is unlimited. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle: Option<Limit<ConfigDuration>>,
-    /// Idle time after which the gateway sends a keep-alive comment on an event stream (SSE), so that load balancers
-    /// keep it open. Default none.
+    /// Idle time after which the gateway sends a keep-alive comment on an event stream (SSE), so
+    /// that load balancers keep it open. Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ping: Option<Limit<ConfigDuration>>,
 }
@@ -122,15 +123,16 @@ impl TimeoutsConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ConnectionsConfig {
-    /// How long an idle keep-alive connection stays in the pool; it may close up to 20% later. Keep this shorter than
-    /// the upstream's idle timeout. Default 55s.
+    /// How long an idle keep-alive connection stays in the pool; it may close up to 20% later. Keep
+    /// this shorter than the upstream's idle timeout. Default 55s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<ConfigDuration>,
-    /// Maximum number of idle HTTP/1.1 connections per endpoint and worker. With 0, each request gets a new connection.
-    /// Default 16384.
+    /// Maximum number of idle HTTP/1.1 connections per endpoint and worker. With 0, each request
+    /// gets a new connection. Default 16384.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_idle: Option<u32>,
-    /// Maximum total size of the response headers, from 1KiB to 8MiB. Larger headers cause a 502. Default 256KiB.
+    /// Maximum total size of the response headers, from 1KiB to 8MiB. Larger headers cause a 502.
+    /// Default 256KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_response_header_bytes: Option<Size>,
 }
@@ -153,7 +155,8 @@ impl ConnectionsConfig {
         self
     }
 
-    /// Validates `max_response_header_bytes`, whose range the schema cannot express. Used by `dgate-snapshot`.
+    /// Validates `max_response_header_bytes`, whose range the schema cannot express. Used by
+    /// `dgate-snapshot`.
     #[doc(hidden)]
     pub fn check_header_limit(&self) -> Result<(), &'static str> {
         match self.max_response_header_bytes {
@@ -184,7 +187,8 @@ impl ConnectionLimits {
             idle_timeout: config
                 .idle_timeout
                 .map_or(Duration::from_secs(55), ConfigDuration::get),
-            // A high limit is safe because pools are LIFO, so they shrink to the number of connections in concurrent use.
+            // A high limit is safe because pools are LIFO, so they shrink to the number of
+            // connections in concurrent use.
             max_idle: config.max_idle.map_or(16_384, |count| count as usize),
             max_head_bytes: head.map_or(MAX_HEAD, Size::as_usize),
         }
@@ -199,8 +203,8 @@ pub struct TlsConfig {
     /// Hostname for SNI and certificate verification. Default: the host in the URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// Accepted hostnames or URIs, such as a SPIFFE ID. The upstream's certificate must contain one of them, and
-    /// `server_name` is then used only for SNI.
+    /// Accepted hostnames or URIs, such as a SPIFFE ID. The upstream's certificate must contain one
+    /// of them, and `server_name` is then used only for SNI.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub subject_alt_names: Vec<String>,
     /// PEM-encoded CA certificates to trust instead of the system trust store.
@@ -211,13 +215,13 @@ pub struct TlsConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-multiline" = true))]
     pub client_cert: Option<String>,
-    /// PEM-encoded private key for `client_cert`. It cannot be read back, and an update that omits it keeps the stored
-    /// key.
+    /// PEM-encoded private key for `client_cert`. It cannot be read back, and an update that omits
+    /// it keeps the stored key.
     #[serde(skip_serializing)]
     #[schemars(extend("writeOnly" = true, "x-multiline" = true))]
     pub client_key: Option<String>,
-    /// Disables certificate verification, so that any certificate is accepted, including X.509 version 1. Default
-    /// false.
+    /// Disables certificate verification, so that any certificate is accepted, including X.509
+    /// version 1. Default false.
     pub skip_verify: bool,
     /// Minimum TLS version: `1.2` or `1.3`. Default 1.2.
     #[schemars(regex(pattern = "^1\\.[23]$"))]
@@ -344,7 +348,8 @@ impl std::fmt::Debug for TlsConfig {
 }
 
 impl TimeoutsConfig {
-    /// The default `connect` timeout. It allows for two lost packets, which are retransmitted after 1 s and 3 s (RFC 6298). Used only within `dgate-core`.
+    /// The default `connect` timeout. It allows for two lost packets, which are retransmitted after
+    /// 1 s and 3 s (RFC 6298). Used only within `dgate-core`.
     #[doc(hidden)]
     pub const CONNECT: Duration = Duration::from_secs(5);
 }

@@ -1,7 +1,9 @@
 //! Runs the application's layers on each attempt, after the endpoint is selected and the forwarding
 //! rules are applied.
 //!
-//! All routes of an upstream share one stack of these layers, and thus the layers' state. The endpoint and the route's settings are passed to the innermost service through the request extensions.
+//! All routes of an upstream share one stack of these layers, and thus the layers' state. The
+//! endpoint and the route's settings are passed to the innermost service through the request
+//! extensions.
 
 use super::client::{
     OutgoingRequest, ReportStage, StageCell, Stream, UpstreamReply, is_endpoint_fault,
@@ -55,7 +57,8 @@ pub(super) struct Custom {
     inner: Arc<Dispatch>,
 }
 
-/// The attempt state shared between `Custom`, outside the application's layers, and `SendRequest`, inside them.
+/// The attempt state shared between `Custom`, outside the application's layers, and `SendRequest`,
+/// inside them.
 struct SharedAttempt {
     inner: Arc<Dispatch>,
     ctx: Exchange,
@@ -87,7 +90,8 @@ impl Step<Attempt> for Custom {
             connect_error: Mutex::new(None),
         });
         if let Some(retry) = &self.inner.retry {
-            // Buffer the body for retries, because a signing layer consumes it even if connecting then fails.
+            // Buffer the body for retries, because a signing layer consumes it even if connecting
+            // then fails.
             call.body.buffer_lent_body(retry.max_body());
         }
         let future = {

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 /// The maximum number of URLs in a list, equal to the number of round robin slots.
 const MAX_URLS: usize = 4096;
-/// How often a persistent failure is logged again. The first record may be emitted before logging is set up.
+/// How often a persistent failure is logged again. The first record may be emitted before logging
+/// is set up.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Failing discovery is reported as an unresolved host with this name.
 const STATUS_LABEL: &str = "(discovery)";

@@ -1,4 +1,5 @@
-//! The innermost step of an upstream's stack, which passes an attempt to the HTTP client with the route's timeouts.
+//! The innermost step of an upstream's stack, which passes an attempt to the HTTP client with the
+//! route's timeouts.
 
 use super::client::{Client, OutgoingRequest, Sender, StageCell, TransferContext};
 use super::config::Timeouts;
@@ -19,7 +20,8 @@ use tokio::time::Instant;
 pub(super) struct Dispatch {
     pub(super) client: Arc<Client>,
     pub(super) timeouts: Timeouts,
-    /// The retry policy, which also determines the methods that may be resent after a stale connection.
+    /// The retry policy, which also determines the methods that may be resent after a stale
+    /// connection.
     pub(super) retry: Option<Arc<RetryPolicy>>,
     pub(super) via: Option<Via>,
 }

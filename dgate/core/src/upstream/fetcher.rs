@@ -43,7 +43,8 @@ impl Fetcher {
         Self::with_tls_from(tls, TlsFields::None, timeout, max_body)
     }
 
-    /// Like [`Self::new`], but TLS errors refer to the settings given by `fields`. Used by `dgate-acme`.
+    /// Like [`Self::new`], but TLS errors refer to the settings given by `fields`. Used by
+    /// `dgate-acme`.
     #[doc(hidden)]
     pub fn with_tls_from(
         tls: TlsConfig,
@@ -51,7 +52,8 @@ impl Fetcher {
         timeout: Duration,
         max_body: usize,
     ) -> Result<Self, BoxError> {
-        // Use a unique name, because the server may be behind this gateway, which would detect its own name as a loop.
+        // Use a unique name, because the server may be behind this gateway, which would detect its
+        // own name as a loop.
         let name = format!("dgate-client-{}", random_id().to_str()?);
         let client = Upstream::builder()
             .tls_from(tls, fields)

@@ -14,7 +14,8 @@ use http_body_util::BodyExt;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
-/// Wraps a service's stack to attribute gRPC errors. Other requests pass through without an allocation.
+/// Wraps a service's stack to attribute gRPC errors. Other requests pass through without an
+/// allocation.
 pub(super) struct GrpcErrorAttribution<S>(pub(super) S);
 
 impl<S: Answer> Answer for GrpcErrorAttribution<S> {

@@ -1,4 +1,5 @@
-//! Handles hop-by-hop headers ([RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6)) and the `Via` header that each proxy adds.
+//! Handles hop-by-hop headers ([RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6))
+//! and the `Via` header that each proxy adds.
 
 use crate::authenticate::is_of_family;
 use crate::body::{Body, Response};
@@ -14,9 +15,11 @@ pub(super) const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-c
 
 static DROPS_ALT_SVC: AtomicBool = AtomicBool::new(false);
 
-/// Enables the removal of `Alt-Svc` from upstream responses, for a gateway that advertises its own ports.
+/// Enables the removal of `Alt-Svc` from upstream responses, for a gateway that advertises its own
+/// ports.
 ///
-/// The setting is process-wide because responses also reach clients through caches, module subrequests and upstreams built by the application.
+/// The setting is process-wide because responses also reach clients through caches, module
+/// subrequests and upstreams built by the application.
 pub fn drop_alt_svc() {
     DROPS_ALT_SVC.store(true, Relaxed);
 }
@@ -50,7 +53,8 @@ impl Via {
     pub fn process() -> &'static Self {
         static PROCESS: LazyLock<Via> = LazyLock::new(|| {
             let name = format!("dgate-{:08x}", fastrand::u32(..));
-            // Static values have no reference count, which all workers would write for each message.
+            // Static values have no reference count, which all workers would write for each
+            // message.
             let value = |version| HeaderValue::from_static(format!("{version}{name}").leak());
             Via {
                 name: value(""),
@@ -109,8 +113,9 @@ pub(super) fn options(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
         .map(<[u8]>::trim_ascii)
 }
 
-/// The headers listed in `Connection`, which apply to that connection only. Headers that identify the client are
-/// excluded, because in stacks outside a gateway, earlier layers may have set them, and a client must not remove them.
+/// The headers listed in `Connection`, which apply to that connection only. Headers that identify
+/// the client are excluded, because in stacks outside a gateway, earlier layers may have set them,
+/// and a client must not remove them.
 pub(super) fn connection_options(value: &HeaderValue) -> SmallVec<[HeaderName; 2]> {
     let known: [&[u8]; 3] = [b"keep-alive", b"close", b"upgrade"];
     if known[..2].contains(&value.as_bytes()) {
@@ -139,10 +144,12 @@ fn identifies_client(name: &HeaderName) -> bool {
     NAMES.contains(&name.as_str()) || is_of_family(name, &["forwarded", "consumer", "credential"])
 }
 
-/// Removes hop-by-hop headers from a response and adds `Via`. Returns whether any header contains a URL that may need rewriting, so that callers can skip a second pass.
+/// Removes hop-by-hop headers from a response and adds `Via`. Returns whether any header contains a
+/// URL that may need rewriting, so that callers can skip a second pass.
 ///
 /// # Errors
-/// Fails on a transfer coding other than `chunked`, because clients would mistake the encoded data for the content.
+/// Fails on a transfer coding other than `chunked`, because clients would mistake the encoded data
+/// for the content.
 pub(super) fn process_response(res: &mut Response, via: Option<&Via>) -> Result<bool, Error> {
     let switching = res.status() == StatusCode::SWITCHING_PROTOCOLS;
     let bodiless = res.status() == StatusCode::NO_CONTENT;
@@ -173,8 +180,8 @@ pub(super) fn process_response(res: &mut Response, via: Option<&Via>) -> Result<
                 }
                 is_chunked = true;
                 hop_headers.push(name.clone());
-                // The chunks define the end of the body (RFC 9112 §6.3). A wrong `Content-Length` would truncate it for
-                // the client.
+                // The chunks define the end of the body (RFC 9112 §6.3). A wrong `Content-Length`
+                // would truncate it for the client.
                 hop_headers.push(header::CONTENT_LENGTH);
             }
             // HTTP/2 clients reject `Content-Length` in a 204 response (RFC 9110 §8.6).
@@ -196,7 +203,8 @@ pub(super) fn process_response(res: &mut Response, via: Option<&Via>) -> Result<
     if let Some(via) = via {
         headers.append(header::VIA, via.value(version).clone());
     }
-    // The listener removes the standard hop-by-hop fields from trailers, but never sees the names listed in `Connection`.
+    // The listener removes the standard hop-by-hop fields from trailers, but never sees the names
+    // listed in `Connection`.
     if is_chunked && !listed.is_empty() {
         let body = std::mem::take(res.body_mut());
         *res.body_mut() = Body::new(CleanTrailers::new(body, listed));
@@ -206,7 +214,8 @@ pub(super) fn process_response(res: &mut Response, via: Option<&Via>) -> Result<
     Ok(has_urls)
 }
 
-/// Forwards a repeated `Content-Length` once (RFC 9110 §8.6). Responses with different values were already rejected.
+/// Forwards a repeated `Content-Length` once (RFC 9110 §8.6). Responses with different values were
+/// already rejected.
 #[cold]
 fn deduplicate_content_length(headers: &mut HeaderMap) {
     let length = headers.get(header::CONTENT_LENGTH);

@@ -204,7 +204,8 @@ impl Upstream {
         self.send_in(Exchange::new(Client::default()), target, req)
     }
 
-    /// Like [`Self::send_to`], but uses a new exchange that the caller provides. Used by `dgate-js`.
+    /// Like [`Self::send_to`], but uses a new exchange that the caller provides. Used by
+    /// `dgate-js`.
     #[doc(hidden)]
     pub fn send_in(
         &self,
@@ -227,7 +228,8 @@ impl Upstream {
         self.upgrade_in(Exchange::new(Client::default()), target, req, client)
     }
 
-    /// Like [`Self::upgrade_to`], but uses a new exchange that the caller provides. Used by `dgate-js`.
+    /// Like [`Self::upgrade_to`], but uses a new exchange that the caller provides. Used by
+    /// `dgate-js`.
     #[doc(hidden)]
     pub fn upgrade_in(
         &self,
@@ -245,19 +247,22 @@ impl Upstream {
         let future = self.answer_in(ctx.clone(), req);
         Box::pin(async move {
             let result = future.await;
-            // Hand the client's upgrade back if it was not used, so that another upstream can accept it.
+            // Hand the client's upgrade back if it was not used, so that another upstream can
+            // accept it.
             ctx.pass_upgrade(&client);
             result
         })
     }
 
-    /// Returns a dialer that opens raw connections with this upstream's resolver. Used by `dgate-counters` and `dgate-js`.
+    /// Returns a dialer that opens raw connections with this upstream's resolver. Used by
+    /// `dgate-counters` and `dgate-js`.
     #[doc(hidden)]
     pub fn dialer(&self) -> Dialer {
         Dialer::new(self.parts().endpoints.client().clone())
     }
 
-    /// Stops health checks, DNS refreshes and status reporting for this upstream and its clones. Requests in flight finish normally. Used by `dgate-snapshot`.
+    /// Stops health checks, DNS refreshes and status reporting for this upstream and its clones.
+    /// Requests in flight finish normally. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn retire(&self) {
         self.parts().endpoints.retire();

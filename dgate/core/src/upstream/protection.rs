@@ -1,4 +1,5 @@
-//! Service-wide overload protection: the circuit breaker and the concurrency limit. Their state survives changes to other settings and is reported in the statistics.
+//! Service-wide overload protection: the circuit breaker and the concurrency limit. Their state
+//! survives changes to other settings and is reported in the statistics.
 
 use super::endpoint;
 use crate::layer::breaker::{Breaker, BreakerConfig};
@@ -15,7 +16,8 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// Reuses the breaker and limit from `older` if their settings are unchanged. For a rollout candidate, a new limit shares its concurrency slots with the `live` version.
+    /// Reuses the breaker and limit from `older` if their settings are unchanged. For a rollout
+    /// candidate, a new limit shares its concurrency slots with the `live` version.
     pub(super) fn new(
         breaker: Option<BreakerConfig>,
         inflight: Option<MaxInflightConfig>,

@@ -1,6 +1,7 @@
 //! Resolves a plugin's `ServiceRef` to an upstream at request time.
 //!
-//! The upstream is stored in the matched route rather than in the plugin. A plugin therefore survives changes to the service, and a rollout candidate uses its own version of the service.
+//! The upstream is stored in the matched route rather than in the plugin. A plugin therefore
+//! survives changes to the service, and a rollout candidate uses its own version of the service.
 
 use super::Upstream;
 use crate::exchange::Exchange;
@@ -8,7 +9,8 @@ use crate::pipeline::Pipeline;
 use crate::plugin::ServiceRef;
 use std::collections::BTreeMap;
 
-/// Returns the service's upstream without (index 0) and with (index 1) the route's settings applied.
+/// Returns the service's upstream without (index 0) and with (index 1) the route's settings
+/// applied.
 fn upstream_variants<'a>(service: &ServiceRef, ctx: &'a Exchange) -> Option<&'a [Upstream; 2]> {
     let all = ctx.route()?.internals.referenced_services.as_ref()?;
     all.downcast_ref::<BTreeMap<String, [Upstream; 2]>>()?

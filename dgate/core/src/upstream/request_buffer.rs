@@ -1,5 +1,6 @@
-//! Implements a service's `request_buffer`: reads a request body of unknown length into memory, and sends it with
-//! `Content-Length`. WSGI and CGI applications would otherwise treat a chunked body as empty.
+//! Implements a service's `request_buffer`: reads a request body of unknown length into memory, and
+//! sends it with `Content-Length`. WSGI and CGI applications would otherwise treat a chunked body
+//! as empty.
 
 use super::client::{BodyError, request_body_error};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response, patient};
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The bytes that all requests of a service can buffer concurrently, unless the limit for one body is higher.
+/// The bytes that all requests of a service can buffer concurrently, unless the limit for one body
+/// is higher.
 const SERVICE_BUDGET: u64 = 256 * 1024 * 1024;
 
 /// The `request_buffer` setting of one service, which all its routes share.
@@ -33,7 +35,8 @@ impl RequestBuffer {
         }
     }
 
-    /// Replaces the body with its buffered data. Trailers are dropped, because HTTP/1.1 can send them only after chunks.
+    /// Replaces the body with its buffered data. Trailers are dropped, because HTTP/1.1 can send
+    /// them only after chunks.
     async fn fill(
         self: Arc<Self>,
         req: &mut Request,

@@ -39,7 +39,8 @@ impl AuthRequirement {
         }
     }
 
-    /// Checks a request again for the target that a `fetch_upstream` hook chose, which has its own base path.
+    /// Checks a request again for the target that a `fetch_upstream` hook chose, which has its own
+    /// base path.
     pub(super) fn check_target(&self, call: &Call, target: &Target) -> Result<(), Error> {
         self.policy.check(
             &call.ctx,

@@ -158,7 +158,8 @@ pub(super) fn assemble(parts: &UpstreamParts) -> Pipeline {
     // `grpc-timeout` includes the queue time.
     let mut stack = Pipeline::of(GrpcErrorAttribution(stack).inside(GrpcTimeoutLayer));
     if let Some(buffer) = &parts.request_buffer {
-        // Outside the concurrency limit, so that a slow upload holds no slot, and inside `require_auth`, so that an unauthenticated upload is not buffered.
+        // Outside the concurrency limit, so that a slow upload holds no slot, and inside
+        // `require_auth`, so that an unauthenticated upload is not buffered.
         stack = Pipeline::of(BufferedStack {
             buffer: buffer.clone(),
             idle_timeout: timeouts.request,

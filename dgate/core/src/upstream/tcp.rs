@@ -1,6 +1,7 @@
 //! The upstream side of a TCP stream.
 //!
-//! Connecting reuses the HTTP load balancing, retry, timeout and circuit breaker layers. They see an empty request, and an empty response once the endpoint accepts the connection.
+//! Connecting reuses the HTTP load balancing, retry, timeout and circuit breaker layers. They see
+//! an empty request, and an empty response once the endpoint accepts the connection.
 
 use super::Upstream;
 use super::client::{self, RelaySummary};
@@ -27,7 +28,8 @@ pub struct TcpUpstream {
 }
 
 impl Upstream {
-    /// Returns whether the endpoints have `tcp://` URLs. Used by `dgate-controller` and `dgate-snapshot`.
+    /// Returns whether the endpoints have `tcp://` URLs. Used by `dgate-controller` and
+    /// `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_tcp(&self) -> bool {
         self.parts().endpoints.is_tcp()
@@ -132,17 +134,18 @@ impl TcpUpstream {
         self.endpoint.peer.target.label()
     }
 
-    /// Returns a function that looks up this endpoint's health in a later version of its service. The function returns `None` if the endpoint has been removed.
+    /// Returns a function that looks up this endpoint's health in a later version of its service.
+    /// The function returns `None` if the endpoint has been removed.
     pub fn health_lookup(&self) -> impl Fn(&Upstream) -> Option<bool> + Send + Sync + use<> {
         let target = self.endpoint.peer.target.clone();
         move |service| service.parts().endpoints.health_at(&target)
     }
 
-    /// Copies bytes in both directions until both have ended, one side resets, the connection is idle for `idle_timeout`, or
-    /// `abort` completes.
+    /// Copies bytes in both directions until both have ended, one side resets, the connection is
+    /// idle for `idle_timeout`, or `abort` completes.
     ///
-    /// The caller must reset the client's socket if `needs_reset` is set. After `UpstreamReset`, it must first wait for
-    /// [`delivered`](crate::wire::alive::delivered).
+    /// The caller must reset the client's socket if `needs_reset` is set. After `UpstreamReset`, it
+    /// must first wait for [`delivered`](crate::wire::alive::delivered).
     pub async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         client: &mut C,

@@ -1,7 +1,8 @@
-//! Matches request headers and query parameters against configured conditions. Also defines the syntax error shared by all pattern types.
+//! Matches request headers and query parameters against configured conditions. Also defines the
+//! syntax error shared by all pattern types.
 //!
-//! A condition is an exact value or `/regex/`. The regex is the text between the first and the last slash, and is not
-//! anchored:
+//! A condition is an exact value or `/regex/`. The regex is the text between the first and the last
+//! slash, and is not anchored:
 //!
 //! | Condition | Matches |
 //! | --- | --- |
@@ -19,8 +20,8 @@ use super::query;
 use http::{HeaderMap, HeaderName, header};
 use regex::{Regex, RegexBuilder};
 
-/// Maximum size of a compiled regex in bytes. It allows lists of names and classes such as `\w`, and rejects
-/// repetitions such as `(\w{100}){100}`, which would fill the memory.
+/// Maximum size of a compiled regex in bytes. It allows lists of names and classes such as `\w`,
+/// and rejects repetitions such as `(\w{100}){100}`, which would fill the memory.
 // Used by `dgate-pattern`.
 #[doc(hidden)]
 pub const REGEX_SIZE: usize = 1 << 20;
@@ -181,7 +182,9 @@ impl Matchers {
             && self.matches_query(query)
     }
 
-    /// Predicts whether the request that follows a CORS preflight may match. A preflight lists only header names, and may omit `Cookie`, `Authorization` and `Content-Type`. Conditions on these three are assumed to match unless `certain` is set.
+    /// Predicts whether the request that follows a CORS preflight may match. A preflight lists only
+    /// header names, and may omit `Cookie`, `Authorization` and `Content-Type`. Conditions on these
+    /// three are assumed to match unless `certain` is set.
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn may_match(&self, preflight: &HeaderMap, query: Option<&str>, certain: bool) -> bool {
@@ -283,7 +286,8 @@ pub fn condition_warnings(
     warnings
 }
 
-/// Returns a hint if the value looks like a regex in another tool's syntax. The hint omits the value, which may be a secret.
+/// Returns a hint if the value looks like a regex in another tool's syntax. The hint omits the
+/// value, which may be a secret.
 fn regex_hint(value: &str) -> Option<&'static str> {
     if regex_text(value).is_some() {
         return None;
@@ -344,8 +348,8 @@ pub fn regex_error(error: regex::Error) -> PatternError {
             PatternError::new(1, "regex is larger than 1 MiB when compiled")
         }
         error => {
-            // The error text of `regex` contains the pattern, indented by four characters, a caret below the error,
-            // and the cause in the last line.
+            // The error text of `regex` contains the pattern, indented by four characters, a caret
+            // below the error, and the cause in the last line.
             let rendered = error.to_string();
             let caret = rendered
                 .lines()

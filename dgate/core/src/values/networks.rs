@@ -30,8 +30,8 @@ fn canonical(network: IpNet) -> IpNet {
     network
 }
 
-/// A set of addresses as sorted, disjoint ranges, with IPv4 and IPv6 separated. A lookup is one binary search,
-/// regardless of the number of networks.
+/// A set of addresses as sorted, disjoint ranges, with IPv4 and IPv6 separated. A lookup is one
+/// binary search, regardless of the number of networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Networks {
     v4: Vec<(u128, u128)>,
@@ -85,7 +85,8 @@ impl Networks {
         all
     }
 
-    /// Whether a network contains the address. IPv4-mapped IPv6 addresses (`::ffff:10.0.0.1`) count as IPv4.
+    /// Whether a network contains the address. IPv4-mapped IPv6 addresses (`::ffff:10.0.0.1`) count
+    /// as IPv4.
     pub fn contains(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let ranges = match ip {

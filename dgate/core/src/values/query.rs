@@ -1,6 +1,8 @@
-//! The query string parser shared by routes, placeholders, the load balancer and plugins, so that they all see the same values.
+//! The query string parser shared by routes, placeholders, the load balancer and plugins, so that
+//! they all see the same values.
 //!
-//! `&` separates parameters, and the first `=` ends a name. `+` decodes to a space. Invalid escapes are left unchanged.
+//! `&` separates parameters, and the first `=` ends a name. `+` decodes to a space. Invalid escapes
+//! are left unchanged.
 
 use http::Uri;
 use percent_encoding::percent_decode_str;

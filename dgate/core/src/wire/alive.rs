@@ -43,7 +43,8 @@ const DELIVERY_BACKOFF: ExponentialBackoff =
 #[derive(Debug)]
 pub struct Watch {
     limit: Duration,
-    /// The later of the last acknowledgement and the time when unacknowledged data was first observed.
+    /// The later of the last acknowledgement and the time when unacknowledged data was first
+    /// observed.
     silent_since: Option<Instant>,
     /// Total bytes acknowledged at the previous check.
     acknowledged: u64,
@@ -80,8 +81,9 @@ impl Watch {
     /// Queries the kernel and returns whether the peer has acknowledged new data since the last
     /// call.
     ///
-    /// The time without an acknowledgement is counted from the first call that finds unacknowledged data, so call it
-    /// several times within the limit. Systems other than Linux always return `false`.
+    /// The time without an acknowledgement is counted from the first call that finds unacknowledged
+    /// data, so call it several times within the limit. Systems other than Linux always return
+    /// `false`.
     ///
     /// # Errors
     /// Returns `TimedOut` if the peer is considered dead.
@@ -119,8 +121,8 @@ impl Watch {
             return Ok(has_progressed);
         }
         let waiting_since = self.silent_since.unwrap_or(now);
-        // If only our direction is blocked, the other side retransmits its last data. The kernel counts that as an
-        // acknowledgement.
+        // If only our direction is blocked, the other side retransmits its last data. The kernel
+        // counts that as an acknowledgement.
         let silent_since = match now.checked_sub(info.last_ack_age) {
             Some(last_ack) if has_progressed || has_received => waiting_since.max(last_ack),
             _ => waiting_since,
@@ -134,7 +136,8 @@ impl Watch {
     }
 }
 
-/// Waits until the peer has acknowledged all written data, which a reset would otherwise discard. Gives up after ten seconds without progress. Returns immediately on systems other than Linux.
+/// Waits until the peer has acknowledged all written data, which a reset would otherwise discard.
+/// Gives up after ten seconds without progress. Returns immediately on systems other than Linux.
 pub async fn delivered(socket: &TcpStream) {
     // Poll, because the kernel provides no readiness event for this.
     let mut interval = DELIVERY_BACKOFF.initial();
@@ -170,7 +173,8 @@ fn getsockopt_tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
 
     let mut info = MaybeUninit::<libc::tcp_info>::zeroed();
     let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
-    // SAFETY: the kernel writes at most `length` bytes, and the socket is open as long as it is borrowed.
+    // SAFETY: the kernel writes at most `length` bytes, and the socket is open as long as it is
+    // borrowed.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),
@@ -183,7 +187,8 @@ fn getsockopt_tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
     if result != 0 {
         return None;
     }
-    // SAFETY: `tcp_info` contains only integers, so any fields that the kernel left zeroed are valid.
+    // SAFETY: `tcp_info` contains only integers, so any fields that the kernel left zeroed are
+    // valid.
     Some(unsafe { info.assume_init() })
 }
 

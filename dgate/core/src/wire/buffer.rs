@@ -1,6 +1,8 @@
-//! Read buffer pooling and header serialization for HTTP/1.1, shared by the listeners and the upstream client.
+//! Read buffer pooling and header serialization for HTTP/1.1, shared by the listeners and the
+//! upstream client.
 //!
-//! Reads use thread-local buffers. Connections own no buffers, so idle ones use little memory, and the few buffers in use stay in the CPU cache.
+//! Reads use thread-local buffers. Connections own no buffers, so idle ones use little memory, and
+//! the few buffers in use stay in the CPU cache.
 
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -18,7 +20,8 @@ thread_local! {
     static FREE: RefCell<[Vec<Box<[u8]>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
     /// The limit that [`with_read_limit`] has set.
     static READ_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
-    /// Counts this thread's outstanding [`LentBuffer`]s. It is an `Arc` because another thread may drop a buffer.
+    /// Counts this thread's outstanding [`LentBuffer`]s. It is an `Arc` because another thread may
+    /// drop a buffer.
     static LOANS: Arc<()> = Arc::default();
 }
 
@@ -39,8 +42,9 @@ impl ReadSize {
         }
     }
 
-    /// Whether a read of this length is copied instead of keeping its buffer. A partly filled buffer saves the copy as
-    /// long as buffers return quickly, but wastes memory when they accumulate behind slow receivers.
+    /// Whether a read of this length is copied instead of keeping its buffer. A partly filled
+    /// buffer saves the copy as long as buffers return quickly, but wastes memory when they
+    /// accumulate behind slow receivers.
     #[inline]
     fn should_copy(self, length: usize) -> bool {
         let quarter = self.bytes() / 4;
@@ -49,8 +53,9 @@ impl ReadSize {
     }
 }
 
-/// Limits each read during `work` to `limit` bytes, which must not be 0. Use it when the data would only wait for a slow
-/// receiver: the rest stays in the socket, where TCP flow control slows the sender down.
+/// Limits each read during `work` to `limit` bytes, which must not be 0. Use it when the data would
+/// only wait for a slow receiver: the rest stays in the socket, where TCP flow control slows the
+/// sender down.
 pub fn with_read_limit(limit: usize, work: impl FnOnce()) {
     let previous = READ_LIMIT.replace(limit);
     work();

@@ -1,6 +1,10 @@
-//! Works around the h2 crate's limit on empty DATA frames, for both client and upstream connections.
+//! Works around the h2 crate's limit on empty DATA frames, for both client and upstream
+//! connections.
 //!
-//! RFC 9113 allows such frames, and some peers send one with each message. h2 closes a connection at its 101st empty frame, failing all requests on it, and the limit is not configurable. [`TolerantStream`] rewrites these frames to an unknown type, which h2 ignores. The rewriting is rate limited, so h2 still detects and stops a flood.
+//! RFC 9113 allows such frames, and some peers send one with each message. h2 closes a connection
+//! at its 101st empty frame, failing all requests on it, and the limit is not configurable.
+//! [`TolerantStream`] rewrites these frames to an unknown type, which h2 ignores. The rewriting is
+//! rate limited, so h2 still detects and stops a flood.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,9 +13,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// How long h2 ignores in-flight frames for a stream that the gateway has reset. Later frames count as connection errors. h2's default of one second is too short for a slow link with full buffers.
+/// How long h2 ignores in-flight frames for a stream that the gateway has reset. Later frames count
+/// as connection errors. h2's default of one second is too short for a slow link with full buffers.
 pub const RESET_STREAM_DURATION: Duration = Duration::from_secs(10);
-/// The number of reset streams that h2 remembers, at a few hundred bytes each. One client can cancel more than h2's default of 50 simultaneously.
+/// The number of reset streams that h2 remembers, at a few hundred bytes each. One client can
+/// cancel more than h2's default of 50 simultaneously.
 pub const MAX_RESET_STREAMS: usize = 4096;
 
 /// The length of the preface that a client sends before its first frame.
@@ -82,7 +88,8 @@ impl FrameScanner {
             self.filled += taken;
             let [high, middle, low, kind, flags, ..] = self.header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-            // A frame split between its type and flags is not rewritten. That is rare enough to stay within h2's limit.
+            // A frame split between its type and flags is not rewritten. That is rare enough to
+            // stay within h2's limit.
             let has_type_and_flags = filled_before <= 3 && self.filled > 4;
             if has_type_and_flags
                 && length == 0

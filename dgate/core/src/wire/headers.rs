@@ -1,21 +1,25 @@
-//! Converts `httparse` headers to `http` names and values, for both the listeners and the upstream client.
+//! Converts `httparse` headers to `http` names and values, for both the listeners and the upstream
+//! client.
 //!
-//! The values are not validated a second time. A value can outlive its message, for example in the HPACK table of an idle
-//! HTTP/2 connection, and a slice keeps its whole allocation alive. Values therefore share only small allocations.
+//! The values are not validated a second time. A value can outlive its message, for example in the
+//! HPACK table of an idle HTTP/2 connection, and a slice keeps its whole allocation alive. Values
+//! therefore share only small allocations.
 
 use bytes::Bytes;
 use http::header::{self, InvalidHeaderName, InvalidHeaderValue};
 use http::{HeaderName, HeaderValue};
 use std::borrow::Cow;
 
-/// The largest allocation that header values share. An HPACK table can contain values from about 100 messages.
+/// The largest allocation that header values share. An HPACK table can contain values from about
+/// 100 messages.
 const MAX_SHARED_BYTES: usize = 512;
 
 /// The raw bytes of a message head that `httparse` has validated.
 pub struct HeadText<'a> {
     /// The parser's input, into which its results point.
     parsed: &'a [u8],
-    /// A shareable buffer that starts with `parsed`. `None` for a large head, whose parts are copied individually.
+    /// A shareable buffer that starts with `parsed`. `None` for a large head, whose parts are
+    /// copied individually.
     shared: Option<Cow<'a, Bytes>>,
     /// Whether the values are known to be valid ASCII.
     has_plain_values: bool,
@@ -40,7 +44,8 @@ impl<'a> HeadText<'a> {
         }
     }
 
-    /// Call this if `httparse` was told to accept folded lines, because their values contain line breaks.
+    /// Call this if `httparse` was told to accept folded lines, because their values contain line
+    /// breaks.
     pub fn allow_folded_lines(&mut self) {
         self.has_plain_values = false;
     }
@@ -70,12 +75,14 @@ impl<'a> HeadText<'a> {
         if !self.has_plain_values {
             return HeaderValue::from_maybe_shared(value);
         }
-        // SAFETY: the function requires UTF-8, and the head is ASCII. `httparse` rejects the same bytes as `http`.
+        // SAFETY: the function requires UTF-8, and the head is ASCII. `httparse` rejects the same
+        // bytes as `http`.
         Ok(unsafe { HeaderValue::from_maybe_shared_unchecked(value) })
     }
 }
 
-/// A faster `<[u8]>::is_ascii`. The standard version checks trailing bytes one by one, which takes five times as long for a typical head.
+/// A faster `<[u8]>::is_ascii`. The standard version checks trailing bytes one by one, which takes
+/// five times as long for a typical head.
 #[inline]
 fn is_ascii(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<16>() else {
@@ -88,7 +95,8 @@ fn is_ascii(text: &[u8]) -> bool {
     seen & u128::from_ne_bytes([0x80; 16]) == 0
 }
 
-/// Parses a header name. Common names take a fast path that avoids `http`'s bytewise lowercasing and lookup.
+/// Parses a header name. Common names take a fast path that avoids `http`'s bytewise lowercasing
+/// and lookup.
 ///
 /// # Errors
 /// The name has an invalid character, or is empty or too long.

@@ -1,4 +1,5 @@
-//! Low-level code that the listeners and the upstream client share: sockets, buffers, framing and certificates.
+//! Low-level code that the listeners and the upstream client share: sockets, buffers, framing and
+//! certificates.
 
 pub mod alive;
 pub mod batch;

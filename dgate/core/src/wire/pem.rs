@@ -1,8 +1,9 @@
 //! Reads certificates and keys in PEM format ([RFC 7468](https://www.rfc-editor.org/rfc/rfc7468)).
 //!
-//! Such files are often joined with `cat`, edited on Windows, or copied through environment variables and YAML. The
-//! reader therefore accepts a byte order mark, blocks without a line break between them, and missing or additional
-//! spaces. Anything unreadable is an error, because an incomplete chain works in some browsers and not in others.
+//! Such files are often joined with `cat`, edited on Windows, or copied through environment
+//! variables and YAML. The reader therefore accepts a byte order mark, blocks without a line break
+//! between them, and missing or additional spaces. Anything unreadable is an error, because an
+//! incomplete chain works in some browsers and not in others.
 //!
 //! ```
 //! use dgate_core::pem;
@@ -91,8 +92,8 @@ pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     Err(error)
 }
 
-/// Reads a public key: `PUBLIC KEY` (X.509), `RSA PUBLIC KEY` (PKCS #1), or the key of the first certificate. Returns it
-/// in DER.
+/// Reads a public key: `PUBLIC KEY` (X.509), `RSA PUBLIC KEY` (PKCS #1), or the key of the first
+/// certificate. Returns it in DER.
 ///
 /// # Errors
 /// Fails if the input contains no public key, several public keys, or a private key.

@@ -1,6 +1,7 @@
 //! Removes hop-by-hop fields from trailers (RFC 9110 §7.6.1).
 //!
-//! Such fields make an HTTP/2 or HTTP/3 message malformed. Request trailers are cleaned on arrival, and response trailers when a listener sends them.
+//! Such fields make an HTTP/2 or HTTP/3 message malformed. Request trailers are cleaned on arrival,
+//! and response trailers when a listener sends them.
 
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName};
@@ -28,8 +29,8 @@ pub fn listed_in_connection(fields: &HeaderMap) -> Vec<HeaderName> {
         .collect()
 }
 
-/// Removes [`CONNECTION_FIELDS`] and the fields that `Connection` lists. It also removes `Content-Length`, which some
-/// peers compare with the body.
+/// Removes [`CONNECTION_FIELDS`] and the fields that `Connection` lists. It also removes
+/// `Content-Length`, which some peers compare with the body.
 pub fn remove_connection_fields(trailers: &mut HeaderMap) {
     let is_removed = |name| name == CONTENT_LENGTH || CONNECTION_FIELDS.contains(name);
     if !trailers.keys().any(is_removed) {

@@ -1,4 +1,5 @@
-//! Access control for the Admin API. [`Policy`] holds the current settings. Every request passes [`check_source`] (IP allowlist and cross-site protection) and then [`with_authentication`].
+//! Access control for the Admin API. [`Policy`] holds the current settings. Every request passes
+//! [`check_source`] (IP allowlist and cross-site protection) and then [`with_authentication`].
 
 use super::auth::{Auth, CALLER, Denied};
 use super::endpoint::{Access, EndpointRules};
@@ -26,7 +27,8 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Creates a policy. If `admin.auth` is unchanged, the `previous` policy's authenticator is reused, because it caches verified passwords.
+    /// Creates a policy. If `admin.auth` is unchanged, the `previous` policy's authenticator is
+    /// reused, because it caches verified passwords.
     pub(super) fn new(
         config: AdminConfig,
         previous: Option<&Self>,
@@ -45,7 +47,9 @@ impl Policy {
     }
 }
 
-/// Rejects peers outside `admin.allow` and cross-site browser requests. Otherwise a malicious web page could reconfigure the gateway, either through an unauthenticated loopback listener (including by DNS rebinding) or with a password that the browser has stored.
+/// Rejects peers outside `admin.allow` and cross-site browser requests. Otherwise a malicious web
+/// page could reconfigure the gateway, either through an unauthenticated loopback listener
+/// (including by DNS rebinding) or with a password that the browser has stored.
 pub(super) fn check_source(
     shared: &Shared,
     peer: SocketAddr,
@@ -53,7 +57,8 @@ pub(super) fn check_source(
     req: Request,
 ) -> Result<Request, ApiError> {
     let policy = shared.policy.load();
-    // Load balancers may have any address, and public endpoints return nothing about the configuration.
+    // Load balancers may have any address, and public endpoints return nothing about the
+    // configuration.
     if access != Access::Public {
         require_allowed_peer(&policy.config, peer)?;
     }
@@ -61,8 +66,8 @@ pub(super) fn check_source(
     let public = policy.config.public_url.as_deref();
     if policy.auth.is_none() {
         require_known_host(headers, public)?;
-        // `X-Forwarded-Host` and `Sec-Fetch-Site` cannot vouch for an origin here: a page can reach a local proxy by
-        // DNS rebinding.
+        // `X-Forwarded-Host` and `Sec-Fetch-Site` cannot vouch for an origin here: a page can reach
+        // a local proxy by DNS rebinding.
         let is_foreign = !has_origin_among(headers, &[header::HOST], public);
         if is_foreign || is_cross_site(headers, public) {
             return Err(cross_origin(
@@ -71,7 +76,8 @@ pub(super) fn check_source(
             ));
         }
     } else if audit::is_write(req.method()) && is_cross_site(headers, public) {
-        // A browser adds stored passwords to all requests. Reads are safe, because the page cannot see the response.
+        // A browser adds stored passwords to all requests. Reads are safe, because the page cannot
+        // see the response.
         return Err(cross_origin(
             "the Admin API rejects writes from web pages of other sites: the Origin of the request differs from its \
              Host, or its Sec-Fetch-Site names another site. Behind a proxy, set admin.public_url",
@@ -97,7 +103,8 @@ pub(super) fn check_dashboard_source(
     Ok(())
 }
 
-/// Authenticates a request unless its endpoint is public, checks the caller's role, and writes the audit log.
+/// Authenticates a request unless its endpoint is public, checks the caller's role, and writes the
+/// audit log.
 pub(super) async fn with_authentication<F: Future<Output = Response>>(
     shared: &Shared,
     peer: SocketAddr,
@@ -177,18 +184,22 @@ fn cross_origin(detail: &str) -> ApiError {
     ApiError::new(StatusCode::FORBIDDEN, "cross_origin", detail)
 }
 
-/// Whether this is a cross-site browser request. Browsers set `Sec-Fetch-Site`, except over plain HTTP to remote hosts, and always set `Origin` on writes. Non-browser clients send neither header.
+/// Whether this is a cross-site browser request. Browsers set `Sec-Fetch-Site`, except over plain
+/// HTTP to remote hosts, and always set `Origin` on writes. Non-browser clients send neither
+/// header.
 fn is_cross_site(headers: &HeaderMap, public_url: Option<&str>) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         // `none` means that the user entered the URL or used a bookmark.
         return site != "same-origin" && site != "none";
     }
-    // A proxy in front may have replaced `Host`. Pages cannot set `X-Forwarded-Host` without a CORS preflight.
+    // A proxy in front may have replaced `Host`. Pages cannot set `X-Forwarded-Host` without a CORS
+    // preflight.
     let host_headers = [header::HOST, HeaderName::from_static("x-forwarded-host")];
     !has_origin_among(headers, &host_headers, public_url)
 }
 
-/// Whether `Origin` is absent, matches the host in one of the named headers, or matches the public URL.
+/// Whether `Origin` is absent, matches the host in one of the named headers, or matches the public
+/// URL.
 fn has_origin_among(headers: &HeaderMap, names: &[HeaderName], public_url: Option<&str>) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else {
         return true;
@@ -218,7 +229,8 @@ fn origin_of(url: &str) -> Option<(&str, &str)> {
     Some((scheme, host.strip_suffix(default).unwrap_or(host)))
 }
 
-/// Requires a `Host` that DNS rebinding cannot produce: an IP address, `localhost`, or the host of the public URL.
+/// Requires a `Host` that DNS rebinding cannot produce: an IP address, `localhost`, or the host of
+/// the public URL.
 fn require_known_host(headers: &HeaderMap, public_url: Option<&str>) -> Result<(), ApiError> {
     let Some(host) = headers.get(header::HOST).and_then(|h| h.to_str().ok()) else {
         return Ok(());

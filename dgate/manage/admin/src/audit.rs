@@ -1,4 +1,5 @@
-//! The audit log. Every write, failed authentication and forbidden read emits an event with the target `dgate::audit`. Events for failed authentication and forbidden reads are rate limited.
+//! The audit log. Every write, failed authentication and forbidden read emits an event with the
+//! target `dgate::audit`. Events for failed authentication and forbidden reads are rate limited.
 
 use dgate_core::query;
 use http::{Method, StatusCode, Uri};
@@ -11,10 +12,12 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// Longer comments are truncated in the log.
 const MAX_COMMENT_CHARS: usize = 200;
 
-/// The audit record for a write. It is logged on drop, so the write is recorded even if the client disconnects.
+/// The audit record for a write. It is logged on drop, so the write is recorded even if the client
+/// disconnects.
 pub(super) struct WriteRecord {
     pub(super) author: String,
-    /// The `message` query parameter. It is logged because document writes and cache purges create no revision to store it in.
+    /// The `message` query parameter. It is logged because document writes and cache purges create
+    /// no revision to store it in.
     pub(super) comment: Option<String>,
     pub(super) method: Method,
     pub(super) path: String,
@@ -26,7 +29,8 @@ pub(super) struct WriteRecord {
     pub(super) is_heartbeat: bool,
 }
 
-/// A response extension that suppresses the audit record for a controller's unchanged report, which arrives every few seconds.
+/// A response extension that suppresses the audit record for a controller's unchanged report, which
+/// arrives every few seconds.
 #[derive(Clone, Copy)]
 pub(super) struct Heartbeat;
 
@@ -104,7 +108,8 @@ impl RejectionLog {
         }
     }
 
-    /// Returns the number of rejections suppressed since the last logged one, or `None` if the rate limit is reached.
+    /// Returns the number of rejections suppressed since the last logged one, or `None` if the rate
+    /// limit is reached.
     fn take_log_slot(&self) -> Option<u64> {
         let mut window = self.0.lock();
         if window.began.is_none_or(|began| began.elapsed() >= WINDOW) {

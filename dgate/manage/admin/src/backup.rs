@@ -1,6 +1,8 @@
 //! Creates encrypted point-in-time backups, including sensitive fields and the gateway's identity.
 //!
-//! A buffered backup contains a single bundle. A streamed backup contains JSON Lines: first the bundle without documents, then one line per document. See [`Identity`](dgate_model::resource::Identity) for how the metadata is stored.
+//! A buffered backup contains a single bundle. A streamed backup contains JSON Lines: first the
+//! bundle without documents, then one line per document. See
+//! [`Identity`](dgate_model::resource::Identity) for how the metadata is stored.
 
 use crate::bundle_json::document_json;
 use dgate_gateway::Gateway;
@@ -16,7 +18,8 @@ use zeroize::Zeroizing;
 
 const LOG_TARGET: &str = "dgate::admin::backup";
 
-/// Allows one backup at a time, because key derivation needs 64 MiB and a buffered backup holds the entire state in memory.
+/// Allows one backup at a time, because key derivation needs 64 MiB and a buffered backup holds the
+/// entire state in memory.
 pub(crate) static BACKUP_PERMIT: Semaphore = Semaphore::const_new(1);
 
 const OUTDATED_WARNING: &str = "this node cannot confirm its state with a majority of its cluster, so the backup may lack the latest changes";
@@ -33,7 +36,8 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    /// Starts a backup, blocking the thread. With `may_stream`, a large backup is streamed to bound memory use.
+    /// Starts a backup, blocking the thread. With `may_stream`, a large backup is streamed to bound
+    /// memory use.
     pub(crate) fn begin(
         gateway: &Gateway,
         passphrase: &str,
@@ -77,7 +81,8 @@ impl Backup {
     }
 }
 
-/// Waits until this node has applied all changes that the cluster acknowledged. Returns a warning on failure, because an outdated backup is better than none during an outage.
+/// Waits until this node has applied all changes that the cluster acknowledged. Returns a warning
+/// on failure, because an outdated backup is better than none during an outage.
 fn catch_up(ledger: &Ledger) -> Result<Option<&'static str>, BackupError> {
     let Some(log) = ledger.log() else {
         return Ok(None);
@@ -133,7 +138,8 @@ fn encrypt_streamed(
     head.extend(writer.seal(bundle.as_bytes()));
     let mut running = Some((snapshot, writer, permit));
     let chunks = from_fn(move || {
-        // `running` stays `None` after an error, so an incomplete backup never gets its final chunk.
+        // `running` stays `None` after an error, so an incomplete backup never gets its final
+        // chunk.
         let (mut snapshot, mut writer, permit) = running.take()?;
         let page = match prefetched
             .pop_front()

@@ -1,11 +1,13 @@
-//! Runs control plane operations on blocking threads, because they do disk I/O and compile the configuration.
+//! Runs control plane operations on blocking threads, because they do disk I/O and compile the
+//! configuration.
 
 use super::Shared;
 use super::auth::{Caller, caller};
 use super::problem::ApiError;
 use dgate_control::{Applied, ChangeSet, Control, Op, Options, Rejection};
 
-/// If `is_consistent` is set, waits until this node has applied every change that the cluster has acknowledged.
+/// If `is_consistent` is set, waits until this node has applied every change that the cluster has
+/// acknowledged.
 pub(super) async fn catch_up_if_consistent(
     shared: &Shared,
     is_consistent: bool,
@@ -89,7 +91,8 @@ pub(super) fn redacted(
     result
 }
 
-/// Runs work that uses the disk or the compiler on a blocking thread, so that other requests do not wait for it.
+/// Runs work that uses the disk or the compiler on a blocking thread, so that other requests do not
+/// wait for it.
 pub(super) async fn run_blocking<T: Send + 'static, E: Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, ApiError>

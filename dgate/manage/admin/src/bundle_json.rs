@@ -19,7 +19,8 @@ pub(crate) fn resources_json<'a>(
     bundle
 }
 
-/// Serializes a document as a single-line bundle item. The data is copied verbatim, because parsing it would use many times more memory.
+/// Serializes a document as a single-line bundle item. The data is copied verbatim, because parsing
+/// it would use many times more memory.
 pub(crate) fn document_json(stored: &StoredDocument) -> String {
     let (collection, id) = stored.key.place();
     let mut document = Document::new(&*stored.key.namespace, collection, id, Value::Null);

@@ -1,4 +1,5 @@
-//! Gives a default namespace to the resources of an uploaded bundle, before the bundle is validated.
+//! Gives a default namespace to the resources of an uploaded bundle, before the bundle is
+//! validated.
 
 use dgate_model::config::{Node, Value};
 use dgate_model::resource::Kind;

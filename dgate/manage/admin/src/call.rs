@@ -1,4 +1,6 @@
-//! Request parsing and response helpers for Admin API handlers. Each handler receives a [`Call`], which contains the parsed request and provides access to the gateway. Handler errors become problem documents (RFC 9457).
+//! Request parsing and response helpers for Admin API handlers. Each handler receives a [`Call`],
+//! which contains the parsed request and provides access to the gateway. Handler errors become
+//! problem documents (RFC 9457).
 
 use super::endpoint::{Access, EndpointRules};
 use super::problem::ApiError;
@@ -73,7 +75,8 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
     }
 }
 
-/// Validates the request head and returns the path parameters. This function is not generic, so it is compiled only once.
+/// Validates the request head and returns the path parameters. This function is not generic, so it
+/// is compiled only once.
 async fn read_head(
     head: &mut Parts,
     rules: EndpointRules,
@@ -105,7 +108,8 @@ async fn read_body(head: &mut Parts, body: Body, rules: EndpointRules) -> ApiRes
         .map_err(body_read_error)
 }
 
-/// Rejects precondition headers on endpoints without an `ETag`, instead of silently ignoring them. `If-Match: *` is always satisfied.
+/// Rejects precondition headers on endpoints without an `ETag`, instead of silently ignoring them.
+/// `If-Match: *` is always satisfied.
 fn reject_preconditions(headers: &HeaderMap) -> ApiResult<()> {
     let has_tags = headers.get_all(header::IF_MATCH).iter().any(|v| v != "*");
     if !has_tags && !headers.contains_key(header::IF_NONE_MATCH) {
@@ -117,7 +121,8 @@ fn reject_preconditions(headers: &HeaderMap) -> ApiResult<()> {
     ))
 }
 
-/// Returns the supported parameters if `Q` ignores unknown names, or `None` if `Q` rejects them itself.
+/// Returns the supported parameters if `Q` ignores unknown names, or `None` if `Q` rejects them
+/// itself.
 fn lenient_parameters<Q: 'static>() -> Option<&'static [&'static str]> {
     match TypeId::of::<Q>() {
         id if id == TypeId::of::<NoQuery>() => Some(&[]),
@@ -139,7 +144,8 @@ impl<Q, B> Call<Q, B> {
         found.map_or("", |(_, value)| value.as_str())
     }
 
-    /// Returns the revision comment from the `message` parameter, falling back to the `X-DGate-Message` header.
+    /// Returns the revision comment from the `message` parameter, falling back to the
+    /// `X-DGate-Message` header.
     pub(super) fn message(&self, parameter: Option<&str>) -> ApiResult<String> {
         let header = self.head.headers.get("x-dgate-message");
         let header = percent_decode(header.map_or(&[][..], |value| value.as_bytes()));
@@ -178,7 +184,8 @@ impl<Q, B: DeserializeOwned + JsonSchema + 'static> Call<Q, B> {
     }
 }
 
-/// Serializes a JSON response. Converting to a `Value` first sorts the fields alphabetically, as in all other responses.
+/// Serializes a JSON response. Converting to a `Value` first sorts the fields alphabetically, as in
+/// all other responses.
 pub(super) fn json_response<T: Serialize>(message: &T) -> Response {
     axum::Json(serde_json::to_value(message).unwrap_or_default()).into_response()
 }

@@ -1,4 +1,5 @@
-//! Lists the gateway's automatic and manually configured certificates for the Admin API and the expiry metrics.
+//! Lists the gateway's automatic and manually configured certificates for the Admin API and the
+//! expiry metrics.
 
 use super::status::Status;
 use dgate_api::messages::{CertificateSource, CertificateStatus};
@@ -30,7 +31,8 @@ fn status(
     }
 }
 
-/// Lists every name with a certificate or a pending order, alphabetically. The cost grows with the number of names.
+/// Lists every name with a certificate or a pending order, alphabetically. The cost grows with the
+/// number of names.
 pub(super) fn certificate_statuses(gateway: &Gateway) -> Vec<CertificateStatus> {
     let mut all = Vec::new();
     for (domain, served) in gateway.control().snapshot().load().own_certificates() {
@@ -69,7 +71,8 @@ pub(super) fn automatic(gateway: &Gateway) -> impl Iterator<Item = dgate_acme::S
     gateway.acme().into_iter().flat_map(|acme| acme.statuses())
 }
 
-/// The automatic certificates to alert on. On-demand names that were never issued are excluded, because a customer's DNS often does not point to the gateway yet.
+/// The automatic certificates to alert on. On-demand names that were never issued are excluded,
+/// because a customer's DNS often does not point to the gateway yet.
 #[cfg(feature = "run")]
 pub(super) fn monitored(gateway: &Gateway) -> impl Iterator<Item = dgate_acme::Status> {
     automatic(gateway).filter(|status| !status.on_demand || status.facts.is_some())
@@ -201,7 +204,8 @@ pub(super) fn publish(gateway: &Gateway, status: &Status) {
     for certificate in monitored(gateway) {
         let timestamp = match &certificate.facts {
             Some(facts) => facts.not_after.unix_timestamp(),
-            // Report 0, so that expiry alerts also fire for a name that was never issued a certificate.
+            // Report 0, so that expiry alerts also fire for a name that was never issued a
+            // certificate.
             None if certificate.error.is_some() => 0,
             None => continue,
         };

@@ -1,5 +1,6 @@
-//! Describes an Admin API endpoint: its handler, the role that it needs, and its responses. The macro [`operations`]
-//! turns each entry of the [table](crate::endpoints) into an [`Operation`] for the router and the OpenAPI document.
+//! Describes an Admin API endpoint: its handler, the role that it needs, and its responses. The
+//! macro [`operations`] turns each entry of the [table](crate::endpoints) into an [`Operation`] for
+//! the router and the OpenAPI document.
 
 use super::Shared;
 use super::problem::ApiError;
@@ -21,14 +22,16 @@ pub(super) enum Access {
     Write,
 }
 
-/// The roles that may use an endpoint. In addition, writes require at least the `editor` role, and a `namespace` query parameter requires a grant for that namespace.
+/// The roles that may use an endpoint. In addition, writes require at least the `editor` role, and
+/// a `namespace` query parameter requires a grant for that namespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RoleRule {
     /// Any caller, because the endpoint exposes no namespaced data.
     Anyone,
     /// Callers with a grant for the namespace in the path.
     InPath,
-    /// Any caller. The handler restricts reads and writes to the [`Caller`](super::auth::Caller)'s grants.
+    /// Any caller. The handler restricts reads and writes to the [`Caller`](super::auth::Caller)'s
+    /// grants.
     Filtered,
     /// Callers with a grant for all namespaces.
     AllNamespaces,
@@ -43,7 +46,8 @@ pub(super) struct EndpointRules {
     pub(super) rule: RoleRule,
     /// Whether `dry_run=true` turns the write into a read. Other writes reject the flag.
     pub(super) has_dry_run: bool,
-    /// Whether the handler of a write applies `If-Match` and `If-None-Match`. Other writes reject these headers.
+    /// Whether the handler of a write applies `If-Match` and `If-None-Match`. Other writes reject
+    /// these headers.
     pub(super) supports_preconditions: bool,
     /// Whether a node that has no state yet rejects the request.
     pub(super) needs_state: bool,
@@ -196,7 +200,8 @@ impl Operation {
     }
 }
 
-/// Generates the `operations()` function from a table of endpoints. The compiler checks each entry's query, body and response types against its handler.
+/// Generates the `operations()` function from a table of endpoints. The compiler checks each
+/// entry's query, body and response types against its handler.
 macro_rules! operations {
     ($(
         $name:ident $(if $feature:literal)? = $access:ident($rule:ident),

@@ -1,6 +1,8 @@
 //! ETags and conditional requests (RFC 9110 sections 8.8.3 and 13).
 //!
-//! An ETag is a resource's revision or a document's version, such as `"7"`. Without storage, numbering restarts with the process, so the ETag also includes a run ID: `"7-1f0c99ab"`. `If-Match` still accepts the bare number, because clients build it from the `revision` field.
+//! An ETag is a resource's revision or a document's version, such as `"7"`. Without storage,
+//! numbering restarts with the process, so the ETag also includes a run ID: `"7-1f0c99ab"`.
+//! `If-Match` still accepts the bare number, because clients build it from the `revision` field.
 
 use super::problem::ApiError;
 use dgate_control::Control;
@@ -16,7 +18,8 @@ pub(super) struct EntityTags {
 pub(super) enum IfMatch {
     /// `*`: the resource must exist.
     Any,
-    /// One of these revisions or versions. Other tags cannot match, and neither can weak ones (section 13.1.1).
+    /// One of these revisions or versions. Other tags cannot match, and neither can weak ones
+    /// (section 13.1.1).
     OneOf(Vec<u64>),
 }
 
@@ -59,7 +62,8 @@ impl EntityTags {
         }))
     }
 
-    /// Whether `If-None-Match` matches this revision or version. Uses weak comparison (section 13.1.2), because compressing proxies weaken ETags. An invalid header is ignored.
+    /// Whether `If-None-Match` matches this revision or version. Uses weak comparison (section
+    /// 13.1.2), because compressing proxies weaken ETags. An invalid header is ignored.
     pub(super) fn matches_if_none_match(&self, number: u64, headers: &HeaderMap) -> bool {
         let text = joined_lines(headers, header::IF_NONE_MATCH).unwrap_or_default();
         let current = format!("{number}{}", self.suffix);

@@ -1,5 +1,5 @@
-//! The Admin API. All changes go through [`Control`](dgate_control::Control), and this crate stores no
-//! state.
+//! The Admin API. All changes go through [`Control`](dgate_control::Control), and this crate stores
+//! no state.
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It may depend on
 //! all other inner crates except `dgate-cli`. The native plugins are passed in as an argument.
@@ -12,8 +12,8 @@
 //!   authentication, audit log) and `guard` (`watch_only`, flags, body limit), which rejects
 //!   `dry_run` unless the entry uses `with_dry_run()`. The handler receives the request as a
 //!   `Call`.
-//! - `openapi` writes the OpenAPI document. `openapi/portable.rs` rewrites its schemas to the forms that generators
-//!   understand.
+//! - `openapi` writes the OpenAPI document. `openapi/portable.rs` rewrites its schemas to the forms
+//!   that generators understand.
 //!
 //! The other parts:
 //!
@@ -168,7 +168,8 @@ impl Admin {
         self
     }
 
-    /// Checks the configuration and its files for errors that a schema cannot express. Opens no listener.
+    /// Checks the configuration and its files for errors that a schema cannot express. Opens no
+    /// listener.
     pub fn check(&self) -> Result<(), StartError> {
         let source = self.source.as_deref();
         Policy::new(self.config.clone(), None, source)?;

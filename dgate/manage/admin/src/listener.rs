@@ -1,4 +1,6 @@
-//! Accepts and serves Admin API connections, optionally over TLS (`admin.tls`). The connection count and idle time are limited, because anyone can connect, and each connection uses a file descriptor that the proxy may need.
+//! Accepts and serves Admin API connections, optionally over TLS (`admin.tls`). The connection
+//! count and idle time are limited, because anyone can connect, and each connection uses a file
+//! descriptor that the proxy may need.
 
 use super::unread_body;
 use axum::Router;
@@ -16,7 +18,8 @@ use tower_service::Service;
 
 const LOG_TARGET: &str = "dgate::admin::listener";
 
-/// Timeout for reading a request head, which is also the keep-alive timeout. It exceeds typical scrape intervals, so that monitoring systems can reuse connections.
+/// Timeout for reading a request head, which is also the keep-alive timeout. It exceeds typical
+/// scrape intervals, so that monitoring systems can reuse connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,7 +27,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BUFFER_BYTES: usize = 408 * 1024;
 /// Maximum number of connections. Additional connections wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1024;
-/// Limits each IP address to a fraction of the connections, so that one client cannot starve the others.
+/// Limits each IP address to a fraction of the connections, so that one client cannot starve the
+/// others.
 const PER_IP_DIVISOR: usize = 4;
 
 /// How long a client may leave a response unread.
@@ -48,7 +52,8 @@ impl Certificate {
         #[cfg(feature = "tls")]
         let tls = tls.map(|TlsIdentity { config, not_after }| {
             let mut config = (*config).clone();
-            // The TLS settings come from the proxy, but this listener supports only HTTP/1. rustls rejects clients that offer only other protocols.
+            // The TLS settings come from the proxy, but this listener supports only HTTP/1. rustls
+            // rejects clients that offer only other protocols.
             config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
             TlsIdentity {
                 config: TlsConfig::new(config),
@@ -68,7 +73,8 @@ impl Certificate {
     }
 }
 
-/// Serves connections until the future is dropped. Open connections then finish their responses and close. `max` can lower the connection limit.
+/// Serves connections until the future is dropped. Open connections then finish their responses and
+/// close. `max` can lower the connection limit.
 pub(super) async fn serve(
     listener: Listener,
     tls: Arc<Certificate>,
@@ -98,7 +104,8 @@ async fn serve_connection(accepted: Accepted, tls: Option<TlsConfig>, app: Route
             response
         }
     });
-    // Keep hyper's default limit of 100 headers, because any other value costs an allocation per request.
+    // Keep hyper's default limit of 100 headers, because any other value costs an allocation per
+    // request.
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)

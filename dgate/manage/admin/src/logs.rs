@@ -1,4 +1,5 @@
-//! `GET /api/v1/logs`: the newest log lines of the process, or a stream of new ones (server-sent events).
+//! `GET /api/v1/logs`: the newest log lines of the process, or a stream of new ones (server-sent
+//! events).
 
 use super::auth::caller;
 use super::call::{ApiResult, Call, raw_json};

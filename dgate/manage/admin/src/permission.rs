@@ -1,4 +1,5 @@
-//! Enforces an endpoint's [`RoleRule`]. The check runs before the body is read and before any lookup, so a rejection does not reveal whether a resource exists.
+//! Enforces an endpoint's [`RoleRule`]. The check runs before the body is read and before any
+//! lookup, so a rejection does not reveal whether a resource exists.
 
 use super::auth::Caller;
 use super::call::ApiResult;
@@ -12,7 +13,8 @@ use http::request::Parts;
 type PathParameters = Vec<(String, String)>;
 
 pub(super) async fn check(caller: &Caller, rule: RoleRule, head: &mut Parts) -> ApiResult<()> {
-    // Skip this check on admin-only endpoints, because its error would suggest that the `editor` role is sufficient.
+    // Skip this check on admin-only endpoints, because its error would suggest that the `editor`
+    // role is sufficient.
     if rule != RoleRule::Admins || caller.role().is_none() {
         caller.require_grant()?;
     }
@@ -39,7 +41,8 @@ pub(super) async fn check(caller: &Caller, rule: RoleRule, head: &mut Parts) -> 
     Ok(())
 }
 
-/// Requires a grant for the namespace in the path. It is always the first parameter after the kind, even for a namespace resource.
+/// Requires a grant for the namespace in the path. It is always the first parameter after the kind,
+/// even for a namespace resource.
 fn require_path_namespace(caller: &Caller, uri_path: &str, path: &PathParameters) -> ApiResult<()> {
     let names = path.iter().filter(|(name, _)| name != "kind");
     let names: Vec<_> = names.map(|(_, value)| value.as_str()).collect();

@@ -1,4 +1,5 @@
-//! Tracks clients that poll `/readyz`, such as load balancers. They keep sending traffic until they receive a 503, so graceful shutdown waits for their next poll.
+//! Tracks clients that poll `/readyz`, such as load balancers. They keep sending traffic until they
+//! receive a 503, so graceful shutdown waits for their next poll.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;

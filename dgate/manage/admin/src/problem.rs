@@ -1,4 +1,5 @@
-//! Error responses of the Admin API: problem documents (RFC 9457), with a JSON pointer for each error.
+//! Error responses of the Admin API: problem documents (RFC 9457), with a JSON pointer for each
+//! error.
 
 use axum::response::{IntoResponse, Response};
 use dgate_api::messages::{InputError, Problem, Referrer};
@@ -99,7 +100,8 @@ impl ApiError {
         self
     }
 
-    /// Removes the field errors from an ownership conflict, because they would make the CLI exit with its code for invalid files.
+    /// Removes the field errors from an ownership conflict, because they would make the CLI exit
+    /// with its code for invalid files.
     pub(super) fn without_ownership_errors(mut self) -> Self {
         if self.code == "owned" {
             self.errors.clear();

@@ -1,6 +1,9 @@
-//! Reads the query parameters of all endpoints, so that a parameter has the same meaning everywhere.
+//! Reads the query parameters of all endpoints, so that a parameter has the same meaning
+//! everywhere.
 //!
-//! Boolean flags accept `true` or `false` (case-insensitive), `1` or `0`. Any other value is an error, because ignoring a flag could return stale data or commit a change that was meant as a dry run.
+//! Boolean flags accept `true` or `false` (case-insensitive), `1` or `0`. Any other value is an
+//! error, because ignoring a flag could return stale data or commit a change that was meant as a
+//! dry run.
 
 use super::problem::ApiError;
 use dgate_api::parse_flag;
@@ -11,7 +14,9 @@ use serde::de::DeserializeOwned;
 const CONSISTENT: &str = "consistent";
 const DRY_RUN: &str = "dry_run";
 
-/// Parameters that only some endpoints support. A client that sends one elsewhere expects it to have an effect. The list is not derived from the endpoint table, because extending it would reject requests that work today.
+/// Parameters that only some endpoints support. A client that sends one elsewhere expects it to
+/// have an effect. The list is not derived from the endpoint table, because extending it would
+/// reject requests that work today.
 const ENDPOINT_PARAMETERS: [&str; 16] = [
     "bypass_document_validation",
     "cascade",
@@ -71,7 +76,8 @@ fn find_flag(uri: &Uri, flag: &str) -> Result<bool, ApiError> {
     Ok(found.unwrap_or_default())
 }
 
-/// Whether `name` resembles `flag`: a typo, a CLI option (`--dry-run`), or an HTML-escaped separator (`&amp;dry_run`).
+/// Whether `name` resembles `flag`: a typo, a CLI option (`--dry-run`), or an HTML-escaped
+/// separator (`&amp;dry_run`).
 fn is_misspelt(name: &str, flag: &str) -> bool {
     let name = name.trim_start_matches("amp;").trim_start_matches('-');
     name.len() < 2 * flag.len() && strsim::osa_distance(&name.to_lowercase(), flag) <= 2
@@ -95,7 +101,8 @@ pub(super) fn read<T: DeserializeOwned>(uri: &Uri) -> Result<T, ApiError> {
     }
 }
 
-/// Rejects known parameters that are not in `supported`. Used for write endpoints that otherwise ignore unknown names.
+/// Rejects known parameters that are not in `supported`. Used for write endpoints that otherwise
+/// ignore unknown names.
 pub(super) fn reject_parameters_of_other_endpoints(
     uri: &Uri,
     supported: &[&str],

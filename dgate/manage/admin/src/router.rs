@@ -1,4 +1,6 @@
-//! Builds the router from the [endpoint table](super::endpoints). Every request passes the source check, authentication, the role check and [`guard`], in that order, even if its path or method is unknown. The dashboard's static files contain no data, so they need no authentication.
+//! Builds the router from the [endpoint table](super::endpoints). Every request passes the source
+//! check, authentication, the role check and [`guard`], in that order, even if its path or method
+//! is unknown. The dashboard's static files contain no data, so they need no authentication.
 
 use super::auth::caller;
 use super::blocking::catch_up_if_consistent;
@@ -22,7 +24,8 @@ use http::{HeaderValue, StatusCode, header};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum body size for a restore. A backup's resources were created by many requests, so together they can exceed `admin.max_body`.
+/// Maximum body size for a restore. A backup's resources were created by many requests, so together
+/// they can exceed `admin.max_body`.
 const MAX_RESTORE_SIZE: Size = Size::mib(16 * 1024);
 
 /// The path patterns that `{key}` expands to.
@@ -38,7 +41,8 @@ pub(super) fn router(shared: Shared) -> Router {
               ConnectInfo(peer): ConnectInfo<SocketAddr>,
               req: Request| serve(shared, peer, rules, handler, req)
     };
-    // For unknown endpoints and plugin endpoints, the HTTP method determines whether a request is a write.
+    // For unknown endpoints and plugin endpoints, the HTTP method determines whether a request is a
+    // write.
     let with_access_by_method = |rules: EndpointRules, handler: Handler| {
         move |State(shared): State<Shared>,
               ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -114,7 +118,8 @@ pub(super) fn router(shared: Shared) -> Router {
 
 fn method_not_allowed(path: &str) -> ApiError {
     let mut detail = "the endpoint does not support this method".to_owned();
-    // DGate 1 clients write to the list URL with the name in the body, so point them to the new URL.
+    // DGate 1 clients write to the list URL with the name in the body, so point them to the new
+    // URL.
     if let Some(api_path) = path.strip_prefix(API)
         && let Some(segment) = api_path.strip_prefix('/')
         && let Some(kind) = Kind::parse(segment)
@@ -286,7 +291,8 @@ async fn write_on_current_state(
     }
 }
 
-/// Rejects requests before their bodies are read, so that clients with `Expect: 100-continue` do not send them.
+/// Rejects requests before their bodies are read, so that clients with `Expect: 100-continue` do
+/// not send them.
 fn early_rejection(
     config: &AdminConfig,
     rules: EndpointRules,
@@ -317,7 +323,8 @@ fn early_rejection(
     ))
 }
 
-/// Returns an error if this node has not received the cluster's state yet, because reads and backups would wrongly be empty.
+/// Returns an error if this node has not received the cluster's state yet, because reads and
+/// backups would wrongly be empty.
 #[cfg(feature = "cluster")]
 fn missing_state_error(shared: &Shared) -> Option<ApiError> {
     let cluster = shared.status.cluster().filter(|c| !c.has_state())?;

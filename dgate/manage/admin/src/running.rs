@@ -1,4 +1,5 @@
-//! A running Admin API, through which the gateway reports its state and applies a new configuration.
+//! A running Admin API, through which the gateway reports its state and applies a new
+//! configuration.
 
 use super::Status;
 use super::access::Policy;
@@ -76,7 +77,8 @@ impl Running {
     /// Compiles a new configuration from the file `source` for [`Self::set_policy`].
     ///
     /// # Errors
-    /// The configuration is invalid, or has no authentication although the listener is not on a loopback address.
+    /// The configuration is invalid, or has no authentication although the listener is not on a
+    /// loopback address.
     pub fn policy(&self, config: AdminConfig, source: Option<&Path>) -> Result<Policy, StartError> {
         let policy = Policy::new(config, Some(&self.policy.load()), source)?;
         if policy.auth.is_none() && !self.address.ip().to_canonical().is_loopback() {
@@ -99,7 +101,8 @@ impl Running {
         self.policy.store(Arc::new(policy));
     }
 
-    /// Rereads the `admin.tls` files. Calling the returned closure activates the certificate for new connections.
+    /// Rereads the `admin.tls` files. Calling the returned closure activates the certificate for
+    /// new connections.
     #[cfg(feature = "run")]
     pub fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {
         let tls = &self.tls;

@@ -1,6 +1,8 @@
 //! Rewrites the namespace `app` to `default` in Admin API requests.
 //!
-//! `dgate serve --domain` creates a "site" (a domain, route and service) in `default`, and `app` is a compatibility [alias](dgate_model::site) for it. [`Call`](super::call::Call) resolves the alias in the path, query and body, so handlers see only `default`.
+//! `dgate serve --domain` creates a "site" (a domain, route and service) in `default`, and `app` is
+//! a compatibility [alias](dgate_model::site) for it. [`Call`](super::call::Call) resolves the
+//! alias in the path, query and body, so handlers see only `default`.
 
 use super::auth::caller;
 use super::bundle_tree::in_namespace;
@@ -22,7 +24,8 @@ use std::sync::Arc;
 /// Query parameters with values of the form `NAMESPACE/NAME`.
 const KEY_PARAMETERS: [&str; 5] = ["cursor", "key", "module", "route", "service"];
 
-/// Flags that make a bundle define its namespaces' entire contents. They disable the alias, because `app` covers only part of `default`.
+/// Flags that make a bundle define its namespaces' entire contents. They disable the alias, because
+/// `app` covers only part of `default`.
 const WHOLE_NAMESPACE_FLAGS: [&str; 3] = ["bypass_document_validation", "prune", "restore"];
 
 /// Resolves the alias for one request.
@@ -48,7 +51,8 @@ struct ResourceWrite {
     kind: Kind,
     name: String,
     is_put: bool,
-    /// Whether the request has `If-Match`, which shows that the client has read the resource it overwrites.
+    /// Whether the request has `If-Match`, which shows that the client has read the resource it
+    /// overwrites.
     is_conditional: bool,
 }
 
@@ -66,7 +70,8 @@ impl SiteAlias {
         })
     }
 
-    /// Rewrites the path parameters and records the kind of body. `body` parses the request body on demand.
+    /// Rewrites the path parameters and records the kind of body. `body` parses the request body on
+    /// demand.
     pub(super) fn resolve_path(
         &mut self,
         endpoint: &str,
@@ -101,7 +106,8 @@ impl SiteAlias {
         let is_conditional = head.headers.contains_key(header::IF_MATCH);
         let may_create = is_put && !is_conditional;
         let means_default = match kind {
-            // A new namespace without plugins is really created as `app`. Deletion never targets `default`, which contains more than the site.
+            // A new namespace without plugins is really created as `app`. Deletion never targets
+            // `default`, which contains more than the site.
             Some(Kind::Namespace) if may_create => {
                 body().is_some_and(|body| site::has_plugins(&body))
             }
@@ -268,7 +274,8 @@ fn resolve_deletions(bundle: &mut Node) {
     bundle.set(&[Deletion::FIELD], list);
 }
 
-/// Builds the change that deletes a resource. A cascading deletion of the alias deletes the site's resources.
+/// Builds the change that deletes a resource. A cascading deletion of the alias deletes the site's
+/// resources.
 pub(super) fn deletion(alias: Option<&SiteAlias>, key: Key, cascade: bool) -> ChangeSet {
     match alias {
         Some(alias) if cascade && !alias.is_undecided && key == Key::namespace(NAME) => {

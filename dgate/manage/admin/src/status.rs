@@ -1,5 +1,5 @@
-//! The state of the process that health checks and `GET /api/v1/status` report, such as its readiness. The Admin API
-//! and the status listener share it.
+//! The state of the process that health checks and `GET /api/v1/status` report, such as its
+//! readiness. The Admin API and the status listener share it.
 
 use super::listener::Certificate;
 use super::pollers::ReadinessPollers;
@@ -78,7 +78,8 @@ pub(super) struct OwnerReport {
 }
 
 impl OwnerReport {
-    /// Reports without `lost_after` expire, because a stopped controller cannot withdraw its report.
+    /// Reports without `lost_after` expire, because a stopped controller cannot withdraw its
+    /// report.
     const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
     pub(super) fn is_current(&self) -> bool {

@@ -1,4 +1,6 @@
-//! The `admin.status_listen` listener, which serves health probes and Prometheus metrics without authentication or `Host` checks. It can open before the gateway is built, so that a slow startup does not fail liveness probes.
+//! The `admin.status_listen` listener, which serves health probes and Prometheus metrics without
+//! authentication or `Host` checks. It can open before the gateway is built, so that a slow startup
+//! does not fail liveness probes.
 
 use super::access::Policy;
 use super::call::json_response;
@@ -37,7 +39,8 @@ pub struct StatusListener {
 }
 
 impl StatusListener {
-    /// Starts serving. The gateway is reported as live but not ready until [`Self::report`] is called.
+    /// Starts serving. The gateway is reported as live but not ready until [`Self::report`] is
+    /// called.
     pub fn listen(&mut self, listener: Listener) {
         tracing::info!(target: LOG_TARGET, address = %listener.address(), "status endpoints listen");
         let shared = &self.shared;

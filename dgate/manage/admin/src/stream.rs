@@ -1,6 +1,8 @@
 //! Server-sent event responses for logs, revisions and traces.
 //!
-//! A stream outlives its initial authentication, so it ends when the request's credential no longer grants the same permissions, or when the Admin API closes. A client that reconnects is authenticated again.
+//! A stream outlives its initial authentication, so it ends when the request's credential no longer
+//! grants the same permissions, or when the Admin API closes. A client that reconnects is
+//! authenticated again.
 
 use super::Shared;
 use super::access::Policy;
@@ -19,7 +21,8 @@ use tokio::time::{Instant, timeout_at};
 /// The keep-alive interval. Proxies close connections that are idle for more than about a minute.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// How often the credential is rechecked, because tokens expire without notice. A configuration change also triggers a check.
+/// How often the credential is rechecked, because tokens expire without notice. A configuration
+/// change also triggers a check.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of concurrent revision streams, because each reads every revision.
@@ -54,7 +57,8 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
         .any(|line| line.contains("text/event-stream"))
 }
 
-/// Builds the `lost` event, which reports dropped events. `count` is `None` if their number is unknown.
+/// Builds the `lost` event, which reports dropped events. `count` is `None` if their number is
+/// unknown.
 pub(super) fn lost_event(count: Option<u64>) -> Event {
     let data = serde_json::json!({"lost": count});
     Event::default().event("lost").data(data.to_string())

@@ -1,4 +1,5 @@
-//! Drains request bodies after an early response, such as a 401. Otherwise hyper closes the keep-alive connection without warning, and the client's next request fails.
+//! Drains request bodies after an early response, such as a 401. Otherwise hyper closes the
+//! keep-alive connection without warning, and the client's next request fails.
 
 use bytes::Bytes;
 use http::{Request, header};

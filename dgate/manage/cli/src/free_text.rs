@@ -3,7 +3,8 @@
 use clap::builder::TypedValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Accepts any string except the name of an option, because that usually means the value was forgotten and the option would be swallowed.
+/// Accepts any string except the name of an option, because that usually means the value was
+/// forgotten and the option would be swallowed.
 #[derive(Clone)]
 pub struct FreeText;
 

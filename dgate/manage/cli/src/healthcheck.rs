@@ -1,4 +1,5 @@
-//! `dgate healthcheck`: checks whether a gateway is ready and reports the result as an exit code, for containers and load balancers.
+//! `dgate healthcheck`: checks whether a gateway is ready and reports the result as an exit code,
+//! for containers and load balancers.
 
 use crate::commands::{Connection, Failure};
 use crate::{ConfigFile, print_error};
@@ -78,7 +79,9 @@ impl Healthcheck {
         }
     }
 
-    /// Returns the base URLs at which `dgate serve` would serve `/readyz` with this configuration. The Admin API is the fallback, because a newly configured status listener opens only after a restart.
+    /// Returns the base URLs at which `dgate serve` would serve `/readyz` with this configuration.
+    /// The Admin API is the fallback, because a newly configured status listener opens only after a
+    /// restart.
     fn configured(&self) -> Result<Vec<String>, String> {
         let settings = Preview::new(self.file.config.as_deref(), Environment::of_process());
         let status = settings.admin_address("status_listen");

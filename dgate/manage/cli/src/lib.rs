@@ -11,7 +11,8 @@
 //!   their default value, because an older gateway may not support them. Before a write whose
 //!   `dry_run` an older release would ignore, it queries the gateway's capabilities. With
 //!   `-o json`, it prints the response verbatim, or the failure as JSON.
-//! - `bundler` bundles packages. Only the command line does that, so a gateway never reads `node_modules`.
+//! - `bundler` bundles packages. Only the command line does that, so a gateway never reads
+//!   `node_modules`.
 //! - `wrangler` converts a Cloudflare Workers project to resources, for `dgate dev` and
 //!   `dgate deploy`.
 //! - `translate` contains the tables that map DGate 1 and 2 fields, used by `dgate-cli` and

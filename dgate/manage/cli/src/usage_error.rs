@@ -14,7 +14,8 @@ pub fn exit(error: &clap::Error) -> ! {
     error.exit()
 }
 
-/// Scans the raw arguments for `--output json`, because clap provides no parsed values after an error.
+/// Scans the raw arguments for `--output json`, because clap provides no parsed values after an
+/// error.
 fn requests_json() -> bool {
     let args: Vec<_> = std::env::args_os().take_while(|arg| arg != "--").collect();
     let is_pair = |pair: &[std::ffi::OsString]| matches!(pair, [name, value] if (name == "-o" || name == "--output") && value == "json");

@@ -1,4 +1,5 @@
-//! Builds the `cors` plugin configuration for both Kubernetes and Docker. The fields follow the Gateway API CORS filter.
+//! Builds the `cors` plugin configuration for both Kubernetes and Docker. The fields follow the
+//! Gateway API CORS filter.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,7 +16,8 @@ pub(crate) struct Cors {
 }
 
 impl Cors {
-    /// Returns the plugin configuration. Browsers treat `*` literally when credentials are allowed, so wildcards are converted to equivalent settings.
+    /// Returns the plugin configuration. Browsers treat `*` literally when credentials are allowed,
+    /// so wildcards are converted to equivalent settings.
     pub(crate) fn to_config(&self) -> Value {
         let has_star = |list: &[String]| list.iter().any(|item| item == "*");
         let mut config = json!({

@@ -1,4 +1,5 @@
-//! The controller's health state. The main loop updates it, and the probes, metrics and gateway status reports read it.
+//! The controller's health state. The main loop updates it, and the probes, metrics and gateway
+//! status reports read it.
 
 use crate::apply::{Admin, ApplyStats};
 use crate::process::FailureLog;
@@ -11,7 +12,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// `dgate status` marks the controller as lost after this time without a report.
 const LOST_AFTER_SECONDS: u32 = 20;
 
-/// Failed reports back off, because a team's API key is not allowed to report and each attempt appears in the gateway's audit log.
+/// Failed reports back off, because a team's API key is not allowed to report and each attempt
+/// appears in the gateway's audit log.
 const REPORT_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(REPORT_INTERVAL, Duration::from_secs(60));
 
@@ -52,7 +54,8 @@ struct HealthState {
     sync_report: SyncReport,
 }
 
-/// A shared handle to the health state. The reporting task is woken only when the `dgate status` messages change.
+/// A shared handle to the health state. The reporting task is woken only when the `dgate status`
+/// messages change.
 #[derive(Clone, Default)]
 pub(crate) struct Health(Sender<HealthState>);
 
@@ -89,7 +92,8 @@ impl Health {
         });
     }
 
-    /// Reports problems to the gateway whenever they change, and periodically as a heartbeat. Never returns.
+    /// Reports problems to the gateway whenever they change, and periodically as a heartbeat. Never
+    /// returns.
     pub(crate) async fn run_reporter(&self, admin: &Admin) {
         let mut changes = self.0.subscribe();
         let mut failure = FailureLog::default();

@@ -1,4 +1,5 @@
-//! `dgate-controller` watches a source, translates it to resources, and applies them to a gateway as an owner.
+//! `dgate-controller` watches a source, translates it to resources, and applies them to a gateway
+//! as an owner.
 //!
 //! It is a separate binary so that the internet-facing gateway holds no Kubernetes token. It uses
 //! only the public Admin API.
@@ -40,13 +41,16 @@ struct CommandLine {
 enum Command {
     /// Serve the Ingresses and the Gateway API objects of a Kubernetes cluster
     ///
-    /// For example: dgate-controller kubernetes --port 80=8080 --port 443=8443 --publish-service dgate/dgate
+    /// For example: dgate-controller kubernetes --port 80=8080 --port 443=8443 --publish-service
+    /// dgate/dgate
     ///
-    /// To see what would be served instead of ingress-nginx: dgate-controller kubernetes --ingress-nginx --print
+    /// To see what would be served instead of ingress-nginx: dgate-controller kubernetes
+    /// --ingress-nginx --print
     Kubernetes(kubernetes::Arguments),
     /// Route to Docker or Podman containers based on their labels
     ///
-    /// For example, a container with the label dgate.hosts=blog.example.com gets the requests for that host.
+    /// For example, a container with the label dgate.hosts=blog.example.com gets the requests for
+    /// that host.
     Docker(docker::Arguments),
     /// Store files in a Secret unless it already has entries; used by the Helm chart
     #[command(hide = true)]
@@ -74,7 +78,8 @@ async fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Initializes logging. Like the gateway, a long-running controller logs JSON unless stderr is a terminal.
+/// Initializes logging. Like the gateway, a long-running controller logs JSON unless stderr is a
+/// terminal.
 fn start_log(is_command: bool) {
     let filter = EnvFilter::try_from_default_env();
     let is_terminal = std::io::stderr().is_terminal();

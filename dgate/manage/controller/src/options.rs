@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Serve /metrics, /healthz and /readyz at this address; /readyz returns 200 after the first full sync
+    /// Serve /metrics, /healthz and /readyz at this address; /readyz returns 200 after the first
+    /// full sync
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) health: Option<SocketAddr>,
     /// Apply once, and exit

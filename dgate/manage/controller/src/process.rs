@@ -1,4 +1,5 @@
-//! Process-level support: standard output, shutdown signals, deduplicated error logging and the hostname.
+//! Process-level support: standard output, shutdown signals, deduplicated error logging and the
+//! hostname.
 
 use std::io::{ErrorKind, Write};
 use tokio::signal::unix::{SignalKind, signal};

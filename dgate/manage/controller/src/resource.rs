@@ -1,4 +1,5 @@
-//! The gateway resources that a translation produces. They all use the `default` namespace, because objects from several tenants can share a host.
+//! The gateway resources that a translation produces. They all use the `default` namespace, because
+//! objects from several tenants can share a host.
 
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
@@ -14,7 +15,8 @@ pub(crate) const SECRET_START: &str = "${secret:";
 /// The prefix of the tag that names the object that a resource comes from.
 const SOURCE_TAG: &str = "source:";
 
-/// The prefix of the tags that record which inputs, such as Secrets, a resource was translated with.
+/// The prefix of the tags that record which inputs, such as Secrets, a resource was translated
+/// with.
 const INPUT_TAG: &str = "input:";
 
 /// The kinds that a controller writes.
@@ -27,7 +29,8 @@ pub(crate) const KINDS: [Kind; 6] = [
     Kind::Stream,
 ];
 
-/// The length of a name's readable prefix, leaving room for a dot and the digest within the 64-character limit.
+/// The length of a name's readable prefix, leaving room for a dot and the digest within the
+/// 64-character limit.
 const READABLE_LENGTH: usize = 51;
 const DIGEST_BYTES: usize = 6;
 
@@ -65,7 +68,8 @@ impl ResourceKey {
     }
 }
 
-/// Returns a name consisting of `readable` and a digest of both arguments. The name is stable across processes and releases, so a restart changes nothing.
+/// Returns a name consisting of `readable` and a digest of both arguments. The name is stable
+/// across processes and releases, so a restart changes nothing.
 pub(crate) fn unique_name(readable: [&str; 2], identity: &Value) -> String {
     let digest = Sha256::digest(json!([readable, identity]).to_string());
     let digest = data_encoding::HEXLOWER.encode(&digest[..DIGEST_BYTES]);
@@ -105,7 +109,8 @@ pub(crate) fn is_input_tag(tag: &str) -> bool {
 #[derive(Debug)]
 pub(crate) struct Resource {
     pub(crate) key: ResourceKey,
-    /// The resources that this one references. A route can also depend on overlapping routes, because it would receive their requests if they were missing.
+    /// The resources that this one references. A route can also depend on overlapping routes,
+    /// because it would receive their requests if they were missing.
     pub(crate) dependencies: Vec<ResourceKey>,
     pub(crate) fingerprint: u64,
     pub(crate) source: SourceId,
@@ -116,7 +121,8 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
-    /// Creates a resource. `source` identifies the originating object, such as `Ingress/shop/web`, and appears in `dgate explain`.
+    /// Creates a resource. `source` identifies the originating object, such as `Ingress/shop/web`,
+    /// and appears in `dgate explain`.
     pub(crate) fn new(
         key: ResourceKey,
         source: &str,
@@ -223,7 +229,8 @@ pub(crate) fn plugin(name: &str, config: Value) -> Value {
     json!({"name": name, "config": config})
 }
 
-/// Converts a host to a pattern in which the wildcard matches one label. DGate's own wildcard matches multiple labels.
+/// Converts a host to a pattern in which the wildcard matches one label. DGate's own wildcard
+/// matches multiple labels.
 pub(crate) fn single_label_pattern(host: &str) -> String {
     match host.strip_prefix('*') {
         Some(suffix) => format!("/^[^.]+{}$/", regex::escape(suffix)),
@@ -231,7 +238,9 @@ pub(crate) fn single_label_pattern(host: &str) -> String {
     }
 }
 
-/// Escapes secret references in a plugin setting. The gateway has no escape syntax, but it does not expand secret values recursively. The prefix is therefore replaced with a reference to a secret containing that prefix, which is added to `dependencies`.
+/// Escapes secret references in a plugin setting. The gateway has no escape syntax, but it does not
+/// expand secret values recursively. The prefix is therefore replaced with a reference to a secret
+/// containing that prefix, which is added to `dependencies`.
 pub(crate) fn literal(text: &str, dependencies: &mut Vec<Arc<Resource>>) -> String {
     if !text.contains(SECRET_START) {
         return text.to_owned();
@@ -257,7 +266,8 @@ pub(crate) fn strings_mut(value: &mut Value) -> Vec<&mut String> {
     }
 }
 
-/// Hashes a value for comparisons within this process. The hash key is random, so collisions cannot be crafted.
+/// Hashes a value for comparisons within this process. The hash key is random, so collisions cannot
+/// be crafted.
 pub(crate) fn fingerprint(value: impl Hash) -> u64 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEY.hash_one(value)

@@ -1,4 +1,5 @@
-//! Runs a real gateway for the Kubernetes and Docker tests, because only the gateway can confirm what a pattern matches and what a plugin accepts.
+//! Runs a real gateway for the Kubernetes and Docker tests, because only the gateway can confirm
+//! what a pattern matches and what a plugin accepts.
 
 use crate::apply::Admin;
 use clap::Parser;
@@ -56,7 +57,8 @@ impl Gateway {
         send_raw(self.process.addr(), head).await
     }
 
-    /// Sends a request and summarizes the response as `SERVICE PATH`, `STATUS LOCATION` or `STATUS`.
+    /// Sends a request and summarizes the response as `SERVICE PATH`, `STATUS LOCATION` or
+    /// `STATUS`.
     pub(crate) async fn response_summary(&self, request: &str) -> String {
         let reply = self.send(request).await;
         if let Some(location) = reply.header("location") {
@@ -82,7 +84,8 @@ impl Gateway {
             .collect()
     }
 
-    /// Checks (request, response summary) pairs and describes each mismatch. An expected summary may omit its second word.
+    /// Checks (request, response summary) pairs and describes each mismatch. An expected summary
+    /// may omit its second word.
     pub(crate) async fn mismatches(&self, table: &[(&str, &str)]) -> Vec<String> {
         let mut mismatches = Vec::new();
         for (request, expected) in table {

@@ -1,4 +1,5 @@
-//! The output of an nginx, Kong or OpenAPI import: settings and resources, with warnings about anything that was not translated exactly. It is written as YAML with comments.
+//! The output of an nginx, Kong or OpenAPI import: settings and resources, with warnings about
+//! anything that was not translated exactly. It is written as YAML with comments.
 
 use crate::layout::YamlWriter;
 use crate::literals::{self, VARIABLE_END, VARIABLE_START};
@@ -40,12 +41,14 @@ impl fmt::Display for SourcePos {
     }
 }
 
-/// Describes something that was omitted or behaves differently. The message names the directive or plugin and must not contain secrets.
+/// Describes something that was omitted or behaves differently. The message names the directive or
+/// plugin and must not contain secrets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ImportWarning {
     pub(super) source_pos: SourcePos,
     pub(super) text: String,
-    /// Whether the untranslated feature may restrict access. If so, the route fails closed with 500.
+    /// Whether the untranslated feature may restrict access. If so, the route fails closed
+    /// with 500.
     pub(super) may_restrict_access: bool,
 }
 
@@ -263,7 +266,9 @@ fn fails_closed(kind: Kind, warnings: &[ImportWarning]) -> bool {
     kind == Kind::Route && has_blocking_warning(warnings)
 }
 
-/// Prepends a plugin that returns 500. The rest of the route is kept, so removing the plugin enables it. Global and service plugins run earlier, so importers must put any plugin that can respond on the route itself.
+/// Prepends a plugin that returns 500. The rest of the route is kept, so removing the plugin
+/// enables it. Global and service plugins run earlier, so importers must put any plugin that can
+/// respond on the route itself.
 fn fail_closed(route: &mut Value) {
     let body = "The configuration of this route is incomplete.\n";
     let mut plugins = vec![json!({"name": "mock", "config": {"status": 500, "body": body}})];
@@ -285,7 +290,8 @@ pub(super) fn valid_name(preferred_name: &str) -> String {
     }
 }
 
-/// Escapes `${…}` in a resource's fields. The kind matters because variables are not expanded in module source code.
+/// Escapes `${…}` in a resource's fields. The kind matters because variables are not expanded in
+/// module source code.
 fn escaped(kind: Kind, fields: Value) -> Value {
     let list = kind.list_name();
     let mut bundle = json!({});
@@ -294,7 +300,8 @@ fn escaped(kind: Kind, fields: Value) -> Value {
     bundle[list][0].take()
 }
 
-/// Writes warnings as comments. Informational warnings appear only once, whereas blocking warnings appear on every affected route.
+/// Writes warnings as comments. Informational warnings appear only once, whereas blocking warnings
+/// appear on every affected route.
 fn write_warnings<'a>(
     out: &mut YamlWriter,
     indent: usize,
@@ -322,7 +329,8 @@ fn write_warnings<'a>(
     }
 }
 
-/// Formats the positions other than `named`, as in ` (also site.conf:9)`. Returns an empty string if there are none.
+/// Formats the positions other than `named`, as in ` (also site.conf:9)`. Returns an empty string
+/// if there are none.
 fn format_other_positions(named: &SourcePos, positions: &BTreeSet<&SourcePos>) -> String {
     let mut others = positions.iter().filter(|source_pos| **source_pos != named);
     let listed = Vec::from_iter(

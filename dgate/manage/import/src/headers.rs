@@ -1,4 +1,5 @@
-//! Identifies headers that the gateway manages itself, so importers cannot translate rules for them exactly.
+//! Identifies headers that the gateway manages itself, so importers cannot translate rules for them
+//! exactly.
 
 use dgate_core::authenticate::claims_identity;
 use dgate_core::internal::exchange::is_origin_header;
@@ -14,7 +15,8 @@ pub(super) fn is_connection_header(header: &str) -> bool {
         .any(|name| name.eq_ignore_ascii_case(header))
 }
 
-/// Returns whether the gateway may replace or remove the header before routing, which makes conditions on it inexact.
+/// Returns whether the gateway may replace or remove the header before routing, which makes
+/// conditions on it inexact.
 pub(super) fn is_changed_before_routing(header: &str) -> bool {
     let Ok(name) = HeaderName::try_from(header) else {
         return true;

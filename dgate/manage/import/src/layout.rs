@@ -1,4 +1,5 @@
-//! Writes readable YAML for imported configurations. Values that fit on one line use flow style, and long repeated plugins use anchors and aliases.
+//! Writes readable YAML for imported configurations. Values that fit on one line use flow style,
+//! and long repeated plugins use anchors and aliases.
 
 use crate::literals::VARIABLE_START;
 use dgate_model::config::to_yaml;
@@ -35,7 +36,8 @@ const FIRST_FIELDS: [&str; 14] = [
 #[derive(Default)]
 pub(super) struct YamlWriter {
     pub(super) text: String,
-    /// Repeated plugins, keyed by JSON. The value is the anchor name once the plugin has been written.
+    /// Repeated plugins, keyed by JSON. The value is the anchor name once the plugin has been
+    /// written.
     repeated: BTreeMap<String, Option<String>>,
     anchors_per_plugin: BTreeMap<String, usize>,
     aliased_bytes: usize,
@@ -45,7 +47,8 @@ impl YamlWriter {
     /// Creates a writer. `plugins` must include every plugin that will be written.
     pub(super) fn new<'a>(plugins: impl Iterator<Item = &'a Value>) -> Self {
         let mut counts = BTreeMap::<String, usize>::new();
-        // A `mock` may make its route fail closed, and users must be able to remove it from each route separately.
+        // A `mock` may make its route fail closed, and users must be able to remove it from each
+        // route separately.
         for plugin in plugins.filter(|plugin| plugin["name"] != "mock") {
             *counts.entry(plugin.to_string()).or_default() += 1;
         }

@@ -1,4 +1,5 @@
-//! `dgate import`: translates the configuration of another gateway, prints it, and lists what it leaves out.
+//! `dgate import`: translates the configuration of another gateway, prints it, and lists what it
+//! leaves out.
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it.
 //!
@@ -47,7 +48,8 @@ pub struct Import {
     /// Source format. By default, it is detected from the file's contents
     #[arg(long, value_name = "FORMAT")]
     from: Option<Format>,
-    /// For OpenAPI: upstream URL to use instead of the first server. If the URL has no path, the server's path is kept
+    /// For OpenAPI: upstream URL to use instead of the first server. If the URL has no path, the
+    /// server's path is kept
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
     /// For OpenAPI: add the `openapi` plugin, which validates parameters and bodies
@@ -83,7 +85,8 @@ impl Format {
 }
 
 impl Import {
-    /// Runs the import. `check` validates the output like `dgate check`, given a file name and content, and returns warnings on success.
+    /// Runs the import. `check` validates the output like `dgate check`, given a file name and
+    /// content, and returns warnings on success.
     pub fn run(
         self,
         check: impl Fn(&Path, &[u8]) -> Result<Vec<String>, Vec<StartError>>,
@@ -225,7 +228,8 @@ impl Import {
     }
 }
 
-/// Returns whether an error is caused only by variables or files that may exist on another machine. Such errors do not affect the exit code.
+/// Returns whether an error is caused only by variables or files that may exist on another machine.
+/// Such errors do not affect the exit code.
 fn depends_on_machine(error: &StartError) -> bool {
     match error {
         StartError::Io { source, .. } | StartError::Config(ConfigError::Read { source, .. }) => {
@@ -241,7 +245,8 @@ fn depends_on_machine(error: &StartError) -> bool {
     }
 }
 
-/// Plugins report errors as strings, so the operating system's message is the only trace of the cause.
+/// Plugins report errors as strings, so the operating system's message is the only trace of the
+/// cause.
 fn is_missing_file(diagnostic: &Diagnostic) -> bool {
     let not_found = io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
     diagnostic.detail.contains(&not_found.to_string())

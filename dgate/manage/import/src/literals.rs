@@ -1,11 +1,14 @@
-//! Escapes imported strings so that DGate does not interpret them as variables, placeholders or secret references.
+//! Escapes imported strings so that DGate does not interpret them as variables, placeholders or
+//! secret references.
 //!
-//! Until the output is written, positions that need special handling are marked with Unicode noncharacters.
+//! Until the output is written, positions that need special handling are marked with Unicode
+//! noncharacters.
 
 use dgate_core::placeholder::{Escape, Template};
 use serde_json::{Value, json};
 
-/// Marks the start of a variable name. The markers are written as `${` and `}`, whereas a literal `${` is escaped.
+/// Marks the start of a variable name. The markers are written as `${` and `}`, whereas a literal
+/// `${` is escaped.
 pub(super) const VARIABLE_START: char = '\u{FDD0}';
 pub(super) const VARIABLE_END: char = '\u{FDD1}';
 /// Represents a literal `{` in a string that may also contain placeholders.
@@ -40,7 +43,8 @@ pub(super) fn encode_braces(text: &str) -> String {
     encoded
 }
 
-/// Escapes the strings in a resource's plugins. Returns whether the output must include [`dollar_secret`].
+/// Escapes the strings in a resource's plugins. Returns whether the output must include
+/// [`dollar_secret`].
 pub(super) fn escape_plugins(resource: &mut Value) -> bool {
     let patterns = format!("{} {}", resource["paths"], resource["hosts"]);
     let plugins = resource.get_mut("plugins").and_then(Value::as_array_mut);
@@ -69,7 +73,8 @@ pub(super) fn escape_plugins(resource: &mut Value) -> bool {
     needs_secret
 }
 
-/// Returns a secret whose value is `$`. Secret references have no escape syntax, so a literal `${secret:` takes its `$` from this secret.
+/// Returns a secret whose value is `$`. Secret references have no escape syntax, so a literal
+/// `${secret:` takes its `$` from this secret.
 pub(super) fn dollar_secret() -> Value {
     json!({"name": DOLLAR_SECRET, "data": "$"})
 }
@@ -88,7 +93,8 @@ fn double_braces(text: &str, patterns: &str) -> String {
     escaped
 }
 
-/// Returns whether the gateway would expand or reject `{word}` on a route with these path and host patterns.
+/// Returns whether the gateway would expand or reject `{word}` on a route with these path and host
+/// patterns.
 fn is_placeholder(word: &str, patterns: &str) -> bool {
     if word.contains('{') {
         return false;

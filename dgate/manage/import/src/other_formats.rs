@@ -1,4 +1,5 @@
-//! Detects formats that cannot be imported, such as Caddyfiles and Compose files, and suggests an alternative.
+//! Detects formats that cannot be imported, such as Caddyfiles and Compose files, and suggests an
+//! alternative.
 
 use dgate_model::config::{Node, Value};
 use std::path::Path;
@@ -19,7 +20,8 @@ const CADDY_DIRECTIVES: [&str; 7] = [
     "respond",
 ];
 
-/// Returns migration advice for a recognized format. `tree` is `None` if the file is not YAML, JSON or TOML.
+/// Returns migration advice for a recognized format. `tree` is `None` if the file is not YAML, JSON
+/// or TOML.
 pub(super) fn advice(path: &Path, text: &str, tree: Option<&Node>) -> Option<&'static str> {
     if let Some(advice) = tree.and_then(advice_for_tree) {
         return Some(advice);

@@ -13,7 +13,8 @@ pub(super) fn escape(text: &str) -> String {
     out
 }
 
-/// Splits a regex into its literal prefix and the remainder. The regex must not contain a top-level alternation.
+/// Splits a regex into its literal prefix and the remainder. The regex must not contain a top-level
+/// alternation.
 pub(super) fn split_literal(regex: &str) -> (String, &str) {
     let mut literal = String::new();
     let mut rest = regex;

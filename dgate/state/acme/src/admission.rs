@@ -1,6 +1,7 @@
 //! Decides whether an unknown server name may get an on-demand certificate.
 //!
-//! One task per node makes these decisions. Any client can send any name in a TLS handshake, so concurrent handshakes for a name share one check, and all work is bounded.
+//! One task per node makes these decisions. Any client can send any name in a TLS handshake, so
+//! concurrent handshakes for a name share one check, and all work is bounded.
 
 use super::Acme;
 use super::demand::{AdmissionRequest, record_outcome};
@@ -20,7 +21,8 @@ const LOG_TARGET: &str = "dgate::acme::admission";
 const MAX_DECISIONS: usize = 16;
 /// The rate limit for module calls. Each call starts an engine and may send a request.
 const MAX_CALLS_PER_SECOND: u32 = 50;
-/// How long a module's rejection is cached. Together with the rate limit, this bounds the cache size.
+/// How long a module's rejection is cached. Together with the rate limit, this bounds the cache
+/// size.
 const REJECTION_TTL: Duration = Duration::from_secs(5);
 /// The maximum number of on-demand names.
 const MAX_NAMES: usize = 50_000;
@@ -205,7 +207,8 @@ async fn decide(
     written.map_err(|error| Rejection::Failed(format!("cannot write to the storage: {error}")))
 }
 
-/// Checks the total and hourly limits. They are computed from stored records, so they apply across nodes and restarts.
+/// Checks the total and hourly limits. They are computed from stored records, so they apply across
+/// nodes and restarts.
 fn check_limits(acme: &Acme, new: &Demand) -> Result<(), Rejection> {
     let demands = &acme.records.demands;
     if demands.count(|_| true) >= MAX_NAMES {

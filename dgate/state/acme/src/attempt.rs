@@ -1,4 +1,5 @@
-//! The jobs that the supervisor runs for a host name: one issuance attempt, or one renewal information (ARI) check. Both return the delay until the next ARI check.
+//! The jobs that the supervisor runs for a host name: one issuance attempt, or one renewal
+//! information (ARI) check. Both return the delay until the next ARI check.
 
 use super::authority::Authority;
 use super::failure::{Failure, FailureKind};
@@ -27,7 +28,8 @@ const WRITE_BACKOFF: ExponentialBackoff =
 /// How long the permission granted during a handshake remains valid for the first order.
 const PERMISSION_TTL: time::Duration = time::Duration::MINUTE;
 
-/// Attempts to obtain a certificate and stores the result. The name stays busy until the write succeeds, so a storage failure cannot trigger further orders.
+/// Attempts to obtain a certificate and stores the result. The name stays busy until the write
+/// succeeds, so a storage failure cannot trigger further orders.
 pub(super) async fn get_certificate(
     authority: &Authority,
     name: &str,
@@ -126,7 +128,8 @@ async fn store_certificate(
     certificate: &Certificate,
 ) -> Result<(), BoxError> {
     let records = &acme.records;
-    // Delete the renewal request first: an operator who sees the result may immediately request another renewal, which must not be lost.
+    // Delete the renewal request first: an operator who sees the result may immediately request
+    // another renewal, which must not be lost.
     records.renewals.delete(name).await?;
     if let Some(demand) = records.demands.get(name) {
         records

@@ -1,4 +1,5 @@
-//! Manages the account at the certificate authority (CA) and fetches renewal information (ARI, RFC 9773).
+//! Manages the account at the certificate authority (CA) and fetches renewal information (ARI, RFC
+//! 9773).
 
 use super::Acme;
 use super::failure::Failure;
@@ -81,7 +82,8 @@ impl Authority {
         Ok(account)
     }
 
-    /// Returns the record ID of the configured account. Each combination of CA and external account binding has a separate account.
+    /// Returns the record ID of the configured account. Each combination of CA and external account
+    /// binding has a separate account.
     fn id(&self) -> String {
         let eab = self.acme.settings.config.eab.as_ref();
         self.id_for(eab.map_or("", |eab| &eab.kid))
@@ -92,7 +94,8 @@ impl Authority {
         HEXLOWER.encode(&Sha256::digest(format!("{url} {kid}"))[..16])
     }
 
-    /// Returns the ID of the most recently used account at this CA. Among records without a `sequence`, the account without an external binding is preferred.
+    /// Returns the ID of the most recently used account at this CA. Among records without a
+    /// `sequence`, the account without an external binding is preferred.
     fn last_used_id(&self) -> Option<String> {
         let accounts = &self.acme.records.accounts;
         let unbound = self.id_for("");
@@ -136,7 +139,8 @@ impl Authority {
         let account = self.builder().from_credentials(credentials).await?;
         let mut email = &stored.email;
         if stored.email != self.acme.settings.config.email {
-            // A failed contact update only affects notification emails, so it must not block orders.
+            // A failed contact update only affects notification emails, so it must not block
+            // orders.
             match account
                 .update_contacts(self.contact().as_deref().as_slice())
                 .await
@@ -154,7 +158,8 @@ impl Authority {
         Ok(account)
     }
 
-    /// Registers an account. The key is stored first so that a retry can find the account if the response is lost. `predecessor` identifies the account being replaced.
+    /// Registers an account. The key is stored first so that a retry can find the account if the
+    /// response is lost. `predecessor` identifies the account being replaced.
     async fn register(&self, predecessor: &str) -> Result<Account, Failure> {
         let settings = &self.acme.settings;
         let accounts = &self.acme.records.accounts;
@@ -232,7 +237,8 @@ impl Authority {
             Err(Error::Unsupported(_)) => return Ok(None),
             result => result?,
         };
-        // Clients should pick a random time in the window. Hashing the serial number keeps the choice stable across checks.
+        // Clients should pick a random time in the window. Hashing the serial number keeps the
+        // choice stable across checks.
         let share = f64::from(Sha256::digest(&*id.serial)[0]) / 256.0;
         let start = info.suggested_window.start;
         let end = info.suggested_window.end;

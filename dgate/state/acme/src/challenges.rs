@@ -31,7 +31,8 @@ impl Acme {
         Some(found.key_authorization.clone())
     }
 
-    /// Returns the TLS configuration for a TLS-ALPN-01 handshake, or `None` if the name has no pending challenge.
+    /// Returns the TLS configuration for a TLS-ALPN-01 handshake, or `None` if the name has no
+    /// pending challenge.
     pub fn tls_challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
         let challenge = self.records.challenges.get(name)?;
         let make = || {

@@ -1,6 +1,7 @@
 //! Spawns DNS hook programs and reaps child processes.
 //!
-//! When the gateway runs as PID 1, it reaps every child, including DNS hooks. A hook's exit status is therefore saved for the task that is waiting for it.
+//! When the gateway runs as PID 1, it reaps every child, including DNS hooks. A hook's exit status
+//! is therefore saved for the task that is waiting for it.
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, WaitOptions, wait};
@@ -9,7 +10,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use tokio::process::{Child, Command};
 
-/// The PID of the most recent hook, or its exit status once [`reap_child`] has reaped it. Only one hook runs at a time.
+/// The PID of the most recent hook, or its exit status once [`reap_child`] has reaped it. Only one
+/// hook runs at a time.
 static HOOK: Mutex<(Option<Pid>, Option<ExitStatus>)> = Mutex::new((None, None));
 
 /// Spawns a hook and returns its handle and PID.

@@ -1,6 +1,8 @@
 //! Suspends a TLS handshake while its certificate is issued on demand.
 //!
-//! The handshake requests [admission](super::admission) for its server name, which stores a `Demand` record. The leader orders a certificate for that record, and the handshake resumes when the certificate becomes available.
+//! The handshake requests [admission](super::admission) for its server name, which stores a
+//! `Demand` record. The leader orders a certificate for that record, and the handshake resumes when
+//! the certificate becomes available.
 
 use super::Acme;
 use super::names::WantedName;
@@ -48,7 +50,8 @@ pub(super) fn record_outcome(result: &'static str) {
 }
 
 impl Acme {
-    /// Returns a future for the handshake to await if `name` has no certificate but is eligible for one on demand.
+    /// Returns a future for the handshake to await if `name` has no certificate but is eligible for
+    /// one on demand.
     #[inline]
     pub fn demand(
         self: &Arc<Self>,

@@ -1,4 +1,6 @@
-//! Serializes DNS-01 challenges that share a record name, such as the challenges for a domain and its wildcard. The certificate authority (CA) may have cached the previous value, so the last challenge for each name is recorded.
+//! Serializes DNS-01 challenges that share a record name, such as the challenges for a domain and
+//! its wildcard. The certificate authority (CA) may have cached the previous value, so the last
+//! challenge for each name is recorded.
 //!
 //! The state is process-wide because record cleanup can still be running after a reload.
 

@@ -5,7 +5,8 @@ use dgate_model::config::shortened;
 use instant_acme::{Error, Problem};
 use time::OffsetDateTime;
 
-/// A failed issuance attempt. The message appears in the status API and the log, so it never contains keys.
+/// A failed issuance attempt. The message appears in the status API and the log, so it never
+/// contains keys.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub(super) struct Failure {
@@ -13,14 +14,16 @@ pub(super) struct Failure {
     pub(super) kind: FailureKind,
     /// The earliest retry time according to `Retry-After`.
     pub(super) retry_after: Option<OffsetDateTime>,
-    /// Whether an outage interrupted DNS-01. If so, DNS-01 can be retried soon even if other challenges failed.
+    /// Whether an outage interrupted DNS-01. If so, DNS-01 can be retried soon even if other
+    /// challenges failed.
     pub(super) is_dns_interrupted: bool,
 }
 
 /// The cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureKind {
-    /// No usable response arrived, or storage failed. A retry does not count against the CA's rate limits.
+    /// No usable response arrived, or storage failed. A retry does not count against the CA's rate
+    /// limits.
     Outage,
     /// The DNS hook failed, possibly temporarily.
     HookOutage,
@@ -30,7 +33,8 @@ pub(super) enum FailureKind {
     UnknownAccount,
     /// Domain validation failed. CAs allow only a few such failures per hour.
     ValidationFailed,
-    /// Validation failed, possibly because the CA's resolver had cached the previous challenge value.
+    /// Validation failed, possibly because the CA's resolver had cached the previous challenge
+    /// value.
     StaleRecord,
     /// The CA or a DNS provider rejected the request for another reason.
     Rejected,

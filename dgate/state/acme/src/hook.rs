@@ -35,7 +35,8 @@ pub(super) fn is_needed(name: &str) -> bool {
 
 /// The lock key shared by all records of a program or module hook, so that its calls never overlap.
 const CUSTOM_HOOK_LOCK_KEY: &str = "own hook";
-/// Limits concurrent calls, because each built-in provider call starts a JavaScript engine and the APIs are rate limited.
+/// Limits concurrent calls, because each built-in provider call starts a JavaScript engine and the
+/// APIs are rate limited.
 static CALLS: Semaphore = Semaphore::const_new(4);
 
 /// The DNS record of a challenge. It is removed even if its order is cancelled.
@@ -161,7 +162,8 @@ impl Drop for Record {
     }
 }
 
-/// Kills a hook's process group on drop. Killing only the script would leave its subprocesses running.
+/// Kills a hook's process group on drop. Killing only the script would leave its subprocesses
+/// running.
 struct ProcessGroup(Option<Pid>);
 
 impl Drop for ProcessGroup {
@@ -175,7 +177,8 @@ impl Drop for ProcessGroup {
 /// Calls the configured hook. `action` is `present` or `cleanup`.
 async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> Result<(), Failure> {
     let _permit = CALLS.acquire().await;
-    // Programs and modules do not distinguish transient from permanent errors. Assume an outage, because a retry does not count as a failed validation.
+    // Programs and modules do not distinguish transient from permanent errors. Assume an outage,
+    // because a retry does not count as a failed validation.
     let outage = |reason: String| Failure::new(FailureKind::HookOutage, reason);
     let work = async {
         match &acme.settings.hook {

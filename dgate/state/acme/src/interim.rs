@@ -1,6 +1,9 @@
-//! Keeps serving a manually configured certificate after it is removed from a domain, until its automatic replacement is issued.
+//! Keeps serving a manually configured certificate after it is removed from a domain, until its
+//! automatic replacement is issued.
 //!
-//! Every configured `cert` is recorded in advance, because handshakes see the new snapshot before the certificate view is refreshed. After a restart, removed certificates are recovered from the revision history.
+//! Every configured `cert` is recorded in advance, because handshakes see the new snapshot before
+//! the certificate view is refreshed. After a restart, removed certificates are recovered from the
+//! revision history.
 
 use super::Acme;
 use super::names::{self, CertificateNames, WantedName};
@@ -77,7 +80,8 @@ fn is_waiting(acme: &Acme, name: &str, wanted: &WantedName) -> bool {
     !stored.is_some_and(|stored| stored.is_current())
 }
 
-/// Returns the previous certificates of the domains that `revision` changed, by namespace. The result is empty if the revision was pruned.
+/// Returns the previous certificates of the domains that `revision` changed, by namespace. The
+/// result is empty if the revision was pruned.
 fn certificates_before(acme: &Acme, revision: u64) -> HashMap<String, Vec<Served>> {
     let changes = acme.control.ledger().changes(revision, revision);
     let mut all: HashMap<_, Vec<_>> = HashMap::new();

@@ -1,4 +1,5 @@
-//! The built-in local certificate authority (CA). It signs certificates for names that the configured CA cannot certify, such as `localhost`.
+//! The built-in local certificate authority (CA). It signs certificates for names that the
+//! configured CA cannot certify, such as `localhost`.
 
 use super::Acme;
 use super::failure::Failure;
@@ -23,18 +24,22 @@ pub(super) const ROOT_ID: &str = "local authority";
 static ROOT_LOCK: Mutex<()> = Mutex::const_new(());
 
 impl Acme {
-    /// Returns the local root certificate as PEM, or `None` before the first local certificate is issued.
+    /// Returns the local root certificate as PEM, or `None` before the first local certificate is
+    /// issued.
     pub fn local_root(&self) -> Option<String> {
         Some(self.records.certificates.get(ROOT_ID)?.chain.clone())
     }
 
-    /// Issues a local certificate. The certificate for `localhost` also covers the loopback addresses.
+    /// Issues a local certificate. The certificate for `localhost` also covers the loopback
+    /// addresses.
     pub(super) async fn issue_local(&self, name: &str) -> Result<Certificate, Failure> {
         let root = self.root().await?;
         sign(name, &root).map_err(failure)
     }
 
-    /// Returns whether a local certificate's root has been replaced by a restore or by rotation. Self-signed certificates from earlier releases have no root and are kept, because clients already trust them.
+    /// Returns whether a local certificate's root has been replaced by a restore or by rotation.
+    /// Self-signed certificates from earlier releases have no root and are kept, because clients
+    /// already trust them.
     pub(super) fn has_replaced_root(&self, certificate: &Certificate) -> bool {
         if !certificate.is_local() || certificate.chain.matches("BEGIN CERTIFICATE").count() < 2 {
             return false;
@@ -43,7 +48,8 @@ impl Acme {
         root.is_some_and(|root| !certificate.chain.ends_with(&root.chain))
     }
 
-    /// Returns the stored root, creating a new one if it is missing or would expire before a newly issued certificate.
+    /// Returns the stored root, creating a new one if it is missing or would expire before a newly
+    /// issued certificate.
     async fn root(&self) -> Result<Arc<Certificate>, Failure> {
         let _lock = ROOT_LOCK.lock().await;
         let certificates = &self.records.certificates;

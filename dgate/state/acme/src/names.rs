@@ -1,4 +1,5 @@
-//! Determines which names need a certificate, based on domain patterns and route hosts, and which other names are eligible for one on demand.
+//! Determines which names need a certificate, based on domain patterns and route hosts, and which
+//! other names are eligible for one on demand.
 
 use super::settings::{DnsRecordHook, Settings};
 use dgate_model::config::OnDemandConfig;
@@ -47,7 +48,8 @@ struct DomainPolicy {
 /// A name that needs a certificate.
 #[derive(Clone)]
 pub(super) struct WantedName {
-    /// The first domain or route that lists the name, or the `on_demand` source. Resources in the namespace that serves the name take precedence.
+    /// The first domain or route that lists the name, or the `on_demand` source. Resources in the
+    /// namespace that serves the name take precedence.
     pub(super) owner: Key,
     /// Whether the gateway signs the certificate itself, because the authority cannot.
     pub(super) local: bool,
@@ -60,7 +62,9 @@ impl WantedName {
         matches!(self.owner.kind, Kind::Collection | Kind::Module)
     }
 
-    /// Returns whether this name's certificate may cover names in `namespace`. Setting a route's `hosts` requires no permission, so a wildcard there must not take over other namespaces' certificates.
+    /// Returns whether this name's certificate may cover names in `namespace`. Setting a route's
+    /// `hosts` requires no permission, so a wildcard there must not take over other namespaces'
+    /// certificates.
     fn may_cover(&self, namespace: &str) -> bool {
         self.owner.kind != Kind::Route || self.owner.namespace == namespace
     }
@@ -130,7 +134,8 @@ impl CertificateNames {
             .map_or("default", |policy| policy.namespace.as_str())
     }
 
-    /// Returns whether a namespace may order a certificate for a host. Only the namespace that serves the host may do so.
+    /// Returns whether a namespace may order a certificate for a host. Only the namespace that
+    /// serves the host may do so.
     pub(super) fn may_order(&self, namespace: &str, host: &str) -> bool {
         match self.domain_policies.find(host) {
             Some(policy) => policy.allows_orders && policy.namespace == namespace,
@@ -144,7 +149,8 @@ impl CertificateNames {
         self.may_order(&source.namespace, host).then_some(source)
     }
 
-    /// Describes an on-demand name. Returns `None` if the host is ineligible or gets its certificate another way.
+    /// Describes an on-demand name. Returns `None` if the host is ineligible or gets its
+    /// certificate another way.
     pub(super) fn on_demand(&self, host: &str, snapshot: &Snapshot) -> Option<WantedName> {
         let source = self.source_for(host)?;
         let cover = covering_name(host).and_then(|cover| self.wanted.get(&cover));
@@ -196,7 +202,8 @@ fn covering_name(name: &str) -> Option<String> {
     }
 }
 
-/// Builds the table that maps hosts to domains. As in request routing, `certificate_only` domains have the lowest priority.
+/// Builds the table that maps hosts to domains. As in request routing, `certificate_only` domains
+/// have the lowest priority.
 fn domain_policies(state: &State) -> DomainTable<DomainPolicy> {
     let mut entries = Vec::new();
     let mut certified = BTreeMap::new();
@@ -229,7 +236,8 @@ fn domain_policies(state: &State) -> DomainTable<DomainPolicy> {
     DomainTable::build(entries).unwrap_or_default()
 }
 
-/// Hashes the settings and the hook module's revision. Nodes with the same configuration compute the same digest.
+/// Hashes the settings and the hook module's revision. Nodes with the same configuration compute
+/// the same digest.
 fn settings_digest(state: &State, settings: &Settings) -> String {
     let module = match &settings.hook {
         Some(DnsRecordHook::Module(key)) => state.get(key).map(|stored| stored.revision),
@@ -272,7 +280,8 @@ pub(super) fn serves_addresses(name: &str) -> bool {
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 
-/// Returns whether the local CA must sign a name. Private names need it only if the configured CA is public.
+/// Returns whether the local CA must sign a name. Private names need it only if the configured CA
+/// is public.
 fn is_local(name: &str, is_public: bool) -> bool {
     let is_private =
         !name.contains('.') || PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));

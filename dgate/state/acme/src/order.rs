@@ -1,4 +1,5 @@
-//! Obtains a certificate from the certificate authority (CA), placing one order per challenge type until one succeeds.
+//! Obtains a certificate from the certificate authority (CA), placing one order per challenge type
+//! until one succeeds.
 
 use super::authority::{Authority, identifier};
 use super::dns_locks::MAX_CACHE_TIME;
@@ -27,7 +28,8 @@ const EXTENDED_SIGNING_TIMEOUT: Duration = Duration::from_hours(1);
 /// The backoff for polling an order, unless the CA requests a longer delay.
 const POLL_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(10));
-/// The delays before retrying DNS-01 after a [`FailureKind::StaleRecord`]. The first exceeds a one-minute TTL, and their sum exceeds [`MAX_CACHE_TIME`].
+/// The delays before retrying DNS-01 after a [`FailureKind::StaleRecord`]. The first exceeds a
+/// one-minute TTL, and their sum exceeds [`MAX_CACHE_TIME`].
 const STALE_RECORD_DELAYS: [Duration; 2] = [Duration::from_secs(61), Duration::from_mins(4)];
 const DNS_01: &str = "DNS-01";
 
@@ -130,7 +132,8 @@ fn merge_failures(failures: &[(&str, Failure)]) -> Failure {
     }
 }
 
-/// Returns a validated order that is ready to be finalized. A failed challenge invalidates its order, so each retry places a new one.
+/// Returns a validated order that is ready to be finalized. A failed challenge invalidates its
+/// order, so each retry places a new one.
 async fn validated_order(
     authority: &Authority,
     name: &str,
@@ -190,7 +193,8 @@ async fn place_order(
     }
 }
 
-/// Checks that the CA offers `profile`. A CA without profile support would ignore the field and issue the wrong kind of certificate.
+/// Checks that the CA offers `profile`. A CA without profile support would ignore the field and
+/// issue the wrong kind of certificate.
 fn check_profile(account: &Account, profile: &str) -> Result<(), Failure> {
     let mut offered: Vec<_> = account.profiles().map(|offer| offer.name).collect();
     if offered.contains(&profile) {
@@ -289,7 +293,8 @@ async fn validate(
     result
 }
 
-/// Returns whether DNS-01 recently validated the domain or its wildcard. Stored certificates are used because they survive restarts and leader changes.
+/// Returns whether DNS-01 recently validated the domain or its wildcard. Stored certificates are
+/// used because they survive restarts and leader changes.
 fn has_recent_certificate_by_dns(acme: &Acme, name: &str) -> bool {
     let domain = name.trim_start_matches("*.");
     let since = dgate_control::clock::now() - MAX_CACHE_TIME;
@@ -299,7 +304,8 @@ fn has_recent_certificate_by_dns(acme: &Acme, name: &str) -> bool {
         .any(|stored| stored.obtained > since && stored.proven_by.as_deref() == Some(DNS_01))
 }
 
-/// Requests validation and returns `Retry-After`. If the response is lost, the CA may already be validating, so the request is retried while the challenge response is still published.
+/// Requests validation and returns `Retry-After`. If the response is lost, the CA may already be
+/// validating, so the request is retried while the challenge response is still published.
 async fn request_validation(
     challenge: &mut ChallengeHandle<'_>,
 ) -> Result<Option<Duration>, Failure> {
@@ -345,7 +351,8 @@ async fn publish(
     Ok(())
 }
 
-/// Polls an order until it leaves `status`. `requested` is the last response's `Retry-After`. The polling loop in instant-acme is not used because it fails on the first lost response.
+/// Polls an order until it leaves `status`. `requested` is the last response's `Retry-After`. The
+/// polling loop in instant-acme is not used because it fails on the first lost response.
 async fn wait_while(
     order: &mut Order,
     status: OrderStatus,
@@ -388,7 +395,8 @@ async fn wait_while(
     }
 }
 
-/// Sleeps for a transient failure's `Retry-After`. Returns the failure if it is permanent or the delay would exceed `deadline`.
+/// Sleeps for a transient failure's `Retry-After`. Returns the failure if it is permanent or the
+/// delay would exceed `deadline`.
 async fn wait_if_transient(failure: Failure, deadline: Instant) -> Result<(), Failure> {
     let requested = failure
         .retry_after
@@ -396,7 +404,8 @@ async fn wait_if_transient(failure: Failure, deadline: Instant) -> Result<(), Fa
     let delay = requested
         .and_then(|delay| delay.try_into().ok())
         .unwrap_or(Duration::ZERO);
-    // Request rate limits reset within seconds, whereas a new order would count against other limits.
+    // Request rate limits reset within seconds, whereas a new order would count against other
+    // limits.
     let is_brief_limit = failure.kind == FailureKind::RateLimited && requested.is_some();
     let is_temporary = failure.kind == FailureKind::Outage || is_brief_limit;
     if !is_temporary || delay >= deadline - Instant::now() {
@@ -406,7 +415,8 @@ async fn wait_if_transient(failure: Failure, deadline: Instant) -> Result<(), Fa
     Ok(())
 }
 
-/// Returns why an order is invalid or still pending. Let's Encrypt reports this only on the challenge.
+/// Returns why an order is invalid or still pending. Let's Encrypt reports this only on the
+/// challenge.
 async fn last_error(order: &mut Order) -> Option<String> {
     let mut problem = order.state().error.clone();
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
@@ -429,7 +439,8 @@ async fn finalize(
 ) -> Result<Certificate, Failure> {
     let (key, request) = signing_request(name)
         .map_err(|error| Failure::rejected(format!("cannot generate a key: {error}")))?;
-    // The certificate may exist and count against the limits, so an outage must not lead to a new order soon.
+    // The certificate may exist and count against the limits, so an outage must not lead to a new
+    // order soon.
     let chain = fetch_chain(&mut order, &request)
         .await
         .map_err(|failure| match failure.kind {
@@ -450,7 +461,8 @@ async fn finalize(
     }
 }
 
-/// Generates a PEM key and its CSR. A key generated by instant-acme would be discarded if the response were lost.
+/// Generates a PEM key and its CSR. A key generated by instant-acme would be discarded if the
+/// response were lost.
 fn signing_request(name: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
     let mut params = CertificateParams::new([name.to_owned()])?;
     let key = KeyPair::generate()?;
@@ -461,7 +473,8 @@ fn signing_request(name: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
     ))
 }
 
-/// Finalizes a ready order and downloads the chain. After a lost response, resumes from the order's current status.
+/// Finalizes a ready order and downloads the chain. After a lost response, resumes from the order's
+/// current status.
 async fn fetch_chain(order: &mut Order, request: &[u8]) -> Result<String, Failure> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     let mut delay = POLL_BACKOFF.initial();

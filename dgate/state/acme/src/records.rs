@@ -1,4 +1,5 @@
-//! Persistent ACME state, stored as ledger [records](dgate_model::resource::PLUGIN_RECORDS) and mirrored in memory. The ledger encrypts collections whose names end with `.sealed`.
+//! Persistent ACME state, stored as ledger [records](dgate_model::resource::PLUGIN_RECORDS) and
+//! mirrored in memory. The ledger encrypts collections whose names end with `.sealed`.
 
 use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
@@ -22,7 +23,8 @@ pub(super) const LOCAL: &str = "local";
 pub(super) const CERTIFICATES: &str = "acme.certificates.sealed";
 pub(super) const ACCOUNTS: &str = "acme.accounts.sealed";
 
-/// All ACME tables. Records are keyed by host name, except for accounts, spare certificates and the local root.
+/// All ACME tables. Records are keyed by host name, except for accounts, spare certificates and the
+/// local root.
 pub(super) struct Records {
     pub(super) accounts: Table<Account>,
     pub(super) certificates: Table<Certificate>,
@@ -85,7 +87,8 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    /// Returns when the record expires, which stops retries of failing orders until the next handshake.
+    /// Returns when the record expires, which stops retries of failing orders until the next
+    /// handshake.
     pub(super) fn expiry(certificate: Option<&Certificate>) -> OffsetDateTime {
         let now = dgate_control::clock::now();
         let facts = certificate.and_then(Certificate::facts);
@@ -100,7 +103,8 @@ pub(super) struct FailedOrder {
     pub(super) error: String,
     #[serde(with = "rfc3339")]
     pub(super) next_try: OffsetDateTime,
-    /// Until this time, retries use only DNS-01, which an outage interrupted after the other challenges had failed.
+    /// Until this time, retries use only DNS-01, which an outage interrupted after the other
+    /// challenges had failed.
     #[serde(
         default,
         with = "rfc3339::option",
@@ -117,7 +121,8 @@ pub(super) struct FailedOrder {
     pub(super) refusals: u32,
     /// The number of attempts without a response since the last rejection.
     pub(super) outages: u32,
-    /// The certificate's serial number at the time of the failure. The record is ignored once the certificate changes.
+    /// The certificate's serial number at the time of the failure. The record is ignored once the
+    /// certificate changes.
     pub(super) serial: Option<String>,
     /// [`WantedName::settings_digest`](super::names::WantedName::settings_digest) at that time.
     pub(super) inputs: String,
@@ -189,7 +194,8 @@ impl Certificate {
         self.facts.get_or_init(read).as_ref()
     }
 
-    /// Returns the certificate prepared for TLS handshakes, or `None` if the chain or key is invalid.
+    /// Returns the certificate prepared for TLS handshakes, or `None` if the chain or key is
+    /// invalid.
     pub(super) fn served(&self) -> Option<&Served> {
         self.served
             .get_or_init(|| Served::from_pem(self.chain.as_bytes(), self.key.as_bytes()).ok())
@@ -275,7 +281,8 @@ impl<T: DeserializeOwned> Rows<T> {
             RecordEvent::All(records) => *all = records.iter().filter_map(row).collect(),
             RecordEvent::Put(record) => {
                 all.remove(&record.id);
-                // Expiration emits no event, so prune just before the map grows, which amortizes the cost.
+                // Expiration emits no event, so prune just before the map grows, which amortizes
+                // the cost.
                 if all.len() == all.capacity() {
                     all.retain(|_, row| row.unexpired().is_some());
                 }
@@ -359,7 +366,9 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         dgate_model::blocking::spawn_blocking(move || store.put(collection, record)).await?
     }
 
-    /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write completes. This is needed because the ledger notifies watchers before a record is durable. Only one such write per ID may be in progress.
+    /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write completes.
+    /// This is needed because the ledger notifies watchers before a record is durable. Only one
+    /// such write per ID may be in progress.
     pub(super) async fn put_hidden_until_durable(
         &self,
         id: &str,

@@ -1,6 +1,8 @@
 //! Registers an ACME account for an existing key (RFC 8555 §7.3).
 //!
-//! instant-acme supports external account binding only with a key that it generates itself and discards if the response is lost. That is not recoverable, because many certificate authorities (CAs) accept a binding only once.
+//! instant-acme supports external account binding only with a key that it generates itself and
+//! discards if the response is lost. That is not recoverable, because many certificate authorities
+//! (CAs) accept a binding only once.
 
 use super::failure::{Failure, FailureKind};
 use super::settings::Settings;
@@ -55,7 +57,8 @@ impl<'a> Registration<'a> {
         })
     }
 
-    /// Looks up the URL of an account created by an earlier request. The binding is omitted because some CAs reject its reuse.
+    /// Looks up the URL of an account created by an earlier request. The binding is omitted because
+    /// some CAs reject its reuse.
     pub(super) async fn find(&self) -> Result<Option<String>, Failure> {
         match self.post(&json!({"onlyReturnExisting": true})).await {
             Ok(url) => Ok(Some(url)),
@@ -121,7 +124,8 @@ impl<'a> Registration<'a> {
         required_header(&response, "replay-nonce")
     }
 
-    /// Returns the public key as a JWK. The encoded point consists of a format byte and two coordinates.
+    /// Returns the public key as a JWK. The encoded point consists of a format byte and two
+    /// coordinates.
     fn public_key(&self) -> Json {
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
         json!({"crv": "P-256", "kty": "EC", "x": encode(x), "y": encode(y)})

@@ -1,4 +1,5 @@
-//! Filters the ACME records in a backup, so that a restore does not overwrite a newer certificate, the local root that clients trust, or an account referenced by CAA records.
+//! Filters the ACME records in a backup, so that a restore does not overwrite a newer certificate,
+//! the local root that clients trust, or an account referenced by CAA records.
 
 use super::local::ROOT_ID;
 use super::records::{ACCOUNTS, CERTIFICATES, Certificate};
@@ -12,7 +13,8 @@ use serde::Deserialize;
 pub enum RestoreTarget {
     /// The gateway that created the backup.
     Same,
-    /// A fresh replacement gateway. It generates a root at startup, but clients trust the root in the backup.
+    /// A fresh replacement gateway. It generates a root at startup, but clients trust the root in
+    /// the backup.
     New,
     /// A different gateway that already has its own clients.
     InUse,
@@ -44,7 +46,8 @@ impl RestoreTarget {
         Ok(restored)
     }
 
-    /// Returns a warning that states which local root is kept, if another gateway's backup contains a different root.
+    /// Returns a warning that states which local root is kept, if another gateway's backup contains
+    /// a different root.
     ///
     /// # Errors
     /// The store cannot be read.

@@ -1,4 +1,5 @@
-//! Computes when the certificate of a host name must be ordered or renewed. These functions have no clock and do no I/O.
+//! Computes when the certificate of a host name must be ordered or renewed. These functions have no
+//! clock and do no I/O.
 
 use super::failure::{Failure, FailureKind};
 use super::names::WantedName;
@@ -9,7 +10,9 @@ use dgate_model::tls::CertificateInfo;
 use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
-/// The backoff after the certificate authority (CA) rejects an order. An attempt makes up to three validations, or five after a stale DNS record. Let's Encrypt allows a burst of five failed validations, then one every 12 minutes.
+/// The backoff after the certificate authority (CA) rejects an order. An attempt makes up to three
+/// validations, or five after a stale DNS record. Let's Encrypt allows a burst of five failed
+/// validations, then one every 12 minutes.
 const REJECTION_BACKOFF: ExponentialBackoff = ExponentialBackoff::new(
     std::time::Duration::from_mins(20),
     std::time::Duration::from_hours(24),
@@ -19,11 +22,13 @@ const OUTAGE_BACKOFF: ExponentialBackoff = ExponentialBackoff::new(
     std::time::Duration::from_secs(5),
     std::time::Duration::from_hours(1),
 );
-/// The maximum delay for on-demand names, because their owners fix DNS without notifying an operator.
+/// The maximum delay for on-demand names, because their owners fix DNS without notifying an
+/// operator.
 const MAX_ON_DEMAND_DELAY: Duration = Duration::HOUR;
 /// The minimum delay when retries speed up as a certificate nears expiry.
 const MIN_DELAY_BEFORE_EXPIRY: Duration = Duration::MINUTE;
-/// The minimum interval between CA-suggested renewals, in case the CA suggests renewing every new certificate.
+/// The minimum interval between CA-suggested renewals, in case the CA suggests renewing every new
+/// certificate.
 const MIN_SUGGESTED_INTERVAL: Duration = Duration::hours(6);
 /// The upper bound applied to `Retry-After`. Let's Encrypt's rate limits last at most a week.
 const MAX_RETRY_AFTER: Duration = Duration::WEEK;
@@ -37,7 +42,8 @@ pub(super) struct RenewalPlan {
     pub(super) failed: Option<Arc<FailedOrder>>,
     /// Whether an operator has asked for a renewal that has not succeeded yet.
     requested: bool,
-    /// [`FailedOrder::only_dns_until`], unless the configuration changed or an operator requested a renewal.
+    /// [`FailedOrder::only_dns_until`], unless the configuration changed or an operator requested a
+    /// renewal.
     only_dns_until: Option<OffsetDateTime>,
     /// The time of the next attempt. `None` for a wildcard without a hook.
     pub(super) due: Option<OffsetDateTime>,
@@ -109,7 +115,8 @@ fn renewal_time(certificate: &Certificate, renewal: Option<&Renewal>) -> Option<
     }
 }
 
-/// Returns when to retry. A configuration change cancels the backoff, but triggers at most two attempts with failed validations per hour.
+/// Returns when to retry. A configuration change cancels the backoff, but triggers at most two
+/// attempts with failed validations per hour.
 fn next_try(failed: &FailedOrder, wanted: &WantedName, directory: &str) -> OffsetDateTime {
     let time = |seconds| OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds));
     let scheduled = if failed.inputs == wanted.settings_digest {
@@ -130,7 +137,8 @@ impl RenewalPlan {
         self.certificate.as_ref()?.facts()
     }
 
-    /// Returns whether an attempt at `now` skips HTTP-01 and TLS-ALPN-01, because their failures count against the CA's rate limits.
+    /// Returns whether an attempt at `now` skips HTTP-01 and TLS-ALPN-01, because their failures
+    /// count against the CA's rate limits.
     pub(super) fn repeats_only_dns(&self, now: OffsetDateTime) -> bool {
         self.only_dns_until.is_some_and(|until| now < until)
     }
@@ -213,7 +221,8 @@ impl RenewalPlan {
     }
 }
 
-/// Caps a delay at half the certificate's remaining lifetime, so that several retries occur before it expires.
+/// Caps a delay at half the certificate's remaining lifetime, so that several retries occur before
+/// it expires.
 fn before_expiry(delay: Duration, left: Duration) -> Duration {
     if !left.is_positive() {
         return delay;
@@ -225,7 +234,8 @@ fn retry_delay(backoff: ExponentialBackoff, retries: u32) -> Duration {
     Duration::try_from(backoff.delay(retries)).unwrap_or(Duration::MAX)
 }
 
-/// Returns the time at two thirds of the certificate's lifetime. A certificate obtained after that point is kept for up to an hour, to prevent a tight renewal loop.
+/// Returns the time at two thirds of the certificate's lifetime. A certificate obtained after that
+/// point is kept for up to an hour, to prevent a tight renewal loop.
 pub(super) fn default_renewal_time(
     facts: &CertificateInfo,
     obtained: OffsetDateTime,

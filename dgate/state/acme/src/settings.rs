@@ -8,7 +8,8 @@ use dgate_model::resource::{Key, Kind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The timeout for one request to the certificate authority (CA). Some CAs take this long to finalize an order.
+/// The timeout for one request to the certificate authority (CA). Some CAs take this long to
+/// finalize an order.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a CA response. Certificate chains are smaller than 10 KiB.
 const MAX_RESPONSE: usize = 1024 * 1024;
@@ -55,7 +56,8 @@ impl DnsRecordHook {
 }
 
 impl Settings {
-    /// Loads the settings, or returns `None` if `proxy.tls.acme` is not set. Errors refer to the configuration file `source`.
+    /// Loads the settings, or returns `None` if `proxy.tls.acme` is not set. Errors refer to the
+    /// configuration file `source`.
     pub fn read(
         config: &Config,
         base: &Path,
@@ -103,7 +105,8 @@ impl Settings {
             && self.dns_credentials() == acme.settings.dns_credentials()
     }
 
-    /// Returns the built-in DNS provider's credentials. They may come from files, which can change independently of the configuration.
+    /// Returns the built-in DNS provider's credentials. They may come from files, which can change
+    /// independently of the configuration.
     pub(super) fn dns_credentials(&self) -> Vec<&str> {
         match &self.hook {
             Some(DnsRecordHook::Provider(provider)) => provider.credentials(),

@@ -1,6 +1,7 @@
 //! Loads and stores certificates by host name.
 //!
-//! When a different certificate authority (CA) issues a replacement, the old certificate is kept as a spare. Switching back from a staging CA therefore needs no new order.
+//! When a different certificate authority (CA) issues a replacement, the old certificate is kept as
+//! a spare. Switching back from a staging CA therefore needs no new order.
 
 use super::Acme;
 use super::names::WantedName;
@@ -26,7 +27,8 @@ impl Acme {
         }
     }
 
-    /// Returns a name's certificate. Another CA's certificate is used until the configured CA has issued one.
+    /// Returns a name's certificate. Another CA's certificate is used until the configured CA has
+    /// issued one.
     pub(super) fn certificate(&self, name: &str, wanted: &WantedName) -> Option<Arc<Certificate>> {
         let directory = self.directory_for(wanted);
         let latest = self.records.certificates.get(name);

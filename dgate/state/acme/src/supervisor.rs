@@ -1,4 +1,5 @@
-//! The background task that starts [orders and renewal checks](super::attempt) when they are due. In a cluster, only the leader starts them. Other nodes only refresh their certificate view.
+//! The background task that starts [orders and renewal checks](super::attempt) when they are due.
+//! In a cluster, only the leader starts them. Other nodes only refresh their certificate view.
 
 use super::attempt::{self, CHECK_INTERVAL, MIN_CHECK_INTERVAL};
 use super::authority::Authority;
@@ -16,11 +17,13 @@ const LOG_TARGET: &str = "dgate::acme::supervisor";
 
 /// The polling interval. A long timer would fire late after the machine resumes from sleep.
 const TICK: Duration = Duration::from_millis(250);
-/// The maximum number of concurrent orders. Wildcards are counted separately, so a slow DNS hook does not delay other names.
+/// The maximum number of concurrent orders. Wildcards are counted separately, so a slow DNS hook
+/// does not delay other names.
 const MAX_ORDERS: usize = 16;
 /// The maximum number of concurrent renewal information (ARI) checks.
 const MAX_RENEWAL_CHECKS: usize = 4;
-/// The maximum number of concurrent on-demand orders. They are counted separately, so they cannot delay configured names.
+/// The maximum number of concurrent on-demand orders. They are counted separately, so they cannot
+/// delay configured names.
 const MAX_ORDERS_ON_DEMAND: usize = 16;
 /// How often expired `Demand` records are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
@@ -78,7 +81,8 @@ pub(super) async fn run(acme: Arc<Acme>) {
         let log = acme.control.ledger().log().cloned();
         let leadership = log.as_ref().and_then(|log| log.leadership());
         match log {
-            // Under load, or while a node joins, the leader can be unknown for a moment. Running orders continue then.
+            // Under load, or while a node joins, the leader can be unknown for a moment. Running
+            // orders continue then.
             Some(_) if leadership.is_none() => is_caught_up = false,
             // ACME records cannot be written until every node runs a release that supports them.
             Some(log) if leadership == Some(false) || !log.all_members_support('h') => {
@@ -98,7 +102,8 @@ pub(super) async fn run(acme: Arc<Acme>) {
     }
 }
 
-/// Issues due local certificates at startup, so that they are ready for the first client. In a cluster, the leader issues them later.
+/// Issues due local certificates at startup, so that they are ready for the first client. In a
+/// cluster, the leader issues them later.
 pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
     if acme.control.ledger().log().is_some() {
         return;

@@ -1,4 +1,5 @@
-//! The HTTP client for instant-acme. It preserves information that the crate discards, such as an error's `Retry-After`, and normalizes differences between certificate authorities (CAs).
+//! The HTTP client for instant-acme. It preserves information that the crate discards, such as an
+//! error's `Retry-After`, and normalizes differences between certificate authorities (CAs).
 
 use super::failure::{Failure, FailureKind};
 use bytes::Bytes;
@@ -24,7 +25,8 @@ tokio::task_local! {
     static LAST_RETRY_AFTER: Cell<Option<std::time::Duration>>;
 }
 
-/// Runs an instant-acme call and returns the response's `Retry-After`, which the crate does not expose.
+/// Runs an instant-acme call and returns the response's `Retry-After`, which the crate does not
+/// expose.
 pub(super) async fn capture_retry_after<T>(
     call: impl Future<Output = Result<T, Error>>,
 ) -> Result<Option<std::time::Duration>, Failure> {
@@ -87,7 +89,8 @@ pub(super) async fn send(
     }
     let delay = dgate_core::internal::retry_after(response.headers());
     let _ = LAST_RETRY_AFTER.try_with(|requested| requested.set(delay));
-    // instant-acme panics on a huge `Retry-After` and rejects renewal information without a valid one.
+    // instant-acme panics on a huge `Retry-After` and rejects renewal information without a valid
+    // one.
     response.headers_mut().remove(RETRY_AFTER);
     if is_get {
         let seconds = delay.map_or(DEFAULT_RETRY_AFTER_SECS, |delay| {
@@ -106,7 +109,9 @@ pub(super) async fn send(
     Ok(response)
 }
 
-/// Handles the `error` field of a challenge or order, which instant-acme treats as fatal. While the CA is still retrying, the field only describes an earlier attempt (RFC 8555 §8.2), so it is removed.
+/// Handles the `error` field of a challenge or order, which instant-acme treats as fatal. While the
+/// CA is still retrying, the field only describes an earlier attempt (RFC 8555 §8.2), so it is
+/// removed.
 fn interpret_error_field(response: &mut Response<Bytes>) -> Result<(), Failure> {
     let Ok(Json::Object(mut object)) = serde_json::from_slice(response.body()) else {
         return Ok(());

@@ -1,4 +1,5 @@
-//! An immutable view that maps host names to automatic certificates. Handshakes read it without locking. It is rebuilt whenever the configuration or the ACME records change.
+//! An immutable view that maps host names to automatic certificates. Handshakes read it without
+//! locking. It is rebuilt whenever the configuration or the ACME records change.
 
 use super::Acme;
 use super::interim::{self, InterimCertificates};
@@ -23,7 +24,8 @@ pub(super) struct CertificateView {
     covered: HashSet<String>,
     /// Certificates by name. The empty name is for clients that connect to an IP address.
     pub(super) served: HashMap<String, Arc<Certificate>>,
-    /// Certificates of removed names, by host. They are served until the replacing name has a certificate.
+    /// Certificates of removed names, by host. They are served until the replacing name has a
+    /// certificate.
     predecessors: HashMap<String, Arc<Certificate>>,
     interim: Arc<InterimCertificates>,
 }
@@ -44,7 +46,8 @@ impl CertificateView {
             .is_some_and(|certificate| certificate.is_current())
     }
 
-    /// Returns the exact or wildcard certificate for a name. The exact match wins unless only the wildcard is valid.
+    /// Returns the exact or wildcard certificate for a name. The exact match wins unless only the
+    /// wildcard is valid.
     fn certificate_for(&self, name: &str) -> Option<&Arc<Certificate>> {
         let exact = self.served.get(name);
         if exact.is_some_and(|certificate| certificate.is_current()) {
@@ -58,7 +61,8 @@ impl CertificateView {
 }
 
 impl Acme {
-    /// Selects the certificate for a handshake's server name. A matching `default` takes precedence over local and predecessor certificates.
+    /// Selects the certificate for a handshake's server name. A matching `default` takes precedence
+    /// over local and predecessor certificates.
     pub fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
         let view = self.view.load();
         let name = name.trim_end_matches('.');
@@ -89,7 +93,8 @@ impl Acme {
         records.certificates.version() + records.failures.version() + records.demands.version()
     }
 
-    /// Returns whether covered hosts can rely on a wildcard certificate. A failing order is recorded at least daily, which triggers a re-evaluation.
+    /// Returns whether covered hosts can rely on a wildcard certificate. A failing order is
+    /// recorded at least daily, which triggers a re-evaluation.
     fn is_reliable(&self, wildcard: &str, certificate: Option<&Arc<Certificate>>) -> bool {
         let soon = dgate_control::clock::now() + Duration::days(2);
         let facts = || certificate?.facts();
@@ -166,7 +171,8 @@ impl Acme {
         served
     }
 
-    /// Collects fallbacks: stored wildcard certificates that cover wanted hosts, and stored host certificates under wildcards that have not been issued yet.
+    /// Collects fallbacks: stored wildcard certificates that cover wanted hosts, and stored host
+    /// certificates under wildcards that have not been issued yet.
     fn predecessors_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut predecessors = HashMap::new();
         let mut waiting_wildcards = HashMap::new();

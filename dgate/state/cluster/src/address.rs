@@ -8,7 +8,8 @@ use std::time::Duration;
 /// The DNS lookup timeout. The system resolver usually times out earlier.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Addresses reserved for documentation, used to find the interface of the default route. Nothing is sent to them.
+/// Addresses reserved for documentation, used to find the interface of the default route. Nothing
+/// is sent to them.
 const DOCUMENTATION_IPS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
@@ -33,7 +34,8 @@ pub(super) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// Resolves a seed, preferring the listener's IP version. Nodes that listen on one IP version are unreachable on the other, even if DNS lists both.
+/// Resolves a seed, preferring the listener's IP version. Nodes that listen on one IP version are
+/// unreachable on the other, even if DNS lists both.
 pub(super) async fn resolve_seed(
     config: &ClusterConfig,
     seed: &str,
@@ -63,7 +65,8 @@ pub(super) fn is_own(listen: SocketAddr, address: SocketAddr) -> bool {
         && is_local()
 }
 
-/// Returns the local IP address that the kernel would use to reach `target`. Connecting a UDP socket sends no packets.
+/// Returns the local IP address that the kernel would use to reach `target`. Connecting a UDP
+/// socket sends no packets.
 fn source_for(target: IpAddr) -> Option<IpAddr> {
     let any = match target {
         IpAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
@@ -76,7 +79,8 @@ fn source_for(target: IpAddr) -> Option<IpAddr> {
 
 /// Returns the address at which other nodes can reach this node.
 ///
-/// A listener on all interfaces advertises the interface that routes to the seeds. If the seeds do not resolve yet, it falls back to the host name's interface or to the default route.
+/// A listener on all interfaces advertises the interface that routes to the seeds. If the seeds do
+/// not resolve yet, it falls back to the host name's interface or to the default route.
 pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
     let listen = config.listen.get();
     if config.advertise.is_some() || !listen.ip().is_unspecified() {

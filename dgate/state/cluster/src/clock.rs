@@ -1,8 +1,11 @@
 //! Clock synchronization. Cluster time is the median of the nodes' clocks.
 //!
-//! Each voter reads its peers' clocks from their status responses and corrects [its own time](dgate_core::clock). Learners adopt the voters' corrected time. Elections do not use the wall clock.
+//! Each voter reads its peers' clocks from their status responses and corrects [its own
+//! time](dgate_core::clock). Learners adopt the voters' corrected time. Elections do not use the
+//! wall clock.
 //!
-//! Only the leader's time is written to the log, as the timestamp of an entry, so nodes of all releases apply an entry identically.
+//! Only the leader's time is written to the log, as the timestamp of an entry, so nodes of all
+//! releases apply an entry identically.
 
 use super::Cluster;
 use dgate_core::internal::clock;
@@ -57,7 +60,8 @@ impl PeerClock {
 
     /// Returns how many milliseconds the peer is ahead of `own`, the local time at `read_at`.
     ///
-    /// The peer read its clock at an unknown point during the round trip. The result is the smallest possible offset, so a slow response never makes an accurate clock appear skewed.
+    /// The peer read its clock at an unknown point during the round trip. The result is the
+    /// smallest possible offset, so a slow response never makes an accurate clock appear skewed.
     fn offset(&self, own: i64, read_at: Instant) -> i64 {
         let since_request = read_at.duration_since(self.requested_at).as_millis() as i64;
         let highest = self.time.saturating_add(since_request - own);
@@ -66,7 +70,9 @@ impl PeerClock {
     }
 }
 
-/// Returns the median clock offset in milliseconds, counting the local clock as 0. `others` contains the peers' offsets, and `previous` is the last correction that was based on a majority of the clocks.
+/// Returns the median clock offset in milliseconds, counting the local clock as 0. `others`
+/// contains the peers' offsets, and `previous` is the last correction that was based on a majority
+/// of the clocks.
 pub(super) fn correction(mut others: Vec<i64>, previous: Option<i64>) -> i64 {
     others.push(0);
     median(others, previous)
@@ -77,7 +83,9 @@ fn median(mut offsets: Vec<i64>, previous: Option<i64>) -> i64 {
     offsets.sort_unstable();
     let earlier = offsets[(offsets.len() - 1) / 2];
     let later = offsets[offsets.len() / 2];
-    // With an even number of clocks, either middle value may be correct. A running node keeps its time, so that one slow clock cannot revive expired keys. A newly started node picks the earlier value, so that nothing expires prematurely.
+    // With an even number of clocks, either middle value may be correct. A running node keeps its
+    // time, so that one slow clock cannot revive expired keys. A newly started node picks the
+    // earlier value, so that nothing expires prematurely.
     let median = previous.map_or(earlier, |previous| previous.clamp(earlier, later));
     if median.unsigned_abs() > PRECISION_MILLIS {
         median
@@ -86,7 +94,8 @@ fn median(mut offsets: Vec<i64>, previous: Option<i64>) -> i64 {
     }
 }
 
-/// Returns whether the clocks of a majority of the voters are known. Only voters count, because a learner or a node that knows no voters could otherwise mistake its own clock for a majority.
+/// Returns whether the clocks of a majority of the voters are known. Only voters count, because a
+/// learner or a node that knows no voters could otherwise mistake its own clock for a majority.
 fn is_majority(voters: &[u64], has_clock: impl Fn(u64) -> bool) -> bool {
     let clock_count = voters.iter().filter(|id| has_clock(**id)).count();
     2 * clock_count > voters.len()

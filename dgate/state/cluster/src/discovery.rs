@@ -1,8 +1,12 @@
-//! Peer discovery that does not depend on the Raft log. Addresses come from the seeds, from nodes that call this node, and from gossip.
+//! Peer discovery that does not depend on the Raft log. Addresses come from the seeds, from nodes
+//! that call this node, and from gossip.
 //!
-//! A member is identified by its node ID and storage ID rather than its address. Members can therefore find each other even if all addresses change simultaneously, and elect a leader that writes the new addresses to the log.
+//! A member is identified by its node ID and storage ID rather than its address. Members can
+//! therefore find each other even if all addresses change simultaneously, and elect a leader that
+//! writes the new addresses to the log.
 //!
-//! A seed can be a DNS name that resolves to all nodes. Voters probe every address. Other nodes probe a sample, and probe the rest only if the sample reveals no leader.
+//! A seed can be a DNS name that resolves to all nodes. Voters probe every address. Other nodes
+//! probe a sample, and probe the rest only if the sample reveals no leader.
 
 use super::peers::{CallError, Peers, Recipient};
 use super::wire::NodeStatus;
@@ -21,7 +25,8 @@ const MAX_HINTS: usize = 1024;
 /// The number of addresses that a non-voter probes initially, in addition to the voters.
 const SAMPLE_SIZE: usize = 8;
 
-/// Rate-limits a non-voter's full searches: the minimum interval is this duration times the number of addresses.
+/// Rate-limits a non-voter's full searches: the minimum interval is this duration times the number
+/// of addresses.
 const FULL_SEARCH_DELAY_PER_ADDRESS: Duration = Duration::from_millis(250);
 
 /// Maps each address to probe to whether it belongs to a seed.
@@ -39,7 +44,8 @@ pub(super) struct Contact {
 
 /// The result of sending a status request to an address.
 pub(super) enum ProbeResult {
-    /// A node of this cluster responded. If either side has no cluster state yet, it can be any node.
+    /// A node of this cluster responded. If either side has no cluster state yet, it can be any
+    /// node.
     Node(NodeStatus),
     /// A node of another cluster.
     Foreign(NodeStatus),
@@ -98,7 +104,8 @@ pub(super) async fn probe_nodes(
     contacts
 }
 
-/// Returns the resolved seed addresses merged with `extra_addresses`, and a failed contact for each seed that does not resolve.
+/// Returns the resolved seed addresses merged with `extra_addresses`, and a failed contact for each
+/// seed that does not resolve.
 async fn resolve(
     config: &ClusterConfig,
     peers: &Peers,
@@ -146,7 +153,8 @@ async fn probe_all(peers: &Peers, addresses: Addresses) -> Vec<Contact> {
     contacts
 }
 
-/// Returns the address of a leader that a contact reported but that has not been probed. Returns `None` if a contact is the leader itself.
+/// Returns the address of a leader that a contact reported but that has not been probed. Returns
+/// `None` if a contact is the leader itself.
 fn unprobed_leader(contacts: &[Contact]) -> Option<String> {
     if contacts.iter().any(Contact::leads_majority) {
         return None;
@@ -179,12 +187,14 @@ impl ContactAddresses {
         }
     }
 
-    /// Returns the addresses to gossip. Only responsive addresses are shared, so that stale ones expire.
+    /// Returns the addresses to gossip. Only responsive addresses are shared, so that stale ones
+    /// expire.
     pub(super) fn responsive(&self) -> Vec<String> {
         self.responsive.clone()
     }
 
-    /// Removes and returns a sample of `addresses`. The sample varies between nodes and between calls.
+    /// Removes and returns a sample of `addresses`. The sample varies between nodes and between
+    /// calls.
     fn take_sample(&mut self, addresses: &mut Addresses, node: u64) -> Addresses {
         let start = self.sampled.wrapping_add(node as usize) % addresses.len().max(1);
         self.sampled = self.sampled.wrapping_add(SAMPLE_SIZE);
@@ -201,7 +211,8 @@ impl ContactAddresses {
             .collect()
     }
 
-    /// Records the start of a full search of `count` addresses. Returns `false` if the previous one was too recent.
+    /// Records the start of a full search of `count` addresses. Returns `false` if the previous one
+    /// was too recent.
     fn start_full_search(&mut self, count: usize) -> bool {
         let min_interval = FULL_SEARCH_DELAY_PER_ADDRESS * count as u32;
         if self
@@ -276,7 +287,8 @@ impl Cluster {
         contacts
     }
 
-    /// Searches for peers, and redirects messages for unreachable members to the addresses at which they respond.
+    /// Searches for peers, and redirects messages for unreachable members to the addresses at which
+    /// they respond.
     pub(super) async fn discover(&self) -> Vec<Contact> {
         let members = self.members();
         let had_state = self.machine.has_state();
@@ -293,7 +305,8 @@ impl Cluster {
             } else {
                 self.remember_contact_addresses(status);
             }
-            // If the member still responds at its old address, a second node with its storage ID is a clone.
+            // If the member still responds at its old address, a second node with its storage ID is
+            // a clone.
             if let Some(member) = members.get_node(&status.id)
                 && member.storage_id == status.member.storage_id
                 && self.statuses.is_unreachable(status.id)

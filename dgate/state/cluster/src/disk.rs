@@ -1,6 +1,7 @@
 //! Retries storage writes while the disk is full or read-only.
 //!
-//! openraft treats every storage error as fatal. Blocking until the write succeeds pauses the node instead of stopping it.
+//! openraft treats every storage error as fatal. Blocking until the write succeeds pauses the node
+//! instead of stopping it.
 
 use super::types::{CommandAction, LogEntry};
 use dgate_store::{Batch, Store, StoreError};
@@ -14,7 +15,8 @@ const LOG_TARGET: &str = "dgate::cluster::disk";
 /// The delay between write attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns whether a log entry may use the disk's reserved space. Election and membership entries always may, because deleting data requires a working cluster.
+/// Returns whether a log entry may use the disk's reserved space. Election and membership entries
+/// always may, because deleting data requires a working cluster.
 pub(super) fn is_urgent(entry: &LogEntry) -> bool {
     /// Larger commands are treated as non-urgent without being parsed.
     const MAX_BYTES: usize = 1 << 20;
@@ -48,7 +50,8 @@ impl Disk {
         self.0.lock().iter().find_map(Weak::upgrade)
     }
 
-    /// Retries `attempt` while the disk is full or read-only, blocking the thread. `cause` extracts the store error from the attempt's error.
+    /// Retries `attempt` while the disk is full or read-only, blocking the thread. `cause` extracts
+    /// the store error from the attempt's error.
     pub(super) fn retry<T, E>(
         &self,
         cause: fn(&E) -> Option<&StoreError>,

@@ -1,6 +1,10 @@
-//! Detects and handles a disk that was reset to an older copy, such as a restored volume snapshot. The `known_commit` module protects elections until the reset is detected.
+//! Detects and handles a disk that was reset to an older copy, such as a restored volume snapshot.
+//! The `known_commit` module protects elections until the reset is detected.
 //!
-//! A node that has lost acknowledged entries may also have lost votes, so it stops participating permanently, even across restarts. With `cluster.expect`, it then rejoins as a new node with an empty volume would. The other voters commit that membership change, so it does not depend on the lost data.
+//! A node that has lost acknowledged entries may also have lost votes, so it stops participating
+//! permanently, even across restarts. With `cluster.expect`, it then rejoins as a new node with an
+//! empty volume would. The other voters commit that membership change, so it does not depend on the
+//! lost data.
 
 use super::types::Types;
 use super::{Cluster, start, tasks};
@@ -26,7 +30,8 @@ pub(super) const DEFECT_KEY: &[u8] = b"raft/defect";
 pub(super) enum LogDefect {
     /// The node is missing entries that it acknowledged.
     LostEntries,
-    /// The node has applied entries that the leader is missing, because a majority was reset while the node was offline.
+    /// The node has applied entries that the leader is missing, because a majority was reset while
+    /// the node was offline.
     Diverged,
 }
 
@@ -38,7 +43,8 @@ pub(super) struct DefectState {
     conflict: Mutex<Option<Conflict>>,
 }
 
-/// An entry that the leader expects but this node is missing. Normally, the leader immediately retries from an earlier entry.
+/// An entry that the leader expects but this node is missing. Normally, the leader immediately
+/// retries from an earlier entry.
 #[derive(Clone, Copy)]
 struct Conflict {
     leader: Vote<u64>,
@@ -67,7 +73,8 @@ impl DefectState {
     }
 }
 
-/// Returns whether two entries cannot belong to the same log. Within one log, leader IDs never decrease.
+/// Returns whether two entries cannot belong to the same log. Within one log, leader IDs never
+/// decrease.
 fn contradict(a: LogId<u64>, b: LogId<u64>) -> bool {
     let precedes_with_later_leader =
         |a: LogId<u64>, b: LogId<u64>| a.index <= b.index && a.leader_id > b.leader_id;
@@ -109,7 +116,8 @@ impl Cluster {
         Some(self.describe_defect(self.defect.get()?, self.id, &self.me.address))
     }
 
-    /// Checks that this node may follow the sender of an append request. The check fails only after a disk reset, or if the sender has already been replaced as leader.
+    /// Checks that this node may follow the sender of an append request. The check fails only after
+    /// a disk reset, or if the sender has already been replaced as leader.
     pub(super) async fn check_leader(
         &self,
         request: &AppendEntriesRequest<Types>,
@@ -137,7 +145,8 @@ impl Cluster {
         Err("this node has applied changes that the leader lacks")
     }
 
-    /// Tracks repeated append conflicts. `expected` is the entry that precedes the request's entries.
+    /// Tracks repeated append conflicts. `expected` is the entry that precedes the request's
+    /// entries.
     pub(super) fn record_append(
         &self,
         leader: Vote<u64>,
@@ -162,7 +171,9 @@ impl Cluster {
         }
     }
 
-    /// Returns whether the leader keeps expecting an entry that this node is missing. With a leader of an older release, this is the only sign of lost entries. Lost responses cause the same symptom, so the condition can be temporary.
+    /// Returns whether the leader keeps expecting an entry that this node is missing. With a leader
+    /// of an older release, this is the only sign of lost entries. Lost responses cause the same
+    /// symptom, so the condition can be temporary.
     pub(super) fn is_stuck_behind_leader(&self) -> bool {
         let Some(conflict) = *self.defect.conflict.lock() else {
             return false;
@@ -181,7 +192,8 @@ impl Cluster {
         if !self.replaces_own_storage() {
             return;
         }
-        // Without a majority, no new node can join, and the operator may need this storage for a recovery.
+        // Without a majority, no new node can join, and the operator may need this storage for a
+        // recovery.
         loop {
             sleep(self.timeouts.grace_period()).await;
             if self.has_leader() && !self.lacks_majority() {
@@ -190,7 +202,8 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this node discards its storage and rejoins as a new node. This is safe after lost entries, because the leader has all of this node's changes.
+    /// Returns whether this node discards its storage and rejoins as a new node. This is safe after
+    /// lost entries, because the leader has all of this node's changes.
     pub(super) fn replaces_own_storage(&self) -> bool {
         self.config.expect.is_some() && self.has_lost_entries()
     }

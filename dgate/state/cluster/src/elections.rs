@@ -1,6 +1,9 @@
-//! Speeds up leader elections. With openraft's timers alone, a node with an outdated log can become the first candidate, and the election then takes several rounds.
+//! Speeds up leader elections. With openraft's timers alone, a node with an outdated log can become
+//! the first candidate, and the election then takes several rounds.
 //!
-//! When heartbeats stop, the voters compare their logs, and the most up-to-date voter starts the election. This affects only timing: openraft still decides the winner, and its own timers keep running.
+//! When heartbeats stop, the voters compare their logs, and the most up-to-date voter starts the
+//! election. This affects only timing: openraft still decides the winner, and its own timers keep
+//! running.
 
 use super::Cluster;
 use super::peers::Recipient;
@@ -63,7 +66,8 @@ impl Cluster {
         Some((id, response.ok()?.ok()?))
     }
 
-    /// Returns whether a majority is ready to vote and this node has the most up-to-date log in that majority.
+    /// Returns whether a majority is ready to vote and this node has the most up-to-date log in
+    /// that majority.
     async fn is_best_candidate(&self) -> bool {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let own = self.election_stance().await;

@@ -1,7 +1,10 @@
 //! Syncs the Raft log concurrently with other work, so that a write waits for only one disk sync.
 //!
-//! - A leader replicates entries while it syncs them (Ongaro's thesis, 10.2.1). openraft considers them durable immediately, so a follower's response is withheld from openraft until [`LogSyncer::sync_up_to`] returns. Concurrent writes share that sync.
-//! - Applied documents are synced after a short delay. After a crash, the node replays them from its log.
+//! - A leader replicates entries while it syncs them (Ongaro's thesis, 10.2.1). openraft considers
+//!   them durable immediately, so a follower's response is withheld from openraft until
+//!   [`LogSyncer::sync_up_to`] returns. Concurrent writes share that sync.
+//! - Applied documents are synced after a short delay. After a crash, the node replays them from
+//!   its log.
 
 use super::tasks;
 use dgate_ledger::Ledger;
@@ -15,7 +18,8 @@ use tokio::time::Instant;
 /// The delay before applied documents are synced.
 const DELAY: Duration = Duration::from_millis(50);
 
-/// If an entry stays unsynced for this long, heartbeats wait for the sync too, so that a leader with a hung disk is replaced.
+/// If an entry stays unsynced for this long, heartbeats wait for the sync too, so that a leader
+/// with a hung disk is replaced.
 const MAX_UNSYNCED_AGE: Duration = Duration::from_secs(1);
 
 /// Batches the deferred syncs of log entries and applied documents.
@@ -89,7 +93,8 @@ impl LogSyncer {
         self.failure.get().cloned()
     }
 
-    /// Waits until a sync fails. openraft cannot detect the failure, because it does not wait for these syncs.
+    /// Waits until a sync fails. openraft cannot detect the failure, because it does not wait for
+    /// these syncs.
     pub(super) async fn failed(&self) {
         self.failed.notified().await;
     }

@@ -1,10 +1,15 @@
-//! Bootstraps a cluster from nodes configured with `cluster.expect`, regardless of their startup order.
+//! Bootstraps a cluster from nodes configured with `cluster.expect`, regardless of their startup
+//! order.
 //!
-//! 1. Each node discovers its peers. It waits until at least `expect` nodes and all seeds respond, and none has cluster state.
-//! 2. The first of these nodes, the *founder*, proposes them as the initial members, and each node persists its agreement.
-//! 3. The founder installs an empty state whose voters are the first `expect` nodes, and starts an election.
+//! 1. Each node discovers its peers. It waits until at least `expect` nodes and all seeds respond,
+//!    and none has cluster state.
+//! 2. The first of these nodes, the *founder*, proposes them as the initial members, and each node
+//!    persists its agreement.
+//! 3. The founder installs an empty state whose voters are the first `expect` nodes, and starts an
+//!    election.
 //!
-//! The first log entry already lists all voters, so the cluster accepts no write until a majority of them stores the state.
+//! The first log entry already lists all voters, so the cluster accepts no write until a majority
+//! of them stores the state.
 
 use super::discovery::{Contact, ProbeResult};
 use super::membership::voters;
@@ -36,7 +41,9 @@ pub(super) struct FoundingProposal {
 }
 
 impl FoundingProposal {
-    /// Returns whether this proposal can safely supersede `earlier`. It can if the earlier founder must also agree to it, or if a node with different storage now runs at that founder's address.
+    /// Returns whether this proposal can safely supersede `earlier`. It can if the earlier founder
+    /// must also agree to it, or if a node with different storage now runs at that founder's
+    /// address.
     fn replaces(&self, earlier: &Self) -> bool {
         earlier.nodes.first().is_none_or(|(_, founder)| {
             let is_founder = |(_, node): &(u64, Member)| {
@@ -202,7 +209,8 @@ impl Cluster {
                     serde_json::to_vec(&proposal).map_err(|e| e.to_string())?,
                 );
                 let store = self.control.ledger().storage().0.clone();
-                // If the call is cancelled, the agreement may still be persisted. That is harmless, because the founder does not count it.
+                // If the call is cancelled, the agreement may still be persisted. That is harmless,
+                // because the founder does not count it.
                 let stored =
                     tasks::blocking(move || store.write(batch).and_then(|()| store.sync()));
                 stored
@@ -215,7 +223,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Installs the initial state as if it were a leader's snapshot. This node then replicates it to the other voters.
+    /// Installs the initial state as if it were a leader's snapshot. This node then replicates it
+    /// to the other voters.
     async fn create(&self, voters: BTreeMap<u64, Member>) -> io::Result<()> {
         let position = Some(LogPosition::FIRST);
         let members = Members::new(vec![voters.keys().copied().collect()], voters);
@@ -226,7 +235,8 @@ impl Cluster {
             origin: ClusterOrigin::now(true),
             ..AppliedState::default()
         };
-        // Use node ID 0, which no node has, and a new term, because this node may have voted for a founder that has since lost its storage.
+        // Use node ID 0, which no node has, and a new term, because this node may have voted for a
+        // founder that has since lost its storage.
         let term = self.raft.metrics().borrow().current_term + 1;
         let head = wire::SnapshotHead {
             vote: Vote::new_committed(term, 0).into(),

@@ -1,4 +1,5 @@
-//! The fuzz target for messages between nodes. The input is parsed twice: as a raw message, and as one frame per line, so that mutations do not invalidate the length prefixes.
+//! The fuzz target for messages between nodes. The input is parsed twice: as a raw message, and as
+//! one frame per line, so that mutations do not invalidate the length prefixes.
 
 use super::types::{AppliedState, Command, CommandAction};
 use super::wire;
@@ -73,7 +74,8 @@ fn joined(frames: &[Bytes]) -> Bytes {
     bytes.freeze()
 }
 
-/// Checks that framing is independent of read boundaries, and that re-encoding the frames reproduces the input.
+/// Checks that framing is independent of read boundaries, and that re-encoding the frames
+/// reproduces the input.
 fn check_frames(input: &[u8]) {
     let whole = wire::frames(Bytes::copy_from_slice(input)).ok();
     assert!(whole.as_ref().is_none_or(|frames| joined(frames) == input));

@@ -4,7 +4,8 @@ use super::{Cluster, wire};
 use dgate_control::ServiceLoad;
 
 impl Cluster {
-    /// Queries all other nodes, and returns each result with the node's ID. A result is `None` if the node does not respond, or runs a release before 3.4.
+    /// Queries all other nodes, and returns each result with the node's ID. A result is `None` if
+    /// the node does not respond, or runs a release before 3.4.
     pub async fn service_load_of_others(
         &self,
         namespace: &str,

@@ -1,6 +1,10 @@
-//! Tracks the newest Raft log entry that any peer has applied. That entry is committed, so every legitimate leader must have it.
+//! Tracks the newest Raft log entry that any peer has applied. That entry is committed, so every
+//! legitimate leader must have it.
 //!
-//! Raft guarantees this only if the voters' disks are intact. A node whose disk was reset to an older copy cannot detect the reset, and could help to elect a leader that is missing committed entries. After each startup, a node therefore polls the members before it votes or follows a leader. With intact disks, this never blocks an election that could succeed.
+//! Raft guarantees this only if the voters' disks are intact. A node whose disk was reset to an
+//! older copy cannot detect the reset, and could help to elect a leader that is missing committed
+//! entries. After each startup, a node therefore polls the members before it votes or follows a
+//! leader. With intact disks, this never blocks an election that could succeed.
 
 use super::wire::NodeStatus;
 use openraft::Vote;
@@ -60,7 +64,9 @@ impl KnownCommit {
         self.newest.lock().0.term > leader.leader_id().term
     }
 
-    /// Makes a vote request fail if the candidate is missing the known commit. The request is rewritten to claim an empty log, so that openraft sends its normal rejection, from which the candidate learns the voter's term and last entry.
+    /// Makes a vote request fail if the candidate is missing the known commit. The request is
+    /// rewritten to claim an empty log, so that openraft sends its normal rejection, from which the
+    /// candidate learns the voter's term and last entry.
     pub(super) async fn filter_vote_request(
         &self,
         mut request: VoteRequest<u64>,

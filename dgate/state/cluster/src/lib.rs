@@ -1,12 +1,13 @@
-//! A cluster of gateways that share one state. Every change goes through a replicated log (Raft, by openraft),
-//! and each node applies the log to its own [`Control`].
+//! A cluster of gateways that share one state. Every change goes through a replicated log (Raft, by
+//! openraft), and each node applies the log to its own [`Control`].
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It may depend on
 //! `dgate-control`, `dgate-server` and the crates below them, but not on the gateway.
 //!
 //! - `node`, `running`, `stopping`: this process as a node, with its runtime and its shutdown
 //! - `types`: commands, log positions and members, with conversions to openraft's types
-//! - `log`, `records`, `retention`, `machine`, `disk`, `flush`: the log on disk, and the state machine with its snapshots
+//! - `log`, `records`, `retention`, `machine`, `disk`, `flush`: the log on disk, and the state
+//!   machine with its snapshots
 //! - `wire`, `peers`, `listen`, `snapshot`, `spool`, `tls`, `timeouts`: messages between nodes
 //! - `write`: changes and consistent reads, on any node
 //! - `start`, `address`, `discovery`: node identity and peer discovery
@@ -16,12 +17,13 @@
 //! - `peer_status`, `status`, `readiness`, `stall`, `clock`, `releases`: the status of this node
 //!   and its peers
 //! - `quota`: cluster-wide rate limits
-//! - `tasks`, `simulation`, `formats`: task spawning, fault simulation tests and format compatibility tests
+//! - `tasks`, `simulation`, `formats`: task spawning, fault simulation tests and format
+//!   compatibility tests
 //!
 //! Traffic never waits for the log: each node serves the last state that it has applied.
 //!
-//! The leader compiles a change before it proposes it. Log, votes and state are in one store. openraft's types stay in
-//! this crate: entries, messages and snapshots use DGate's own formats.
+//! The leader compiles a change before it proposes it. Log, votes and state are in one store.
+//! openraft's types stay in this crate: entries, messages and snapshots use DGate's own formats.
 //!
 //! A member is identified by its node ID and a random storage ID, and every message includes both.
 //! A node that loses its storage therefore cannot vote under its old identity, and addresses can
@@ -131,7 +133,9 @@ pub struct Cluster {
     buckets: Mutex<quota::Buckets>,
     peers: Peers,
     runtime: Handle,
-    /// Serializes the compilation and proposal of configuration changes, so that two conflicting changes cannot both be committed. The value is the term in which this node has applied all earlier entries.
+    /// Serializes the compilation and proposal of configuration changes, so that two conflicting
+    /// changes cannot both be committed. The value is the term in which this node has applied all
+    /// earlier entries.
     proposal_lock: tokio::sync::Mutex<u64>,
     /// Set while this node gives up leadership.
     is_stepping_down: AtomicBool,
@@ -147,7 +151,8 @@ pub struct Cluster {
     contact_addresses: Mutex<discovery::ContactAddresses>,
     progress: readiness::StartupProgress,
     stall: stall::StallDetector,
-    /// The clock correction in milliseconds, or `None` until this node has read a majority of the clocks.
+    /// The clock correction in milliseconds, or `None` until this node has read a majority of the
+    /// clocks.
     clock_correction: Mutex<Option<i64>>,
     /// Held while a snapshot is being received.
     snapshot_lock: tokio::sync::Mutex<()>,
@@ -253,7 +258,8 @@ impl Cluster {
             stopped: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
-        // Initialize before other nodes can connect, because they need this node's state as well as its log.
+        // Initialize before other nodes can connect, because they need this node's state as well as
+        // its log.
         if creates_cluster && cluster.defect.get().is_none() {
             cluster.initialize().await?;
         }
@@ -289,7 +295,8 @@ impl Cluster {
         self.stopped.load(Relaxed)
     }
 
-    /// Shuts down Raft after a failed sync, because later writes may not be durable. A leader must stop sending heartbeats so that the other nodes replace it.
+    /// Shuts down Raft after a failed sync, because later writes may not be durable. A leader must
+    /// stop sending heartbeats so that the other nodes replace it.
     async fn halt_on_failure(self: Arc<Self>) {
         self.machine.log_syncer().failed().await;
         let _ = self.raft.shutdown().await;
@@ -332,7 +339,8 @@ impl Cluster {
             .map_err(io::Error::other)?
             .last_applied
             .map_or(0, |id| id.index);
-        // This node's state predates the log. Purging the start of the log forces other nodes to receive a snapshot.
+        // This node's state predates the log. Purging the start of the log forces other nodes to
+        // receive a snapshot.
         let trigger = self.raft.trigger();
         trigger.snapshot().await.map_err(io::Error::other)?;
         let wait = self.raft.wait(Some(Duration::from_secs(60)));

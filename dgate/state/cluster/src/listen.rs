@@ -1,4 +1,5 @@
-//! The HTTP/2 server for messages from other nodes. Peers authenticate with a certificate from the cluster's CA or with the shared secret.
+//! The HTTP/2 server for messages from other nodes. Peers authenticate with a certificate from the
+//! cluster's CA or with the shared secret.
 
 use super::disk_reset::LogDefect;
 use super::peers::{
@@ -31,10 +32,12 @@ const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// The timeout for a ping response. A node that was suspended for longer reconnects.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The maximum number of concurrent messages per connection. Each forwarded change uses a stream, so with hyper's default of 200, a burst of changes would delay votes and reads.
+/// The maximum number of concurrent messages per connection. Each forwarded change uses a stream,
+/// so with hyper's default of 200, a burst of changes would delay votes and reads.
 const MAX_STREAMS: u32 = 4096;
 
-/// The maximum number of concurrent connections. A voter has one from every node, and connections from dead nodes stay open until a ping fails.
+/// The maximum number of concurrent connections. A voter has one from every node, and connections
+/// from dead nodes stay open until a ping fails.
 const MAX_CONNECTIONS: usize = 2048;
 
 /// The status and body with which a message is rejected.
@@ -72,13 +75,15 @@ async fn connection(accepted: Accepted, node: Arc<Node>) {
             Ok::<_, Infallible>(response)
         }
     });
-    // hyper's other defaults are suitable: headers are far below 16 KiB, 16 KiB frames let heartbeats interleave with a snapshot, and a 400 KiB send buffer saturates the link.
+    // hyper's other defaults are suitable: headers are far below 16 KiB, 16 KiB frames let
+    // heartbeats interleave with a snapshot, and a 400 KiB send buffer saturates the link.
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(MAX_STREAMS)
-        // A node that resumes after being suspended finds many cancelled streams. hyper's default limit is 20.
+        // A node that resumes after being suspended finds many cancelled streams. hyper's default
+        // limit is 20.
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         .max_local_error_reset_streams(MAX_ERROR_RESET_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW)
@@ -199,7 +204,8 @@ pub(super) async fn handle_message(
             }
             wire::message(&AppendResponse::from(response))
         }
-        // An initial voter must vote before it has cluster state. This is safe only if the candidate names the voter's storage ID, which proves that no data was lost.
+        // An initial voter must vote before it has cluster state. This is safe only if the
+        // candidate names the voter's storage ID, which proves that no data was lost.
         "vote" | "lost" if !has_recipient => {
             return Err(malformed("the message names no recipient"));
         }

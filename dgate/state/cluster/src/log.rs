@@ -1,4 +1,5 @@
-//! Persists this node's Raft log and vote in the same store as its state. Acknowledged data survives `kill -9` and power failures. Commands are encrypted because they contain secrets.
+//! Persists this node's Raft log and vote in the same store as its state. Acknowledged data
+//! survives `kill -9` and power failures. Commands are encrypted because they contain secrets.
 
 use super::disk::{self, Disk};
 use super::machine::StateMachine;
@@ -17,26 +18,31 @@ use std::sync::Arc;
 pub(super) const VOTE: &[u8] = b"raft/vote";
 pub(super) const PURGED: &[u8] = b"raft/purged";
 
-/// The approximate size limit for the commands in one replication message. A larger command is sent alone.
+/// The approximate size limit for the commands in one replication message. A larger command is sent
+/// alone.
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// The maximum size of the unapplied commands held in memory. Further commands are read from disk when they are applied.
+/// The maximum size of the unapplied commands held in memory. Further commands are read from disk
+/// when they are applied.
 const MAX_BACKLOG_BYTES: u64 = 4 << 20;
 
-/// The approximate size of the entries deleted per batch. A larger batch might not fit into a full disk's reserved space.
+/// The approximate size of the entries deleted per batch. A larger batch might not fit into a full
+/// disk's reserved space.
 const REMOVAL_BYTES: usize = 512 << 10;
 
 /// Writes up to this size run inline, because they are faster than a thread switch.
 const INLINE_WRITE_BYTES: usize = 8 << 10;
 
-/// This node's Raft log. The commit index is not persisted, because the leader sends it after a restart.
+/// This node's Raft log. The commit index is not persisted, because the leader sends it after a
+/// restart.
 #[derive(Clone)]
 pub(super) struct LogStore {
     pub(super) ledger: Arc<Ledger>,
     pub(super) machine: StateMachine,
     /// The id of this node.
     pub(super) id: u64,
-    /// Whether only applied entries may be purged and gaps are errors. openraft's test suite violates both rules.
+    /// Whether only applied entries may be purged and gaps are errors. openraft's test suite
+    /// violates both rules.
     pub(super) strict: bool,
     /// The last vote saved since startup.
     vote: Vote<u64>,
@@ -66,7 +72,8 @@ impl LogStore {
         }
     }
 
-    /// Returns whether this node is the leader and needs another node's acknowledgement to commit an entry.
+    /// Returns whether this node is the leader and needs another node's acknowledgement to commit
+    /// an entry.
     fn leads_others(&self) -> bool {
         self.vote.is_committed()
             && self.vote.leader_id().node_id == self.id
@@ -99,7 +106,8 @@ impl LogStore {
         done.await.map_err(write_error)?.map_err(write_error)
     }
 
-    /// Writes a batch, waiting while the disk is full or read-only. A waiting leader sends no heartbeats, so another node takes over.
+    /// Writes a batch, waiting while the disk is full or read-only. A waiting leader sends no
+    /// heartbeats, so another node takes over.
     async fn write(&self, batch: Batch) -> Result<()> {
         self.change(move |disk, store| disk.write(store, &batch))
             .await
@@ -138,7 +146,8 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Removes the entries in `from..to`, using several batches if needed. `first` is written with the first batch. Entries are deleted from the end, so that a crash leaves no gap.
+    /// Removes the entries in `from..to`, using several batches if needed. `first` is written with
+    /// the first batch. Entries are deleted from the end, so that a crash leaves no gap.
     async fn remove(&self, from: u64, to: u64, first: Batch) -> Result<()> {
         self.change(move |disk, store| {
             let mut batch = first;
@@ -165,7 +174,9 @@ impl LogStore {
 }
 
 impl RaftLogReader<Types> for LogStore {
-    /// openraft reads all committed entries in one call and queues them for the state machine. To bound memory use, a large backlog is returned without its commands (see `is_command_omitted`).
+    /// openraft reads all committed entries in one call and queues them for the state machine. To
+    /// bound memory use, a large backlog is returned without its commands (see
+    /// `is_command_omitted`).
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
@@ -241,7 +252,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>> {
         let vote = self.get::<Ballot>(VOTE)?.map(Vote::from);
-        // A restarted leader must be re-elected. It does not know its commit index, and if its storage was reset to an older copy, it would reuse log IDs for different entries.
+        // A restarted leader must be re-elected. It does not know its commit index, and if its
+        // storage was reset to an older copy, it would reuse log IDs for different entries.
         Ok(vote.map(|vote| {
             if vote.leader_id().node_id == self.id {
                 Vote::new(vote.leader_id().term, self.id)
@@ -309,7 +321,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<()> {
-        // openraft purges while it installs a snapshot. A crash between the two would leave neither the log nor the state.
+        // openraft purges while it installs a snapshot. A crash between the two would leave neither
+        // the log nor the state.
         if self.strict {
             self.machine
                 .wait_until_applied(log_id.index)

@@ -1,4 +1,5 @@
-//! The lifecycle of this process as a cluster node. A node belongs to one [`Cluster`] at a time. It rejoins as a new node if an older cluster takes precedence, or if its storage has lost entries.
+//! The lifecycle of this process as a cluster node. A node belongs to one [`Cluster`] at a time. It
+//! rejoins as a new node if an older cluster takes precedence, or if its storage has lost entries.
 
 use super::tls::PeerCredentials;
 use super::{AdminAccess, Cluster, start, tasks};

@@ -1,6 +1,9 @@
-//! Resolves conflicts between two clusters. A bootstrap node that has lost its storage creates a duplicate cluster if its seeds are unreachable.
+//! Resolves conflicts between two clusters. A bootstrap node that has lost its storage creates a
+//! duplicate cluster if its seeds are unreachable.
 //!
-//! The older cluster takes precedence. If the newer cluster contains only data from configuration files, its nodes discard it and join the older one. Otherwise they keep their data for the operator and report that they are not ready.
+//! The older cluster takes precedence. If the newer cluster contains only data from configuration
+//! files, its nodes discard it and join the older one. Otherwise they keep their data for the
+//! operator and report that they are not ready.
 
 use super::Cluster;
 use super::discovery::{Contact, ProbeResult};
@@ -61,7 +64,8 @@ impl<'a> Precedence<'a> {
         self.origin.replaces.iter().any(|id| id == other.cluster)
     }
 
-    /// Returns whether this cluster yields to any working multi-node cluster regardless of age, so that a wrong clock cannot take such a cluster down.
+    /// Returns whether this cluster yields to any working multi-node cluster regardless of age, so
+    /// that a wrong clock cannot take such a cluster down.
     fn is_disposable(self) -> bool {
         self.origin.unwritten && (self.members == 1 || self.applied == 0)
     }
@@ -81,7 +85,8 @@ impl Cluster {
         Some(self.membership.other_cluster()?.address().to_owned())
     }
 
-    /// Returns the addresses at which any member found a conflicting cluster. They are treated as seeds, so that all members reach the same decision.
+    /// Returns the addresses at which any member found a conflicting cluster. They are treated as
+    /// seeds, so that all members reach the same decision.
     pub(super) fn reported_other_cluster_addresses(&self) -> BTreeSet<String> {
         let mut addresses = self.statuses.other_cluster_addresses();
         addresses.extend(self.other_cluster_address());
@@ -117,7 +122,9 @@ impl Cluster {
         }
     }
 
-    /// Returns the cluster of `other` if it takes precedence. `is_configured` indicates that `address` comes from a seed; any other address may have been reassigned to an unrelated node.
+    /// Returns the cluster of `other` if it takes precedence. `is_configured` indicates that
+    /// `address` comes from a seed; any other address may have been reassigned to an unrelated
+    /// node.
     fn as_other_cluster(
         &self,
         own: &NodeStatus,
@@ -142,7 +149,8 @@ impl Cluster {
             .then(|| OtherCluster::Older(address.to_owned()))
     }
 
-    /// Returns whether all changes in this cluster, including unapplied ones, came from configuration files.
+    /// Returns whether all changes in this cluster, including unapplied ones, came from
+    /// configuration files.
     pub(super) async fn has_only_file_changes(&self) -> bool {
         let applied_state = self.machine.current_applied_state();
         if !applied_state.origin.unwritten {
@@ -171,7 +179,8 @@ mod tests {
 
     #[test]
     fn exactly_one_of_two_clusters_takes_precedence() {
-        // Each tuple is (creation time, only file changes, member count). The first cluster takes precedence.
+        // Each tuple is (creation time, only file changes, member count). The first cluster takes
+        // precedence.
         for (first, second) in [
             ((1, false, 3), (2, false, 1)),
             ((1, false, 1), (2, false, 3)),

@@ -1,6 +1,8 @@
-//! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory, bypassing the Raft log.
+//! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory,
+//! bypassing the Raft log.
 //!
-//! Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take them over. A node without a leader grants its share of the limit from its local copy.
+//! Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take
+//! them over. A node without a leader grants its share of the limit from its local copy.
 
 use super::peers::Recipient;
 use super::{Cluster, Node, tasks, wire};
@@ -19,7 +21,8 @@ const MAX_CLAIMS: usize = 1024;
 
 type PendingClaim = (Claim, oneshot::Sender<Grant>);
 
-/// The token buckets, each stored as the time at which it will be full, in nanoseconds since `started`.
+/// The token buckets, each stored as the time at which it will be full, in nanoseconds since
+/// `started`.
 pub(super) struct Buckets {
     started: Instant,
     full: HashMap<u128, u64>,
@@ -40,7 +43,8 @@ impl Buckets {
         self.started.elapsed().as_nanos() as u64
     }
 
-    /// Grants up to `wanted` tokens. Each costs `price` tokens from the bucket, and the last one may overdraw it.
+    /// Grants up to `wanted` tokens. Each costs `price` tokens from the bucket, and the last one
+    /// may overdraw it.
     fn take(&mut self, claim: &Claim, wanted: u64, price: u64) -> Grant {
         let now = self.now();
         let interval = claim.interval.max(1);
@@ -64,7 +68,8 @@ impl Buckets {
             .saturating_sub(claim.capacity.saturating_sub(interval));
         if grant.tokens > 0 {
             self.raise(claim.bucket, now.saturating_add(grant.full));
-            // A higher price limits this node to its own share. Replicating that usage would consume the other nodes' shares.
+            // A higher price limits this node to its own share. Replicating that usage would
+            // consume the other nodes' shares.
             if price == 1 {
                 self.changed.insert(claim.bucket);
             }
@@ -104,7 +109,8 @@ impl Buckets {
     }
 }
 
-/// Queues token claims from this node's plugins. Only one claim message is in flight at a time, so a request flood cannot starve heartbeats.
+/// Queues token claims from this node's plugins. Only one claim message is in flight at a time, so
+/// a request flood cannot starve heartbeats.
 struct ClaimQueue {
     sender: mpsc::Sender<PendingClaim>,
     node: u64,
@@ -137,7 +143,8 @@ impl Node {
 
     async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<PendingClaim>) {
         let mut waiting = Vec::new();
-        // An unresponsive leader and the task that probes it. Claims bypass that leader until the probe succeeds.
+        // An unresponsive leader and the task that probes it. Claims bypass that leader until the
+        // probe succeeds.
         let mut unresponsive_leader: Option<(u64, tasks::Task<()>)> = None;
         while queue.recv_many(&mut waiting, MAX_CLAIMS).await > 0 {
             let cluster = self.cluster();

@@ -1,8 +1,12 @@
-//! The cluster's readiness check. A node is ready for traffic unless its state is known to be outdated:
+//! The cluster's readiness check. A node is ready for traffic unless its state is known to be
+//! outdated:
 //!
-//! - A new node is ready when it has caught up with a leader, and has applied its configuration file.
-//! - A restarted node is ready when it has caught up or has found no leader, because the state cannot change without a quorum.
-//! - A node is not ready if it can no longer receive changes, or has stalled while the leader makes progress.
+//! - A new node is ready when it has caught up with a leader, and has applied its configuration
+//!   file.
+//! - A restarted node is ready when it has caught up or has found no leader, because the state
+//!   cannot change without a quorum.
+//! - A node is not ready if it can no longer receive changes, or has stalled while the leader makes
+//!   progress.
 
 use super::{Cluster, start, tasks};
 use dgate_store::Batch;
@@ -40,7 +44,8 @@ impl Cluster {
         self.machine.has_state()
     }
 
-    /// Returns whether the cluster may have routes that this node has not loaded. This method is lock-free.
+    /// Returns whether the cluster may have routes that this node has not loaded. This method is
+    /// lock-free.
     pub fn lacks_routes(&self) -> bool {
         self.membership.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
     }
@@ -122,7 +127,8 @@ impl Cluster {
         if !leader_exists {
             return true;
         }
-        // Deployments do not wait for a node marked as stopped, so wait until the mark is cleared. A leader of an older release cannot clear it, so a completed join also suffices.
+        // Deployments do not wait for a node marked as stopped, so wait until the mark is cleared.
+        // A leader of an older release cannot clear it, so a completed join also suffices.
         let has_joined = self.membership.has_joined();
         self.catch_up().await.is_ok() && (has_joined || !self.members().is_stopped(self.id))
     }

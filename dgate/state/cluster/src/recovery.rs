@@ -1,6 +1,10 @@
-//! Disaster recovery: turns a stopped node's storage into a single-node cluster after the quorum is permanently lost.
+//! Disaster recovery: turns a stopped node's storage into a single-node cluster after the quorum is
+//! permanently lost.
 //!
-//! Recovery appends a membership entry in which this node is the only member. At its next startup, the node elects itself and commits its whole log, because it cannot know which of the last entries were acknowledged. The cluster gets a new ID, so that former members cannot rejoin with their old data.
+//! Recovery appends a membership entry in which this node is the only member. At its next startup,
+//! the node elects itself and commits its whole log, because it cannot know which of the last
+//! entries were acknowledged. The cluster gets a new ID, so that former members cannot rejoin with
+//! their old data.
 
 use super::discovery::{Contact, ProbeResult, probe_nodes};
 use super::disk_reset::DEFECT_KEY;
@@ -59,7 +63,8 @@ pub enum MemberCondition {
 }
 
 impl Recovery {
-    /// Reads the storage in `folder`, and probes the other members. `base` is the directory of the configuration file.
+    /// Reads the storage in `folder`, and probes the other members. `base` is the directory of the
+    /// configuration file.
     pub async fn prepare(
         config: &ClusterConfig,
         base: &Path,
@@ -161,7 +166,8 @@ impl Recovery {
         })
     }
 
-    /// Performs the recovery. If it is interrupted, the node still has no quorum and the recovery can be repeated.
+    /// Performs the recovery. If it is interrupted, the node still has no quorum and the recovery
+    /// can be repeated.
     pub async fn finish(mut self) -> io::Result<()> {
         self.machine.edit_applied_state(|applied_state| {
             let former = std::mem::replace(&mut applied_state.cluster, random_id());

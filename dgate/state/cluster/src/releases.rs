@@ -1,4 +1,5 @@
-//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot parse, so the leader proposes only commands that all members support.
+//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot
+//! parse, so the leader proposes only commands that all members support.
 
 use super::Cluster;
 use super::peers::Recipient;
@@ -16,7 +17,8 @@ use tokio::time::{Instant, timeout_at};
 /// The release of this node.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Checks that all members support a command's kind. The supported kinds are recorded in the log, so stopped members are checked too.
+/// Checks that all members support a command's kind. The supported kinds are recorded in the log,
+/// so stopped members are checked too.
 pub(super) fn check_members_support_kind(
     members: &Members,
     command: &Command,
@@ -46,7 +48,8 @@ fn resources(state: &State) -> impl Iterator<Item = &Spec> {
     live.chain(rollouts.flat_map(|rollout| rollout.candidate.0.iter()))
 }
 
-/// Finds a feature that module code uses but `member` does not support. Modules are parsed only if the member runs an older release.
+/// Finds a feature that module code uses but `member` does not support. Modules are parsed only if
+/// the member runs an older release.
 fn unknown_code<'a>(
     member: &Member,
     specs: impl Iterator<Item = &'a Spec>,
@@ -69,7 +72,8 @@ pub(super) struct OtherBuilds {
 }
 
 impl OtherBuilds {
-    /// Checks that every build supports the plugins, fields and imports that an entry uses. This is slow for large entries.
+    /// Checks that every build supports the plugins, fields and imports that an entry uses. This is
+    /// slow for large entries.
     pub(super) fn check(&self, entry: &Entry, state: &State) -> Result<(), Rejection> {
         for (id, member) in &self.members {
             let written = entry.change.ops.iter().filter_map(|op| match op {
@@ -97,7 +101,8 @@ impl OtherBuilds {
 }
 
 impl Cluster {
-    /// Checks that a new member supports every feature in the cluster state, which it could not compile otherwise.
+    /// Checks that a new member supports every feature in the cluster state, which it could not
+    /// compile otherwise.
     pub(super) async fn check_supports_state(
         &self,
         id: u64,
@@ -152,7 +157,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that running members of other releases can parse a command, which may contain new fields.
+    /// Checks that running members of other releases can parse a command, which may contain new
+    /// fields.
     pub(super) async fn check_members_can_read(&self, command: &Command) -> Result<(), String> {
         let members = self.members();
         // An older sender may have assigned an older kind than the re-encoded command has.

@@ -4,7 +4,8 @@ use super::{Cluster, wire};
 use dgate_model::rollout_stats::RolloutStats;
 
 impl Cluster {
-    /// Returns the other nodes' statistics, keyed by rollout ID and round. Nodes that time out are omitted.
+    /// Returns the other nodes' statistics, keyed by rollout ID and round. Nodes that time out are
+    /// omitted.
     pub(super) async fn peer_rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)> {
         let requests = self.query_peers::<Vec<_>>(
             "figures",

@@ -31,7 +31,8 @@ impl Drop for OwnRuntime {
 }
 
 impl Running {
-    /// Starts this node. `base` is the directory of the configuration file, and `storage` the storage directory.
+    /// Starts this node. `base` is the directory of the configuration file, and `storage` the
+    /// storage directory.
     pub async fn start(
         id: u64,
         config: ClusterConfig,
@@ -76,7 +77,8 @@ impl Running {
         &self.node
     }
 
-    /// Marks this node as stopping, so that other stopping nodes do not transfer their vote or leadership to it.
+    /// Marks this node as stopping, so that other stopping nodes do not transfer their vote or
+    /// leadership to it.
     pub fn announce_stop(&self) {
         self.node.cluster().announce_stop();
     }
@@ -93,7 +95,8 @@ impl Running {
 
     /// Stops this node.
     pub async fn end(self) {
-        // If the disk is full, openraft blocks on a write. That write is unacknowledged, so it is safe to abandon.
+        // If the disk is full, openraft blocks on a write. That write is unacknowledged, so it is
+        // safe to abandon.
         let _ = timeout(Duration::from_secs(1), self.node.cluster().stop()).await;
         dgate_core::internal::clock::end_correction();
     }

@@ -1,4 +1,6 @@
-//! Streams snapshots between nodes. A message consists of a head, one frame per line, and a terminating empty frame. The lines are sent as plaintext within the encrypted connection. Both nodes buffer them in a `spool` file during the transfer.
+//! Streams snapshots between nodes. A message consists of a head, one frame per line, and a
+//! terminating empty frame. The lines are sent as plaintext within the encrypted connection. Both
+//! nodes buffer them in a `spool` file during the transfer.
 //!
 //! An empty message queries the receiver's [`SnapshotProgress`](wire::SnapshotProgress).
 
@@ -30,13 +32,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often transfer progress is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The error for a second concurrent snapshot. Releases without progress reports also return it for a progress query.
+/// The error for a second concurrent snapshot. Releases without progress reports also return it for
+/// a progress query.
 pub(super) const BUSY: &str = "this node is receiving another snapshot";
 
 type UnsentLines = Box<dyn Iterator<Item = io::Result<String>> + Send>;
 type LineCheck = Box<dyn FnMut(&str) -> Result<bool, LedgerError> + Send>;
 
-/// Returns a body that streams a snapshot file. The stream fails once the caller drops the file, so a hung connection cannot keep the file on disk.
+/// Returns a body that streams a snapshot file. The stream fails once the caller drops the file, so
+/// a hung connection cannot keep the file on disk.
 pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
     let size = file.size()?;
     let head = serde_json::to_string(&SnapshotHead { vote, size })?;
@@ -44,7 +48,8 @@ pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
     Ok(Outgoing(Box::new(lines.chain([Ok(String::new())]))).into_body())
 }
 
-/// Serializes a small state in memory, omitting the first line with its log position. Blocks the thread.
+/// Serializes a small state in memory, omitting the first line with its log position. Blocks the
+/// thread.
 pub(super) fn state_lines(ledger: &dgate_ledger::Ledger) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     let copied = ledger.copy(&mut |line| {
@@ -142,7 +147,8 @@ async fn store(
     Ok(received)
 }
 
-/// Validates an incoming snapshot and writes it to a file. An installation cannot be rolled back, so invalid data must be rejected here. All methods block.
+/// Validates an incoming snapshot and writes it to a file. An installation cannot be rolled back,
+/// so invalid data must be rejected here. All methods block.
 pub(super) struct Incoming {
     lines: SpoolWriter,
     check: LineCheck,
@@ -210,7 +216,8 @@ impl Incoming {
     }
 }
 
-/// Replaces the advice in a ledger error, which refers to local storage and does not apply to a snapshot.
+/// Replaces the advice in a ledger error, which refers to local storage and does not apply to a
+/// snapshot.
 fn rejected(error: LedgerError) -> io::Error {
     match error {
         LedgerError::Unreadable(why) => {

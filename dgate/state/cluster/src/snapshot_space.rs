@@ -1,11 +1,13 @@
-//! Reports insufficient disk space for a snapshot, which prevents this node or a follower from catching up.
+//! Reports insufficient disk space for a snapshot, which prevents this node or a follower from
+//! catching up.
 
 use dgate_store::StoreError;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a failure is reported. The leader retries more often than this, so an older failure concerns a snapshot that is no longer needed.
+/// How long a failure is reported. The leader retries more often than this, so an older failure
+/// concerns a snapshot that is no longer needed.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
 const MIB: u64 = 1 << 20;

@@ -1,4 +1,5 @@
-//! Temporary snapshot files in the storage directory. Each line is encrypted with this node's key. A file is deleted when its last reference is dropped, whether or not the transfer succeeded.
+//! Temporary snapshot files in the storage directory. Each line is encrypted with this node's key.
+//! A file is deleted when its last reference is dropped, whether or not the transfer succeeded.
 
 use crate::random_id;
 use dgate_ledger::Ledger;
@@ -107,7 +108,8 @@ impl Spool {
         self.outlives_owner.store(outlives_owner, Relaxed);
     }
 
-    /// Returns the decrypted lines. The iterator holds a weak reference, and fails once the file has been dropped.
+    /// Returns the decrypted lines. The iterator holds a weak reference, and fails once the file
+    /// has been dropped.
     pub(super) fn lines(
         self: &Arc<Self>,
     ) -> impl Iterator<Item = io::Result<String>> + Send + use<> {
@@ -186,7 +188,8 @@ impl SpoolWriter {
         self
     }
 
-    /// Appends a line. Once the disk is full, lines are only counted, so that the last error reports the total space needed.
+    /// Appends a line. Once the disk is full, lines are only counted, so that the last error
+    /// reports the total space needed.
     pub(super) fn write(&mut self, line: &str) -> io::Result<()> {
         self.append(line)
             .map_err(|error| self.with_needed_space(error))

@@ -1,4 +1,5 @@
-//! Detects a stalled node: one that stops applying changes while the leader makes progress. This catches failures that produce no error, such as a hung disk.
+//! Detects a stalled node: one that stops applying changes while the leader makes progress. This
+//! catches failures that produce no error, such as a hung disk.
 
 use super::Cluster;
 use parking_lot::Mutex;

@@ -1,4 +1,5 @@
-//! Assigns the node and storage IDs, and validates the storage at startup. The checks prevent data loss and duplicate votes.
+//! Assigns the node and storage IDs, and validates the storage at startup. The checks prevent data
+//! loss and duplicate votes.
 
 use super::discovery::probe_nodes;
 use super::machine::StateMachine;
@@ -14,7 +15,8 @@ use std::io;
 /// The storage key of the node ID and the random storage ID.
 const IDENTITY_KEY: &[u8] = b"raft/node";
 
-/// A storage key that exists until the node first becomes ready. Its value is the number of changesets that joining may overwrite because they came from the configuration file.
+/// A storage key that exists until the node first becomes ready. Its value is the number of
+/// changesets that joining may overwrite because they came from the configuration file.
 pub(super) const NEW_NODE_KEY: &[u8] = b"raft/new";
 
 /// Reads a stored JSON value.
@@ -29,13 +31,15 @@ pub(super) fn identity(ledger: &Ledger) -> io::Result<Option<(u64, String)>> {
     read(ledger, IDENTITY_KEY)
 }
 
-/// Derives a node ID from a storage ID. Nine digits are short enough to type and unlikely to collide.
+/// Derives a node ID from a storage ID. Nine digits are short enough to type and unlikely to
+/// collide.
 fn derive_node_id(storage: &str) -> u64 {
     let digits = storage.get(..15).unwrap_or_default();
     100_000_000 + u64::from_str_radix(digits, 16).unwrap_or(0) % 900_000_000
 }
 
-/// Binds the storage to this node, and returns the node ID and storage ID. If `id` is `None`, the node ID is derived from the storage ID.
+/// Binds the storage to this node, and returns the node ID and storage ID. If `id` is `None`, the
+/// node ID is derived from the storage ID.
 pub(super) fn claim_storage(
     id: Option<u64>,
     ledger: &Ledger,
@@ -53,10 +57,12 @@ pub(super) fn claim_storage(
         {
             return Ok((node, storage));
         }
-        // A node without cluster state may change its ID, for example to fix a duplicate. A new storage ID disassociates it from its earlier votes.
+        // A node without cluster state may change its ID, for example to fix a duplicate. A new
+        // storage ID disassociates it from its earlier votes.
         _ => {}
     }
-    // Other nodes adopt this node's digest key, so the key must survive a restart before the first commit.
+    // Other nodes adopt this node's digest key, so the key must survive a restart before the first
+    // commit.
     ledger.store_meta().map_err(io::Error::other)?;
     let storage = random_id();
     let mut batch = Batch::new();
@@ -79,7 +85,8 @@ pub(super) fn has_own_data(ledger: &Ledger) -> io::Result<bool> {
     Ok(ledger.last_applied() > replaceable(ledger)?.unwrap_or(0))
 }
 
-/// Atomically removes all cluster metadata, so that the node can join as a new node. Its resources keep serving requests until a snapshot replaces them.
+/// Atomically removes all cluster metadata, so that the node can join as a new node. Its resources
+/// keep serving requests until a snapshot replaces them.
 pub(super) fn reset_storage(ledger: &Ledger) -> io::Result<()> {
     let mut batch = Batch::new();
     let mut delete = |key: &[u8], _: &[u8]| {

@@ -9,7 +9,8 @@ use serde_json::{Value as Json, json};
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Cluster {
-    /// Returns the status with complete member and contact lists, for older releases and other clusters.
+    /// Returns the status with complete member and contact lists, for older releases and other
+    /// clusters.
     pub(super) fn full_status(&self) -> NodeStatus {
         let mut status = self.status_with(|status, applied_state| {
             status.removed = applied_state.removed();
@@ -22,7 +23,8 @@ impl Cluster {
         status
     }
 
-    /// Returns the status with only the details relevant to the requesting node. While there is a leader, its size is independent of the cluster size.
+    /// Returns the status with only the details relevant to the requesting node. While there is a
+    /// leader, its size is independent of the cluster size.
     pub(super) fn status_for(&self, requester: &Requester) -> NodeStatus {
         let mut status = self.status_with(|status, applied_state| {
             let is_member = applied_state
@@ -57,7 +59,8 @@ impl Cluster {
         self.status_with(|_, _| {})
     }
 
-    /// Builds the status. `add_members` receives the exact state at index `applied`, because a peer would misinterpret membership from an earlier state.
+    /// Builds the status. `add_members` receives the exact state at index `applied`, because a peer
+    /// would misinterpret membership from an earlier state.
     fn status_with(&self, add_members: impl FnOnce(&mut NodeStatus, &AppliedState)) -> NodeStatus {
         let role = if self.applied_index().is_none() {
             "new"
@@ -229,7 +232,8 @@ impl Cluster {
         self.statuses.find(leads).is_some()
     }
 
-    /// Returns a problem description if this node can reach neither a quorum nor a leader with a quorum.
+    /// Returns a problem description if this node can reach neither a quorum nor a leader with a
+    /// quorum.
     pub(super) fn quorum_problem(&self) -> Option<String> {
         let (working, all) = self.responding_voter_counts();
         (self.lacks_majority() && !self.has_leader()).then(|| {
@@ -302,7 +306,8 @@ impl Cluster {
         })
     }
 
-    /// Returns the earliest expiry of the node certificate and the CA certificate, as a Unix timestamp.
+    /// Returns the earliest expiry of the node certificate and the CA certificate, as a Unix
+    /// timestamp.
     pub fn first_expiry(&self) -> Option<i64> {
         let credentials = self.peers.credentials();
         credentials.expiries().iter().map(|(_, time)| *time).min()
@@ -315,7 +320,8 @@ impl Cluster {
         for role in ["leader", "follower", "learner", "new", "removed"] {
             metrics::gauge!("dgate_cluster_role", "role" => role).set(has_role(role));
         }
-        // A label would create a series per revision, so export 48 bits of the hash, which fit into an `f64`.
+        // A label would create a series per revision, so export 48 bits of the hash, which fit into
+        // an `f64`.
         let hash = own
             .state_hash
             .get(..12)
@@ -340,7 +346,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the cluster status as `{nodes: […], stopped: […], leader, problem, warning}`. Stopped learners are listed separately, because clients wait for every entry in `nodes`.
+    /// Returns the cluster status as `{nodes: […], stopped: […], leader, problem, warning}`.
+    /// Stopped learners are listed separately, because clients wait for every entry in `nodes`.
     pub async fn status(&self) -> Json {
         let mut known = self.poll_active_members().await;
         known.entry(self.id).or_default().status = Some(self.own_status().into());
@@ -406,7 +413,8 @@ impl Cluster {
         None
     }
 
-    /// Explains why there is no leader. Voters whose disks were reset elect no leader while they know of a node with newer changes.
+    /// Explains why there is no leader. Voters whose disks were reset elect no leader while they
+    /// know of a node with newer changes.
     fn why_no_leader(&self) -> String {
         let applied = self.machine.read_applied_state(|at| at.applied);
         let own = applied.map_or_else(Commit::default, |position| Commit {

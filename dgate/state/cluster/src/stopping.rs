@@ -1,4 +1,5 @@
-//! Graceful shutdown of a node. The node transfers its vote and leadership, but stops waiting once the quorum is lost, so the last nodes of a cluster stop as quickly as the first.
+//! Graceful shutdown of a node. The node transfers its vote and leadership, but stops waiting once
+//! the quorum is lost, so the last nodes of a cluster stop as quickly as the first.
 
 use super::wire::MembershipChange;
 use super::{Cluster, MembershipError};
@@ -10,7 +11,10 @@ const LOG_TARGET: &str = "dgate::cluster::stopping";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a node waits for the leader to confirm its shutdown, in addition to the time for an election. During a scale-down, votes and leadership can move several times, because a successor may be stopped shortly afterwards. A longer timeout could exceed the typical container grace period of 30 s.
+/// How long a node waits for the leader to confirm its shutdown, in addition to the time for an
+/// election. During a scale-down, votes and leadership can move several times, because a successor
+/// may be stopped shortly afterwards. A longer timeout could exceed the typical container grace
+/// period of 30 s.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Cluster {
@@ -25,7 +29,8 @@ impl Cluster {
             .await;
     }
 
-    /// Notifies the leader that this node is stopping, unless it is a voter that cannot be replaced.
+    /// Notifies the leader that this node is stopping, unless it is a voter that cannot be
+    /// replaced.
     async fn report_stop(&self) {
         let has_learners = self.members().learner_ids().next().is_some();
         let keeps_vote = self.config.expect.is_none() && self.is_voter(self.id);
@@ -62,7 +67,8 @@ impl Cluster {
         self.is_stopping() && self.quorum_problem().is_some()
     }
 
-    /// Runs `work`, which needs a quorum. Cancels it and returns `None` if this node is stopping and the quorum is lost.
+    /// Runs `work`, which needs a quorum. Cancels it and returns `None` if this node is stopping
+    /// and the quorum is lost.
     pub(super) async fn unless_stopping_without_quorum<T>(
         &self,
         work: impl Future<Output = T>,

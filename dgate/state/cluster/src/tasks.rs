@@ -1,4 +1,5 @@
-//! Spawns a node's tasks and blocking work: on tokio in production, and on the deterministic scheduler in simulation tests.
+//! Spawns a node's tasks and blocking work: on tokio in production, and on the deterministic
+//! scheduler in simulation tests.
 
 #[cfg(test)]
 use super::simulation::scheduler;
@@ -55,7 +56,8 @@ pub(super) async fn blocking<T: Send + 'static>(
 /// Processing a command above this size on the async runtime would delay heartbeats.
 pub(super) const LARGE_COMMAND_BYTES: usize = 1 << 20;
 
-/// Runs `work` on a blocking thread if its input of `bytes` bytes is large enough to justify the thread switch, and inline otherwise.
+/// Runs `work` on a blocking thread if its input of `bytes` bytes is large enough to justify the
+/// thread switch, and inline otherwise.
 pub(super) async fn blocking_if_large<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,5 @@
-//! Timeouts for calls to other nodes. All are derived from `heartbeat` and `election_timeout`, so these two settings are enough to tune a cluster for a slow network or busy machines.
+//! Timeouts for calls to other nodes. All are derived from `heartbeat` and `election_timeout`, so
+//! these two settings are enough to tune a cluster for a slow network or busy machines.
 
 use dgate_model::config::ClusterConfig;
 use std::time::Duration;
@@ -13,7 +14,8 @@ pub(super) struct Timeouts {
     pub(super) interactive_timeout: Duration,
     /// The timeout for periodic status requests and for the heartbeats of a consistent read.
     pub(super) poll_timeout: Duration,
-    /// The timeout for connecting, including the handshake, and for responses on which a decision depends.
+    /// The timeout for connecting, including the handshake, and for responses on which a decision
+    /// depends.
     pub(super) response_timeout: Duration,
 }
 
@@ -30,7 +32,8 @@ impl Timeouts {
         }
     }
 
-    /// Returns how long a failure is tolerated: long enough to poll a recovered node again, with a safety margin.
+    /// Returns how long a failure is tolerated: long enough to poll a recovered node again, with a
+    /// safety margin.
     pub(super) fn grace_period(&self) -> Duration {
         2 * (POLL_INTERVAL + self.poll_timeout)
     }

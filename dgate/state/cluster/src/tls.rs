@@ -87,7 +87,9 @@ impl PeerCredentials {
             .with_single_cert(chain.clone(), private_key.clone_key())
             .map_err(|e| invalid(&cert_path, e))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
-        // Session resumption would skip certificate validation, although the certificate may have expired. New connections are rare, so full handshakes cost little. Disabling sessions also rules out replayable early data.
+        // Session resumption would skip certificate validation, although the certificate may have
+        // expired. New connections are rare, so full handshakes cost little. Disabling sessions
+        // also rules out replayable early data.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let expiries = expiries(&chain, &authorities);
@@ -140,7 +142,9 @@ fn expiries(
     node.into_iter().chain(authority).collect()
 }
 
-/// Accepts a certificate that the CA issued for either the node's address or a seed name. Nodes with a shared configuration also share a certificate, which cannot list their dynamically assigned addresses.
+/// Accepts a certificate that the CA issued for either the node's address or a seed name. Nodes
+/// with a shared configuration also share a certificate, which cannot list their dynamically
+/// assigned addresses.
 #[derive(Debug)]
 struct NodeVerifier {
     verifier: Arc<WebPkiServerVerifier>,

@@ -1,4 +1,5 @@
-//! The serialized types of the Raft log, with conversions to and from openraft's types. Using separate types lets openraft be upgraded without changing the wire or storage format.
+//! The serialized types of the Raft log, with conversions to and from openraft's types. Using
+//! separate types lets openraft be upgraded without changing the wire or storage format.
 
 use super::spool::SnapshotFile;
 use dgate_ledger::Entry;
@@ -30,10 +31,13 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 pub struct Member {
     /// Host and port.
     pub(crate) address: String,
-    /// The random ID of the node's storage. A different ID means that the node has lost its votes and its log.
+    /// The random ID of the node's storage. A different ID means that the node has lost its votes
+    /// and its log.
     #[serde(rename = "storage")]
     pub(super) storage_id: String,
-    /// The node's [`known_command_kinds`] and, since 3.2, a digest of the fields and plugins that it supports. Both share this field, because a leader of an older release would drop a new field.
+    /// The node's [`known_command_kinds`] and, since 3.2, a digest of the fields and plugins that
+    /// it supports. Both share this field, because a leader of an older release would drop a new
+    /// field.
     pub(super) commands: String,
     /// The name of the node's machine or container.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -46,7 +50,8 @@ pub struct Member {
     pub(super) stopped: bool,
 }
 
-/// Returns the command kinds that this release supports, one letter each. A command needs a new letter if the previous release would apply it differently.
+/// Returns the command kinds that this release supports, one letter each. A command needs a new
+/// letter if the previous release would apply it differently.
 pub(super) fn known_command_kinds() -> String {
     [Entry::KINDS, "rn"].concat()
 }
@@ -181,7 +186,8 @@ impl From<Ballot> for Vote<u64> {
     }
 }
 
-/// The serialized cluster membership. During joint consensus there are two voter groups, and each needs a majority.
+/// The serialized cluster membership. During joint consensus there are two voter groups, and each
+/// needs a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Roster {
     #[serde(default)]
@@ -279,7 +285,8 @@ impl EntryHead {
     }
 }
 
-/// The state machine's log position and cluster metadata. It is written in the same batch as the state that it describes.
+/// The state machine's log position and cluster metadata. It is written in the same batch as the
+/// state that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AppliedState {
@@ -287,7 +294,8 @@ pub(super) struct AppliedState {
     pub(super) cluster: String,
     pub(super) applied: Option<LogPosition>,
     pub(super) roster: Roster,
-    /// The number of changesets in the ledger. It differs if the ledger was changed outside the cluster.
+    /// The number of changesets in the ledger. It differs if the ledger was changed outside the
+    /// cluster.
     pub(super) changesets: u64,
     /// The ids of removed nodes.
     pub(super) retired: BTreeSet<u64>,
@@ -317,7 +325,8 @@ impl ClusterOrigin {
     }
 }
 
-/// Used to omit new fields that have their default value, so that the previous release's formats stay unchanged.
+/// Used to omit new fields that have their default value, so that the previous release's formats
+/// stay unchanged.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,4 +1,6 @@
-//! The wire format between nodes. A message is an HTTP/2 body made of frames, each prefixed with a four-byte length. The first frame is a JSON head, and the remaining frames contain payloads, such as commands, in their stored form.
+//! The wire format between nodes. A message is an HTTP/2 body made of frames, each prefixed with a
+//! four-byte length. The first frame is a JSON head, and the remaining frames contain payloads,
+//! such as commands, in their stored form.
 
 use super::types::{
     Ballot, ClusterOrigin, EntryHead, LogEntry, LogPosition, Member, Types, is_default,
@@ -17,7 +19,8 @@ pub(super) const PATH_PREFIX: &str = "/cluster/v1/";
 /// The size limit for a frame, and for any message other than a snapshot.
 const MAX_FRAME: usize = 128 << 20;
 
-/// The size limit for a command. A command must fit into a frame and, once encrypted, into a store value.
+/// The size limit for a command. A command must fit into a frame and, once encrypted, into a store
+/// value.
 pub(super) const MAX_COMMAND_BYTES: usize = 90 << 20;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -294,7 +297,9 @@ pub(super) enum ReadIndexResponse {
     NoQuorum,
 }
 
-/// Identifies the sender of a status request, in the request's second frame. If present, the response omits all other members from its lists. Older releases neither send nor read this frame.
+/// Identifies the sender of a status request, in the request's second frame. If present, the
+/// response omits all other members from its lists. Older releases neither send nor read this
+/// frame.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Requester {
     pub(super) id: u64,
@@ -342,7 +347,8 @@ pub(crate) struct NodeStatus {
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "rival")]
     pub(super) other_cluster: Option<String>,
-    /// The members that have been unreachable beyond the grace period, with their errors. Only a leader sends this list.
+    /// The members that have been unreachable beyond the grace period, with their errors. Only a
+    /// leader sends this list.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) unreached: Vec<(u64, String)>,
     /// Whether the node is unable to write its log.
@@ -399,7 +405,8 @@ impl NodeStatus {
         self.role != "new"
     }
 
-    /// Returns whether the node is a leader with a quorum. Always `false` for older releases, which do not report their quorum.
+    /// Returns whether the node is a leader with a quorum. Always `false` for older releases, which
+    /// do not report their quorum.
     pub(super) fn leads_majority(&self) -> bool {
         self.role == "leader" && !self.no_majority && !self.cluster.is_empty()
     }

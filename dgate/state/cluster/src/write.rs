@@ -23,7 +23,8 @@ const LOG_TARGET: &str = "dgate::cluster::write";
 /// How long the leader waits for a quorum to respond.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(2500);
 
-/// A large command gets more time than [`WRITE_TIMEOUT`]: one second for this many bytes, up to [`APPLY_TIMEOUT`].
+/// A large command gets more time than [`WRITE_TIMEOUT`]: one second for this many bytes, up to
+/// [`APPLY_TIMEOUT`].
 const MIN_BYTES_PER_SECOND: usize = 256 << 10;
 
 /// The timeout for one step of a change in a healthy cluster. It is long because large changes are
@@ -526,8 +527,9 @@ impl Cluster {
         }
     }
 
-    /// Sends heartbeats to the other members until the tasks are dropped. openraft sends none while it stores an entry
-    /// or reads it again, and for a large one that takes longer than the election timeout.
+    /// Sends heartbeats to the other members until the tasks are dropped. openraft sends none while
+    /// it stores an entry or reads it again, and for a large one that takes longer than the
+    /// election timeout.
     ///
     /// The heartbeats stop at `deadline` or when disk writes fail, so that a leader with a bad disk
     /// is still replaced.

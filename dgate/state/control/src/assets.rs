@@ -1,9 +1,11 @@
-//! Omits a module's unchanged static assets from the cluster's log. Most deployments change only a few files, and a large entry delays all other entries.
+//! Omits a module's unchanged static assets from the cluster's log. Most deployments change only a
+//! few files, and a large entry delays all other entries.
 
 use dgate_ledger::{Applied, Entry, Log, Op, Rejection};
 use dgate_model::resource::State;
 
-/// Proposes an entry without the contents of assets that `state` already stores for the same module. Falls back to the full entry if the contents turn out to be missing.
+/// Proposes an entry without the contents of assets that `state` already stores for the same
+/// module. Falls back to the full entry if the contents turn out to be missing.
 pub(super) fn propose(log: &dyn Log, entry: Entry, state: &State) -> Result<Applied, Rejection> {
     let has_assets = |op: &Op| matches!(op, Op::Put(spec, _) if spec.assets().is_some());
     if !entry.change.ops.iter().any(has_assets) {

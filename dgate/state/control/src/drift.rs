@@ -1,7 +1,8 @@
 //! Detects drift: resources that differ from their declarations in the configuration file.
 //!
-//! Reloads and restarts keep changes that were made through the Admin API, so the file alone does not show what is
-//! running. Credentials, secret values and documents are expected to change, and are not compared.
+//! Reloads and restarts keep changes that were made through the Admin API, so the file alone does
+//! not show what is running. Credentials, secret values and documents are expected to change, and
+//! are not compared.
 
 use super::file_resource::{FileResource, list_for_log, put_spec};
 use super::{Control, Op};
@@ -43,7 +44,8 @@ impl Drift {
     }
 }
 
-/// The resources of a file that is about to be applied, divided by whether they will match the file afterwards.
+/// The resources of a file that is about to be applied, divided by whether they will match the file
+/// afterwards.
 #[derive(Default)]
 pub(super) struct FileComparison {
     matching: Vec<Key>,
@@ -128,7 +130,8 @@ impl Control {
         self.declarations.lock().drift(&self.committed())
     }
 
-    /// Records the declarations of a file that has produced `state`, and logs the drift that remains.
+    /// Records the declarations of a file that has produced `state`, and logs the drift that
+    /// remains.
     pub(super) fn record_declarations(&self, comparison: FileComparison, state: &State) {
         let FileComparison { matching, drifted } = comparison;
         if !drifted.is_empty() {

@@ -38,7 +38,8 @@ pub(super) fn log_auth_bypasses(snapshot: &Snapshot) {
     log::possible_errors(&first_warnings(snapshot.side_doors()));
 }
 
-/// Returns warnings for the first findings, a summary of the remaining findings, and the analysis notes.
+/// Returns warnings for the first findings, a summary of the remaining findings, and the analysis
+/// notes.
 fn first_warnings(openings: &ExposureFindings) -> Vec<Warning> {
     let first = openings.all.iter().take(MAX_EXPOSURE_WARNINGS);
     let mut warnings: Vec<_> = first.map(|opening| opening.warning.clone()).collect();

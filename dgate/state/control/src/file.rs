@@ -1,8 +1,13 @@
-//! Reconciles the state with the resources in the configuration file. The file manages only the resources that it declares.
+//! Reconciles the state with the resources in the configuration file. The file manages only the
+//! resources that it declares.
 //!
-//! Each resource is stored with a digest of its last declaration. A reload writes only the resources whose digest has changed, so changes made through the Admin API are preserved. Resources that the file no longer declares are deleted unless others depend on them.
+//! Each resource is stored with a digest of its last declaration. A reload writes only the
+//! resources whose digest has changed, so changes made through the Admin API are preserved.
+//! Resources that the file no longer declares are deleted unless others depend on them.
 //!
-//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong to a rollout.
+//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file
+//! would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong
+//! to a rollout.
 
 use super::drift::FileComparison;
 use super::file_resource::{AUTHOR, FileResource, put_spec};
@@ -43,10 +48,12 @@ impl Control {
         !self.ledger.file().is_empty() || self.ledger.former_file().is_some()
     }
 
-    /// Applies the resources of a configuration file together with the global settings of the same file.
+    /// Applies the resources of a configuration file together with the global settings of the same
+    /// file.
     ///
     /// # Errors
-    /// Returns a [`Rejection`] with JSON pointers relative to the bundle, and leaves the state unchanged.
+    /// Returns a [`Rejection`] with JSON pointers relative to the bundle, and leaves the state
+    /// unchanged.
     pub fn apply_file(
         &self,
         bundle: &Node,
@@ -89,7 +96,8 @@ impl Control {
         let mut items = Vec::with_capacity(resources.len());
         for (mut spec, pointer) in resources {
             let key = spec.key();
-            // Comparisons need the stored values. Masks without one are left in place, so that the write reports them.
+            // Comparisons need the stored values. Masks without one are left in place, so that the
+            // write reports them.
             if let Ok(Some(filled)) = self.without_masks(&spec, &pointer, state)
                 && filled.missing.is_empty()
             {
@@ -111,7 +119,9 @@ impl Control {
         })
     }
 
-    /// Returns the digest of a resource in the file. After a restore, stored digests may have been computed with a different key. An unchanged part then keeps its old digest, so that it does not count as an edit.
+    /// Returns the digest of a resource in the file. After a restore, stored digests may have been
+    /// computed with a different key. An unchanged part then keeps its old digest, so that it does
+    /// not count as an edit.
     fn comparable_digest(
         &self,
         state: &State,
@@ -155,7 +165,8 @@ impl Control {
         let mut attempts = 1;
         loop {
             let current = self.committed();
-            // Each attempt rereads the bundle, because a copy for retries would stay in memory during compilation.
+            // Each attempt rereads the bundle, because a copy for retries would stay in memory
+            // during compilation.
             let FileContent {
                 items, withheld, ..
             } = self.read_file(bundle, &current)?;
@@ -192,7 +203,8 @@ impl Control {
             };
             let options = Options {
                 dry_run,
-                // The last attempt drops the precondition, so that concurrent writers cannot starve it.
+                // The last attempt drops the precondition, so that concurrent writers cannot starve
+                // it.
                 expected_revision: (attempts < MAX_ATTEMPTS).then_some(current.revision()),
                 ..Options::default()
             };
@@ -201,7 +213,8 @@ impl Control {
                 completes_rollouts: false,
             };
             let entry = Entry::with_command(command, change, options);
-            // In a cluster, the file's resource list and the global settings are node-local, so they are updated after the change is committed.
+            // In a cluster, the file's resource list and the global settings are node-local, so
+            // they are updated after the change is committed.
             let proposes = log.is_some() && !dry_run;
             let entry_globals = if proposes { None } else { globals.clone() };
             let mut applied = match self.apply_entry(entry, entry_globals) {
@@ -245,7 +258,8 @@ impl Control {
         }
     }
 
-    /// Catches up with the cluster, because a lagging node may be missing the revisions that show its file to be outdated.
+    /// Catches up with the cluster, because a lagging node may be missing the revisions that show
+    /// its file to be outdated.
     fn catch_up_with_cluster(
         &self,
         bundle: &Node,
@@ -264,13 +278,15 @@ impl Control {
         if has_file_changed {
             log.catch_up()?;
         } else if globals.is_none() && !is_empty {
-            // Starting with an unchanged file must not require a quorum. Only a warning depends on catching up.
+            // Starting with an unchanged file must not require a quorum. Only a warning depends on
+            // catching up.
             let _ = log.catch_up();
         }
         Ok(())
     }
 
-    /// Compares the file with its last applied version. Returns the write operations and the keys that are no longer declared.
+    /// Compares the file with its last applied version. Returns the write operations and the keys
+    /// that are no longer declared.
     fn changes_since_last_file(
         &self,
         current: &State,
@@ -324,7 +340,9 @@ impl Control {
         Ok((ops, dropped.cloned().collect()))
     }
 
-    /// Returns the operations for the first file after an upgrade from storage format 1, which had no per-resource digests. Stored credentials, secrets and documents are preserved, because they may be newer than the file.
+    /// Returns the operations for the first file after an upgrade from storage format 1, which had
+    /// no per-resource digests. Stored credentials, secrets and documents are preserved, because
+    /// they may be newer than the file.
     fn after_upgrade(
         &self,
         current: &State,
@@ -346,7 +364,8 @@ impl Control {
         Ok(ops)
     }
 
-    /// Returns the stored digest of a resource or document: `None` if it does not exist, and `Some(None)` if no file declared it.
+    /// Returns the stored digest of a resource or document: `None` if it does not exist, and
+    /// `Some(None)` if no file declared it.
     fn stored_digest(
         &self,
         current: &State,
@@ -382,7 +401,9 @@ impl FileResource {
 
     /// Returns a write operation if the declaration has changed.
     ///
-    /// Credentials and secret data are compared separately, so that editing a consumer's groups does not restore a rotated key. `last_applied` contains the digests last applied by any node and by this node. The parts in `outdated_parts` are not written.
+    /// Credentials and secret data are compared separately, so that editing a consumer's groups
+    /// does not restore a rotated key. `last_applied` contains the digests last applied by any node
+    /// and by this node. The parts in `outdated_parts` are not written.
     fn changed_since(
         &self,
         last_applied: &[&FileDigest],
@@ -420,7 +441,8 @@ fn digests_by_key(items: &[FileResource]) -> BTreeMap<Key, FileDigest> {
         .collect()
 }
 
-/// The digests of an item as written in the file. Defaults are not included, because a later release may change them.
+/// The digests of an item as written in the file. Defaults are not included, because a later
+/// release may change them.
 fn digest(state_key: &StateKey, kind: Kind, item: Option<&Node>) -> FileDigest {
     let mut json = item.map_or(Json::Null, Node::to_json);
     let mut sensitive = None;
@@ -443,7 +465,8 @@ fn digest(state_key: &StateKey, kind: Kind, item: Option<&Node>) -> FileDigest {
     }
 }
 
-/// Logs undeclared resources in the file's namespaces. The first startup after an upgrade does not delete them.
+/// Logs undeclared resources in the file's namespaces. The first startup after an upgrade does not
+/// delete them.
 fn log_undeclared(state: &State, former: &FormerFile, declares: &BTreeMap<Key, FileDigest>) {
     let is_in_file_namespace = |key: &Key| {
         former.namespaces.contains(&key.namespace)

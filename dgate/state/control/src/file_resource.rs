@@ -1,4 +1,5 @@
-//! A resource declared in the configuration file, and functions shared by the code that applies the file.
+//! A resource declared in the configuration file, and functions shared by the code that applies the
+//! file.
 
 use super::Op;
 use dgate_model::resource::{FileDigest, Key, Ownership, Spec, State};
@@ -17,7 +18,8 @@ pub(super) struct FileResource {
 }
 
 impl FileResource {
-    /// Returns the resource as it would be stored, keeping the stored credentials or secret data if the file omits them.
+    /// Returns the resource as it would be stored, keeping the stored credentials or secret data if
+    /// the file omits them.
     pub(super) fn complete(&self, current: &State) -> Spec {
         let mut spec = self.spec.clone();
         if let Some(stored) = current.get(&self.key) {

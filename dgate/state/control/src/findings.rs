@@ -47,14 +47,16 @@ impl Control {
         }
     }
 
-    /// For a restore, records whether this gateway contains data that did not come from its configuration file.
+    /// For a restore, records whether this gateway contains data that did not come from its
+    /// configuration file.
     pub(super) fn find_own_documents(&self, entry: &mut Entry) {
         if entry.options.identity.is_some() {
             entry.options.findings.has_own_documents = has_own_writes(&self.ledger);
         }
     }
 
-    /// Checks that the resources that an entry creates have been absent since revision `unchanged_since`, and records them. The planner checks existing resources.
+    /// Checks that the resources that an entry creates have been absent since revision
+    /// `unchanged_since`, and records them. The planner checks existing resources.
     pub(super) fn find_missing(&self, entry: &mut Entry) -> Result<(), Rejection> {
         let Some(since) = entry.options.unchanged_since else {
             return Ok(());
@@ -150,7 +152,9 @@ impl Control {
     }
 }
 
-/// Returns whether a gateway with at most two revisions contains data from a source other than its configuration file or `--domain`. With more revisions, a restore treats the gateway as in use anyway. Blocks the thread.
+/// Returns whether a gateway with at most two revisions contains data from a source other than its
+/// configuration file or `--domain`. With more revisions, a restore treats the gateway as in use
+/// anyway. Blocks the thread.
 pub fn has_own_writes(ledger: &Ledger) -> bool {
     let newest = ledger.committed().revision();
     if !(1..=2).contains(&newest) {

@@ -1,8 +1,12 @@
-//! Allows only admins to change the secrets of global plugins. These secrets are in the `default` namespace but affect every team's routes.
+//! Allows only admins to change the secrets of global plugins. These secrets are in the `default`
+//! namespace but affect every team's routes.
 //!
-//! Global plugins are configured per node. The check therefore runs on the node that receives a change, before replication, so that all nodes apply the log identically regardless of their release and settings.
+//! Global plugins are configured per node. The check therefore runs on the node that receives a
+//! change, before replication, so that all nodes apply the log identically regardless of their
+//! release and settings.
 //!
-//! Only explicit operations on a secret need checking: `prune` and owners keep undeclared secrets, rollouts contain no secrets, and only admins can delete namespaces.
+//! Only explicit operations on a secret need checking: `prune` and owners keep undeclared secrets,
+//! rollouts contain no secrets, and only admins can delete namespaces.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_ledger::{Entry, secrets};
@@ -32,7 +36,8 @@ impl Control {
                 continue;
             }
             match op {
-                // Omit the data, so that the operation cannot overwrite an admin's concurrent update.
+                // Omit the data, so that the operation cannot overwrite an admin's concurrent
+                // update.
                 Op::Put(spec, _) if changes_nothing(spec, &state, options) => {
                     spec.omit_credentials()
                 }
@@ -54,7 +59,8 @@ impl Control {
     }
 }
 
-/// Returns whether a write leaves a secret's fields and owner unchanged. A team's files may keep declaring such a secret.
+/// Returns whether a write leaves a secret's fields and owner unchanged. A team's files may keep
+/// declaring such a secret.
 fn changes_nothing(spec: &Spec, state: &State, options: &Options) -> bool {
     let key = spec.key();
     let Some(stored) = state.get(&key) else {

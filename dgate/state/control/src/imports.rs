@@ -1,4 +1,5 @@
-//! Resolves dependencies between modules by parsing their imports. The ledger has no JavaScript parser, so its own search also matches paths in comments and strings.
+//! Resolves dependencies between modules by parsing their imports. The ledger has no JavaScript
+//! parser, so its own search also matches paths in comments and strings.
 
 use super::Control;
 use super::file_resource::put_spec;
@@ -7,7 +8,8 @@ use dgate_model::resource::{Key, Kind, Spec};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the dependencies of `spec` that satisfy `is_wanted`. A module is parsed only if its source contains the path of a wanted module. Blocks the thread.
+/// Returns the dependencies of `spec` that satisfy `is_wanted`. A module is parsed only if its
+/// source contains the path of a wanted module. Blocks the thread.
 pub fn references_among(spec: &Spec, is_wanted: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
     let imports = LazyCell::new(|| imported_names(spec));
     let mut found = references_with(spec, |module| {
@@ -59,7 +61,8 @@ pub fn newest_value_in_code(_: &Spec) -> Option<ReleaseRequirement> {
 }
 
 impl Control {
-    /// Records the prunable modules that other modules mention but do not import, so that they can be deleted.
+    /// Records the prunable modules that other modules mention but do not import, so that they can
+    /// be deleted.
     pub(super) fn find_unimported(&self, entry: &mut Entry) {
         let Some(owner) = entry.applying_owner() else {
             return;

@@ -6,7 +6,8 @@
 //!
 //! [`Control::apply`] takes every change through the same steps:
 //!
-//! 1. **Plan**: the [`Ledger`] computes the new state from the [`ChangeSet`]. This is a pure function.
+//! 1. **Plan**: the [`Ledger`] computes the new state from the [`ChangeSet`]. This is a pure
+//!    function.
 //! 2. **Compile**: the new state is compiled to a snapshot. An error rejects the change with no
 //!    effect.
 //! 3. **Commit**: the ledger writes the change and its sequence number as one batch.
@@ -14,22 +15,24 @@
 //! 5. **Activate**: the new snapshot starts serving requests. Startup and replicated changes use
 //!    the same function.
 //!
-//! The modules `file`, `outdated`, `withheld`, `pipeline`, `rollback` and `rollout` only create the changeset.
+//! The modules `file`, `outdated`, `withheld`, `pipeline`, `rollback` and `rollout` only create the
+//! changeset.
 //!
-//! - **Concurrent writers.** One writer at a time plans, compiles and commits. It then releases the lock and waits for
-//!   the disk, so several writers share one sync. An older snapshot never replaces a newer one. Document writes need no
-//!   compilation and skip this lock.
+//! - **Concurrent writers.** One writer at a time plans, compiles and commits. It then releases the
+//!   lock and waits for the disk, so several writers share one sync. An older snapshot never
+//!   replaces a newer one. Document writes need no compilation and skip this lock.
 //! - **Modules** (`preload.rs`). Top-level module code runs before the lock is taken, because it
 //!   may take seconds.
 //! - **Startup.** The stored state is loaded and compiled. If that fails, the gateway uses the
 //!   newest of the last 50 revisions that compiles, or an empty state if none does.
-//! - **The configuration file** (`file.rs`). The ledger stores a digest of each resource that the file declares. A
-//!   reload compares the digests and writes only the resources that have changed in the file.
+//! - **The configuration file** (`file.rs`). The ledger stores a digest of each resource that the
+//!   file declares. A reload compares the digests and writes only the resources that have changed
+//!   in the file.
 //! - **An undo** (`rollback.rs`) is a changeset with `unchanged_since`.
 //! - **Rollouts** (`rollout`). A thread passes the snapshot's statistics to the guard and writes
 //!   the guard's decisions as entries. The guard itself reads no clock and does no I/O.
-//! - **Scheduled runs** (`schedule.rs`). In a cluster, a node first claims a run with a record that can be created only
-//!   once.
+//! - **Scheduled runs** (`schedule.rs`). In a cluster, a node first claims a run with a record that
+//!   can be created only once.
 
 #![allow(
     missing_docs,
@@ -141,7 +144,8 @@ pub struct Control {
 }
 
 impl Control {
-    /// Validates a changeset, and commits it unless it is a dry run. A changeset without effect creates no revision.
+    /// Validates a changeset, and commits it unless it is a dry run. A changeset without effect
+    /// creates no revision.
     ///
     /// Do not call this on a worker thread. It blocks on the disk, and on compilation, whose
     /// duration grows with the size of the change.
@@ -345,7 +349,8 @@ impl Control {
 // Internal API for `dgate-admin`, `dgate-cluster`, `dgate-gateway` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Like [`Self::apply`], but a successful dry run passes its snapshot to `inspect`, unless the change contains only documents.
+    /// Like [`Self::apply`], but a successful dry run passes its snapshot to `inspect`, unless the
+    /// change contains only documents.
     pub fn apply_and_inspect(
         &self,
         change: ChangeSet,
@@ -378,8 +383,8 @@ impl Control {
         write_documents(&self.ledger, Entry::with_command(command, change, options))
     }
 
-    /// Opens a ledger without serving its state. The configuration file can then repair the state before
-    /// [`Self::serve_stored`] is called.
+    /// Opens a ledger without serving its state. The configuration file can then repair the state
+    /// before [`Self::serve_stored`] is called.
     pub fn open_inactive(mut compiler: Compiler, ledger: Arc<Ledger>) -> Self {
         compiler.plugin_host.records = Some(Arc::new(PluginRecords(ledger.clone())));
         usage::connect(compiler.quota.metering(), &ledger);
@@ -439,8 +444,8 @@ impl Control {
         exposure::log_auth_bypasses(&snapshot);
     }
 
-    /// The state after the last commit, which may not be durable yet. Read-modify-write operations start from it. Their
-    /// own write becomes durable together with it.
+    /// The state after the last commit, which may not be durable yet. Read-modify-write operations
+    /// start from it. Their own write becomes durable together with it.
     pub fn committed(&self) -> Arc<State> {
         self.ledger.committed()
     }

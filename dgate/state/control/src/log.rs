@@ -36,7 +36,8 @@ pub(super) fn applied(applied: &Applied, author: &str) {
     possible_errors(compiler_warnings);
 }
 
-/// Logs the manual changes that an owner's apply has reverted. For reloads and controllers, the log is the only output.
+/// Logs the manual changes that an owner's apply has reverted. For reloads and controllers, the log
+/// is the only output.
 pub(super) fn reverted(applied: &Applied) {
     for (key, changes) in applied.reverted.iter().take(MAX_REVERTED) {
         for change in changes {
@@ -81,7 +82,8 @@ pub(super) fn stored(snapshot: &Snapshot, state: &State, revision: u64) {
     }
 }
 
-/// Logs new warnings about `proxy.plugins`. They need separate handling, because global plugins are not part of any changeset.
+/// Logs new warnings about `proxy.plugins`. They need separate handling, because global plugins are
+/// not part of any changeset.
 pub(super) fn new_global_warnings(previous: &Snapshot, next: &Snapshot) {
     let global = next.warnings().filter(|warning| warning.key.is_globals());
     for Warning { detail, .. } in global {

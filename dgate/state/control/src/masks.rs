@@ -1,4 +1,6 @@
-//! Replaces the [masks](dgate_model::resource::masks) (placeholders for redacted values) in a change with the stored values. This happens before the change is recorded, so a mask is never stored or replicated, regardless of other nodes' releases and plugins.
+//! Replaces the [masks](dgate_model::resource::masks) (placeholders for redacted values) in a
+//! change with the stored values. This happens before the change is recorded, so a mask is never
+//! stored or replicated, regardless of other nodes' releases and plugins.
 
 use super::{Applied, Control, Op, Rejection, file_resource, log};
 use dgate_ledger::Entry;
@@ -54,7 +56,8 @@ impl Control {
         Ok(all)
     }
 
-    /// Returns `spec` with its masks replaced, or `None` if it has no masks. `pointer` is its location in the input.
+    /// Returns `spec` with its masks replaced, or `None` if it has no masks. `pointer` is its
+    /// location in the input.
     pub(super) fn without_masks(
         &self,
         spec: &Spec,

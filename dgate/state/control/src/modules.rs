@@ -1,4 +1,5 @@
-//! Gives modules access to the control plane: documents for `dgate/state`, secrets for `dgate/secrets`.
+//! Gives modules access to the control plane: documents for `dgate/state`, secrets for
+//! `dgate/secrets`.
 
 use super::write_queue::{WriteError, WriteQueue};
 use super::{
@@ -15,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The maximum number of concurrent consistent reads, each of which queries the leader. Further reads wait.
+/// The maximum number of concurrent consistent reads, each of which queries the leader. Further
+/// reads wait.
 const MAX_CONSISTENT_READS: usize = 256;
 
 /// Implements the modules' document and secret stores on top of a ledger.

@@ -1,6 +1,7 @@
 //! Rejects changes that would expose an unauthenticated Admin API through a proxy route.
 //!
-//! The Admin API's address is node-local. In a cluster, a change is therefore rejected only before it is replicated; every node applies a committed entry.
+//! The Admin API's address is node-local. In a cluster, a change is therefore rejected only before
+//! it is replicated; every node applies a committed entry.
 
 use super::writer::{CompileOutcome, Writer, located_rejection};
 use super::{Control, Rejection, file_resource, log};
@@ -37,7 +38,8 @@ impl Control {
         warnings
     }
 
-    /// Warns about routes to the Admin API that a change newly exposes or includes in its input. Returns the newly exposed routes.
+    /// Warns about routes to the Admin API that a change newly exposes or includes in its input.
+    /// Returns the newly exposed routes.
     pub(super) fn warn_of_admin_routes(
         &self,
         writer: &Writer,
@@ -90,7 +92,8 @@ impl Control {
         Err(located_rejection(planned, problems.collect()))
     }
 
-    /// Returns whether an entry might expose this node's Admin API. This node must then check the entry itself, because the leader's address and authentication may differ.
+    /// Returns whether an entry might expose this node's Admin API. This node must then check the
+    /// entry itself, because the leader's address and authentication may differ.
     pub(super) fn may_expose_admin(&self, entry: &Entry) -> bool {
         let Some(admin) = self.open_admin() else {
             return false;

@@ -1,12 +1,17 @@
-//! Prevents one node's outdated configuration file from undoing changes that newer files have made to the cluster.
+//! Prevents one node's outdated configuration file from undoing changes that newer files have made
+//! to the cluster.
 //!
 //! Files are not versioned, so the revision history determines what is outdated:
 //!
 //! - A file may write any value that no file has declared before.
-//! - It may restore a replaced value only if the same node's previous file declared the current value, and the node was running after the replacement. This holds for a deliberate revert, but not for a new node or one that missed a deployment.
-//! - A resource's absence counts as a value. To restore a removed consumer or secret, the previous file must have been applied after the removal.
+//! - It may restore a replaced value only if the same node's previous file declared the current
+//!   value, and the node was running after the replacement. This holds for a deliberate revert, but
+//!   not for a new node or one that missed a deployment.
+//! - A resource's absence counts as a value. To restore a removed consumer or secret, the previous
+//!   file must have been applied after the removal.
 //!
-//! The proposing node makes the decision and the entry contains only the result, so nodes of every release apply it identically.
+//! The proposing node makes the decision and the entry contains only the result, so nodes of every
+//! release apply it identically.
 
 use super::file_resource::{AUTHOR, FileResource};
 use super::{Control, LedgerError, Op};
@@ -85,7 +90,8 @@ impl PreviousFile {
             }
             let had_present = match (listed, present) {
                 (Some(listed), Some(present)) => same(listed, present),
-                // A file without the resource may either predate its creation or follow its removal.
+                // A file without the resource may either predate its creation or follow its
+                // removal.
                 (None, None) => self.mark.was_up_to_date,
                 _ => false,
             };
@@ -105,7 +111,8 @@ impl PreviousFile {
 }
 
 impl Control {
-    /// Finds the outdated parts of this node's file. `current` must include all acknowledged changes.
+    /// Finds the outdated parts of this node's file. `current` must include all acknowledged
+    /// changes.
     pub(super) fn outdated(
         &self,
         current: &State,
@@ -165,7 +172,8 @@ impl Control {
         Ok(outdated)
     }
 
-    /// Returns whether exactly this declaration was deleted through the Admin API, in which case the file is not outdated.
+    /// Returns whether exactly this declaration was deleted through the Admin API, in which case
+    /// the file is not outdated.
     fn was_deleted_by_api(
         &self,
         item: &FileResource,
@@ -181,7 +189,8 @@ impl Control {
             .is_some_and(|revision| revision.author != AUTHOR))
     }
 
-    /// Finds outdated documents. Documents have no revision history, so each records its replaced declarations instead (see [`with_replaced`]).
+    /// Finds outdated documents. Documents have no revision history, so each records its replaced
+    /// declarations instead (see [`with_replaced`]).
     fn check_documents(
         &self,
         previous: &PreviousFile,
@@ -218,7 +227,8 @@ impl Control {
         Ok(())
     }
 
-    /// Reduces a file's declarations to the parts that were edited. Unedited parts keep their replicated digests, because another node's file may be newer.
+    /// Reduces a file's declarations to the parts that were edited. Unedited parts keep their
+    /// replicated digests, because another node's file may be newer.
     pub(super) fn reduce_to_edits(
         &self,
         current: &State,
@@ -256,7 +266,8 @@ impl Control {
             declares.insert(key.clone(), digest);
         }
         let mut dropped = file.dropped;
-        // A resource without a digest was already dropped by another node's file, and is now managed through the Admin API.
+        // A resource without a digest was already dropped by another node's file, and is now
+        // managed through the Admin API.
         dropped.retain(|key| current.get(key).is_some_and(|stored| stored.file.is_some()));
         dropped.retain(|key| !outdated.not_deleted.contains(key));
         let declares = Arc::new(declares);
@@ -319,7 +330,8 @@ fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
         .flat_map(|all| all.split_whitespace())
 }
 
-/// Adds the replaced declarations to a document's new digest. They are stored in the `sensitive` field, which documents do not otherwise use and which every release treats as opaque.
+/// Adds the replaced declarations to a document's new digest. They are stored in the `sensitive`
+/// field, which documents do not otherwise use and which every release treats as opaque.
 fn with_replaced(mut new: FileDigest, present: Option<FileDigest>) -> FileDigest {
     if let Some(present) = present {
         let all = present

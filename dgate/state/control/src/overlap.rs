@@ -20,8 +20,8 @@ impl Control {
         change.ops.iter().filter_map(key).collect()
     }
 
-    /// Lets an entry complete the rollouts whose candidates it applies, unless an older node of the cluster would
-    /// report them as rolled back.
+    /// Lets an entry complete the rollouts whose candidates it applies, unless an older node of the
+    /// cluster would report them as rolled back.
     pub(super) fn allow_completion(&self, entry: &mut Entry) {
         let named = self.keys_if_rollout_active(&entry.change);
         let prune = entry.options.prune;
@@ -40,7 +40,8 @@ impl Control {
     }
 }
 
-/// Warns about each active rollout that will later overwrite a resource that the changeset declared unchanged.
+/// Warns about each active rollout that will later overwrite a resource that the changeset declared
+/// unchanged.
 pub(super) fn warn_of_rollouts(applied: &mut Applied, named: &BTreeSet<Key>, prune: bool) {
     let changed = |key: Key| applied.changes.iter().any(|change| change.key == key);
     for rollout in applied.state.active_rollouts() {

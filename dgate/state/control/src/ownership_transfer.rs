@@ -1,4 +1,5 @@
-//! Reports configuration file edits that are skipped because a pipeline has taken ownership of the resource with `dgate apply --owner`.
+//! Reports configuration file edits that are skipped because a pipeline has taken ownership of the
+//! resource with `dgate apply --owner`.
 
 use super::file_resource::{list_for_log, put_spec};
 use super::{Control, LedgerError, Op};

@@ -1,4 +1,5 @@
-//! Hashes the passwords in a changeset, and sets the creation time of new credentials. This happens before the changeset is recorded, so that all replicas store identical values.
+//! Hashes the passwords in a changeset, and sets the creation time of new credentials. This happens
+//! before the changeset is recorded, so that all replicas store identical values.
 
 use super::{ChangeSet, Op, Rejection};
 use dgate_core::consumer::{BasicCredential, Credential};
@@ -8,10 +9,12 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use time::OffsetDateTime;
 
-/// The maximum number of cached verifications (2 MiB). Passwords beyond the limit are verified every time, which is slow.
+/// The maximum number of cached verifications (2 MiB). Passwords beyond the limit are verified
+/// every time, which is slow.
 const MAX_CACHED: usize = 65_536;
 
-/// Hashes passwords. Successful verifications are cached, because every reload reapplies all passwords in the configuration file.
+/// Hashes passwords. Successful verifications are cached, because every reload reapplies all
+/// passwords in the configuration file.
 #[derive(Default)]
 pub(super) struct Hasher {
     digests: Digests,
@@ -30,7 +33,8 @@ impl Hasher {
         Ok(())
     }
 
-    /// Hashes on all cores, because each password takes 20 ms of CPU time. Unchanged passwords keep their hashes.
+    /// Hashes on all cores, because each password takes 20 ms of CPU time. Unchanged passwords keep
+    /// their hashes.
     fn hash_all(&self, change: &mut ChangeSet, current: &State) -> Result<(), Rejection> {
         let mut work = Vec::new();
         for op in &mut change.ops {
@@ -117,8 +121,8 @@ fn hash_of<'a>(consumer: &'a Consumer, username: &str) -> Option<&'a str> {
     hashes.next()
 }
 
-/// Sets the creation times of new credentials. Credentials of new consumers have none, because they are as old as their
-/// consumer.
+/// Sets the creation times of new credentials. Credentials of new consumers have none, because they
+/// are as old as their consumer.
 fn set_creation_times(change: &mut ChangeSet, current: &State, now: OffsetDateTime) {
     for op in &mut change.ops {
         let Op::Put(spec, _) = op else { continue };

@@ -1,4 +1,5 @@
-//! Persistent storage for plugins. Plugin records are stored as [documents](dgate_model::resource::PLUGIN_RECORDS) in the ledger.
+//! Persistent storage for plugins. Plugin records are stored as
+//! [documents](dgate_model::resource::PLUGIN_RECORDS) in the ledger.
 
 use super::{ChangeSet, Ledger, Options, Rejection, write_documents};
 use dgate_core::BoxError;

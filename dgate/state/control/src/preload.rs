@@ -1,8 +1,9 @@
 //! Loads a change's modules before the writer lock is taken, so that slow top-level code does not
 //! delay other changes.
 //!
-//! The change is planned twice. The first plan only finds the modules, and checks that the author may write them. If another
-//! change alters the same group of modules in between, the compilation loads that group itself.
+//! The change is planned twice. The first plan only finds the modules, and checks that the author
+//! may write them. If another change alters the same group of modules in between, the compilation
+//! loads that group itself.
 
 use super::{ChangeSet, Control, Op};
 use dgate_ledger::Entry;
@@ -26,7 +27,8 @@ impl Control {
         })
     }
 
-    /// Loads an entry's modules, blocking the thread. Keep the result alive until the entry is applied or rejected.
+    /// Loads an entry's modules, blocking the thread. Keep the result alive until the entry is
+    /// applied or rejected.
     ///
     /// Modules that the entry writes are run even if they recently timed out, because the cause may
     /// have been fixed.

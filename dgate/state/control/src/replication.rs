@@ -1,4 +1,5 @@
-//! Proposes and applies replicated changes in a cluster. The leader compiles a change before proposing it, and every node applies the committed log entries.
+//! Proposes and applies replicated changes in a cluster. The leader compiles a change before
+//! proposing it, and every node applies the committed log entries.
 
 use super::writer::CompileOutcome;
 use super::{Applied, Control, Globals, Rejection, exposure, log};
@@ -39,7 +40,8 @@ impl Control {
         Ok(applied)
     }
 
-    /// Returns whether an entry leaves the replicated state unchanged, and therefore needs no quorum.
+    /// Returns whether an entry leaves the replicated state unchanged, and therefore needs no
+    /// quorum.
     fn changes_nothing(&self, entry: &Entry) -> bool {
         if !entry.change.ops.is_empty() || entry.options.owner.is_some() {
             return false;
@@ -124,7 +126,8 @@ impl Control {
         self.check_admin_routes(&writer, &mut planned, &outcome)
     }
 
-    /// Applies an entry of the cluster's log. It is durable after [`Ledger::sync`](super::Ledger::sync).
+    /// Applies an entry of the cluster's log. It is durable after
+    /// [`Ledger::sync`](super::Ledger::sync).
     ///
     /// # Errors
     /// Returns a storage error, or a [`Rejection`] that is identical on every node.

@@ -1,7 +1,9 @@
-//! Prevents backups and bundles from silently reactivating credentials. Diffs cannot show that, because credentials are
-//! write-only.
+//! Prevents backups and bundles from silently reactivating credentials. Diffs cannot show that,
+//! because credentials are write-only.
 //!
-//! Like a rollback, a restore omits credentials that were revoked individually. Any other reactivated credential produces a warning. Only the node that receives the request searches its history, so all cluster nodes apply the same entry.
+//! Like a rollback, a restore omits credentials that were revoked individually. Any other
+//! reactivated credential produces a warning. Only the node that receives the request searches its
+//! history, so all cluster nodes apply the same entry.
 
 use super::{Applied, Ledger, Op, Rejection, log};
 use dgate_core::consumer::CredentialId;
@@ -30,7 +32,8 @@ pub(super) struct CredentialCheck<'a> {
 }
 
 impl<'a> CredentialCheck<'a> {
-    /// Removes revoked credentials from a restore. Returns `None` unless the entry is a bundle with consumers.
+    /// Removes revoked credentials from a restore. Returns `None` unless the entry is a bundle with
+    /// consumers.
     pub(super) fn begin(ledger: &'a Ledger, entry: &mut Entry) -> Result<Option<Self>, Rejection> {
         if !entry
             .change
@@ -84,7 +87,8 @@ impl<'a> CredentialCheck<'a> {
         }
     }
 
-    /// Adds the warnings. They are based on the result, because an owner's unchanged credentials are not written again.
+    /// Adds the warnings. They are based on the result, because an owner's unchanged credentials
+    /// are not written again.
     pub(super) fn finish(mut self, applied: &mut Applied, dry_run: bool) {
         let after = applied.resulting_state();
         let keys = applied.changes.iter().map(|change| &change.key);
@@ -177,7 +181,8 @@ impl<'a> CredentialCheck<'a> {
     }
 
     fn warn_of_added(&mut self, key: &Key, added: &AddedCredential) {
-        // An existing consumer may come from a newer backup, whose removals are not in this history.
+        // An existing consumer may come from a newer backup, whose removals are not in this
+        // history.
         let may_be_revoked = !self.has_full_history || self.before.get(key).is_some();
         let cause = match added.removal {
             Some(CredentialRemoval { revision, .. }) => {
@@ -213,7 +218,8 @@ impl<'a> CredentialCheck<'a> {
     }
 }
 
-/// Returns the consumer that an operation writes, if it comes from a bundle. Single-resource writes have an empty pointer.
+/// Returns the consumer that an operation writes, if it comes from a bundle. Single-resource writes
+/// have an empty pointer.
 fn bundled_consumer(op: &Op) -> Option<(Key, &Consumer)> {
     if let Op::Put(spec, pointer) = op
         && let Spec::Consumer(consumer) = &**spec

@@ -1,6 +1,8 @@
 //! Rolls back to an earlier revision, or undoes a single revision. Either creates a new revision.
 //!
-//! The operations are computed from the current state and the history. A precondition makes the changeset fail on every node if a concurrent write conflicts, in which case the operations are recomputed.
+//! The operations are computed from the current state and the history. A precondition makes the
+//! changeset fail on every node if a concurrent write conflicts, in which case the operations are
+//! recomputed.
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::Ownership;
@@ -31,8 +33,8 @@ impl Control {
     /// Compilation takes time in proportion to the changes. Do not call this on a worker thread.
     ///
     /// # Errors
-    /// [`Rejection::NoRevision`] if the revision is not stored, [`Rejection::Revision`] if other writers repeatedly
-    /// change the state first, and the errors of [`Self::apply`].
+    /// [`Rejection::NoRevision`] if the revision is not stored, [`Rejection::Revision`] if other
+    /// writers repeatedly change the state first, and the errors of [`Self::apply`].
     pub fn rollback(&self, to: u64, author: &str, message: &str) -> Result<Applied, Rejection> {
         self.rollback_with(to, author, message, &Options::default())
     }
@@ -62,7 +64,8 @@ impl Control {
         self.revert(Target::To(to), author, message, options)
     }
 
-    /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`]. Blocks.
+    /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`].
+    /// Blocks.
     // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn undo(
@@ -97,7 +100,8 @@ impl Control {
                     (earlier.resources, earlier.revoked)
                 }
                 Target::Undo(id) => {
-                    // Unlike `expected_revision`, this allows concurrent changes to unrelated resources.
+                    // Unlike `expected_revision`, this allows concurrent changes to unrelated
+                    // resources.
                     let expected = *options.unchanged_since.get_or_insert(base_revision);
                     if expected > base_revision {
                         return Err(Rejection::Revision {
@@ -123,7 +127,8 @@ impl Control {
                     attempts += 1;
                 }
                 Ok(mut applied) if matches!(target, Target::Undo(_)) => {
-                    // Without the warnings, undoing a secret change or a key removal would appear to succeed.
+                    // Without the warnings, undoing a secret change or a key removal would appear
+                    // to succeed.
                     applied.warnings.extend(warnings);
                     return Ok(applied);
                 }
@@ -132,10 +137,13 @@ impl Control {
         }
     }
 
-    /// Returns the previous versions of the resources that revision `id` changed, and the credentials revoked since.
+    /// Returns the previous versions of the resources that revision `id` changed, and the
+    /// credentials revoked since.
     ///
     /// # Errors
-    /// Fails if one of the resources has changed again. A resource that has returned to its state in revision `id` counts as unchanged, so that revisions can be undone one at a time, newest first.
+    /// Fails if one of the resources has changed again. A resource that has returned to its state
+    /// in revision `id` counts as unchanged, so that revisions can be undone one at a time, newest
+    /// first.
     fn resources_before(
         &self,
         current: &State,
@@ -195,7 +203,8 @@ impl Control {
     }
 }
 
-/// Removes old secret values and revoked credentials, which are never restored. Returns a warning for each affected resource.
+/// Removes old secret values and revoked credentials, which are never restored. Returns a warning
+/// for each affected resource.
 fn remove_sensitive(
     restored: &mut Restored,
     revoked: &BTreeSet<String>,

@@ -1,6 +1,9 @@
-//! Runs modules on their cron schedules. The scheduler thread exists only while a module has a `schedule`.
+//! Runs modules on their cron schedules. The scheduler thread exists only while a module has a
+//! `schedule`.
 //!
-//! In a cluster, a node claims a run by creating a unique record. The leader claims immediately and the other nodes after a delay, so runs also happen during a leader change. A node looks up the module only after applying its claim, because it is then up to date.
+//! In a cluster, a node claims a run by creating a unique record. The leader claims immediately and
+//! the other nodes after a delay, so runs also happen during a leader change. A node looks up the
+//! module only after applying its claim, because it is then up to date.
 //!
 //! With `overlap: skip`, a node that is still running the module claims the next run before the
 //! leader, and discards it. Unlike a lock, this leaves nothing behind when the node fails.
@@ -147,7 +150,8 @@ impl Control {
         Running(self.scheduler.shared.clone())
     }
 
-    /// Begins a manually triggered run. Returns `None` if `overlap` is `Skip` and the module is already running on this node.
+    /// Begins a manually triggered run. Returns `None` if `overlap` is `Skip` and the module is
+    /// already running on this node.
     pub fn begin_execution(&self, key: &Key, overlap: Overlap) -> Option<Execution> {
         Execution::begin(&self.scheduler.shared, key, overlap)
     }
@@ -172,7 +176,8 @@ impl Control {
             && self.snapshot.load().triggers().next().is_some()
     }
 
-    /// Returns the runs due after Unix time `last`, up to and including `now`, with at most one per cron expression.
+    /// Returns the runs due after Unix time `last`, up to and including `now`, with at most one per
+    /// cron expression.
     fn due(&self, last: i64, now: i64) -> Vec<Run> {
         let shared = &self.scheduler.shared;
         let snapshot = self.snapshot.load_full();
@@ -217,7 +222,8 @@ fn skip(key: &Key, reason: &str) {
     tracing::warn!(target: LOG_TARGET, namespace, module = name, reason, "skipped a scheduled run");
 }
 
-/// The scheduler thread's main loop. It reads the clock every second, because a timer would fire late after a system suspend.
+/// The scheduler thread's main loop. It reads the clock every second, because a timer would fire
+/// late after a system suspend.
 fn run_scheduler(control: &Weak<Control>) {
     let mut last = dgate_ledger::clock::now().unix_timestamp();
     let mut waiting = VecDeque::<Run>::new();
@@ -231,7 +237,8 @@ fn run_scheduler(control: &Weak<Control>) {
         let now = dgate_ledger::clock::now();
         let second = now.unix_timestamp();
         waiting.extend(control.due(last, second));
-        // A small backward clock step must not repeat runs. A large step means that the previous time was wrong.
+        // A small backward clock step must not repeat runs. A large step means that the previous
+        // time was wrong.
         last = if last - second > CLAIM_TTL.whole_seconds() {
             second
         } else {
@@ -354,7 +361,8 @@ impl Run {
             namespace, name, ..
         } = &self.key;
         let id = format!("{namespace}/{name}/{}/{}", self.index, self.second);
-        // A write can succeed although its response is lost, so a random token identifies the claimant.
+        // A write can succeed although its response is lost, so a random token identifies the
+        // claimant.
         let token = serde_json::Value::from(format!("{:032x}", fastrand::u128(..)));
         let deadline = Instant::now() + MAX_DELAY;
         loop {

@@ -1,4 +1,6 @@
-//! Warns about changes that appear to target the site created by `dgate serve --domain` but do not affect it. An authentication plugin added to the wrong resource would leave the site unprotected.
+//! Warns about changes that appear to target the site created by `dgate serve --domain` but do not
+//! affect it. An authentication plugin added to the wrong resource would leave the site
+//! unprotected.
 
 use dgate_ledger::Planned;
 use dgate_model::problem::Warning;

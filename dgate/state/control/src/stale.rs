@@ -1,6 +1,8 @@
-//! Finds a fallback when the stored state does not compile: the newest revision that does, combined with the current credentials.
+//! Finds a fallback when the stored state does not compile: the newest revision that does, combined
+//! with the current credentials.
 //!
-//! If the configuration file's global plugins cause the error, startup fails instead, because the file can be corrected and an older revision would bring back deleted resources.
+//! If the configuration file's global plugins cause the error, startup fails instead, because the
+//! file can be corrected and an older revision would bring back deleted resources.
 
 use super::{Ledger, Rejection};
 use dgate_model::config::{Diagnostic, Span};
@@ -28,8 +30,8 @@ pub struct Stale {
     pub reason: String,
 }
 
-/// Searches the history for a revision that compiles. The last resort is the empty state, so that the configuration can
-/// be repaired through the Admin API.
+/// Searches the history for a revision that compiles. The last resort is the empty state, so that
+/// the configuration can be repaired through the Admin API.
 ///
 /// # Errors
 /// Fails if the global plugins cause the error, or if even the empty state does not compile.
@@ -98,7 +100,8 @@ pub(super) fn last_good(
     Ok((stale, snapshot))
 }
 
-/// Combines an older state with the current credentials and secrets, so that revoked access is not restored. Deleted consumers are kept without credentials, because plugins may refer to them.
+/// Combines an older state with the current credentials and secrets, so that revoked access is not
+/// restored. Deleted consumers are kept without credentials, because plugins may refer to them.
 fn with_credentials_of(current: &State, older: &State) -> State {
     let mut state = older.clone();
     for (key, stored) in older.of_kind(Kind::Consumer) {
@@ -125,7 +128,8 @@ fn with_credentials_of(current: &State, older: &State) -> State {
     state
 }
 
-/// Returns the error for global plugins that conflict with the stored state, pointing at `proxy.plugins`.
+/// Returns the error for global plugins that conflict with the stored state, pointing at
+/// `proxy.plugins`.
 fn plugin_conflict(problems: Vec<Problem>) -> Rejection {
     let at_plugins = |found: Diagnostic| {
         let detail = format!(

@@ -1,4 +1,5 @@
-//! Warns about streams that no listener on this node serves. Such streams are valid, because other nodes may have a matching listener.
+//! Warns about streams that no listener on this node serves. Such streams are valid, because other
+//! nodes may have a matching listener.
 
 use super::{Control, log};
 use dgate_ledger::Planned;
@@ -6,7 +7,8 @@ use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stream};
 use std::collections::BTreeSet;
 
-/// The ports on which this node can serve streams. Port 0 is assigned dynamically, so it matches any port.
+/// The ports on which this node can serve streams. Port 0 is assigned dynamically, so it matches
+/// any port.
 pub struct StreamPorts {
     /// The ports of `proxy.streams.listen` and of streams defined in code.
     pub plain: BTreeSet<u16>,
@@ -64,7 +66,8 @@ fn list<'a>(ports: impl IntoIterator<Item = &'a u16>) -> String {
 // Internal API for `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Sets the listener ports, and logs unreachable streams. Later calls are ignored, because listeners change only on restart.
+    /// Sets the listener ports, and logs unreachable streams. Later calls are ignored, because
+    /// listeners change only on restart.
     pub fn set_stream_ports(&self, ports: StreamPorts) {
         if self.stream_ports.set(ports).is_ok() {
             log::possible_errors(&self.stream_port_warnings());

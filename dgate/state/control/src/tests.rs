@@ -1,4 +1,5 @@
-//! Tests the ledger as a deterministic state machine: identical changesets produce identical state and storage, and each is applied exactly once.
+//! Tests the ledger as a deterministic state machine: identical changesets produce identical state
+//! and storage, and each is applied exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,4 +1,5 @@
-//! Warns about routes that set `trace_sample` on a node that does not export traces. Such routes are valid, because other nodes may export traces.
+//! Warns about routes that set `trace_sample` on a node that does not export traces. Such routes
+//! are valid, because other nodes may export traces.
 
 use super::{Control, log};
 use dgate_ledger::Planned;
@@ -12,7 +13,8 @@ const NO_EXPORT: &str = "`trace_sample` has no effect, because this gateway expo
 // Internal API for `dgate-program`.
 #[doc(hidden)]
 impl Control {
-    /// Sets whether this node exports traces, and logs the affected routes when exporting becomes disabled.
+    /// Sets whether this node exports traces, and logs the affected routes when exporting becomes
+    /// disabled.
     pub fn set_exports_traces(&self, exports: bool) {
         let has_lacked_export = self.lacks_trace_export.swap(!exports, Relaxed);
         if !has_lacked_export {

@@ -1,6 +1,9 @@
 //! Prevents a reload or restart from deploying a rollout's changes to all traffic.
 //!
-//! If a user edits the configuration file and rolls it out, the next reload would normally apply the same edit directly. Instead, the rollout's resources are treated as unchanged in the file. They are withheld together, because a partial change may not work. Every reload repeats the check until the file matches the live configuration.
+//! If a user edits the configuration file and rolls it out, the next reload would normally apply
+//! the same edit directly. Instead, the rollout's resources are treated as unchanged in the file.
+//! They are withheld together, because a partial change may not work. Every reload repeats the
+//! check until the file matches the live configuration.
 
 use super::file_resource::{AUTHOR, FileResource};
 use super::{Control, LedgerError};
@@ -113,7 +116,8 @@ impl Control {
         {
             let written = self.written_by_files(since)?;
             for (key, rollout) in dropped {
-                // If a file wrote the resource after the rollout, this deletion is unrelated to the rollout's.
+                // If a file wrote the resource after the rollout, this deletion is unrelated to the
+                // rollout's.
                 if written
                     .get(key)
                     .is_none_or(|at| *at <= last_revision(rollout))
@@ -141,7 +145,8 @@ impl Control {
         Ok(rollouts)
     }
 
-    /// Returns the last revision in which a configuration file changed each resource. Revisions up to `since` may be omitted.
+    /// Returns the last revision in which a configuration file changed each resource. Revisions up
+    /// to `since` may be omitted.
     fn written_by_files(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
         let mut written = BTreeMap::new();
         let mut before = None;
@@ -165,7 +170,8 @@ fn last_revision(rollout: &Rollout) -> u64 {
     rollout.revision.unwrap_or(rollout.base_revision)
 }
 
-/// Returns the rollout's edited resources, plus any deleted resources that their live versions depend on.
+/// Returns the rollout's edited resources, plus any deleted resources that their live versions
+/// depend on.
 fn keys_to_withhold(current: &State, rollout: &Rollout, edits: &Edits<'_>) -> BTreeSet<Key> {
     let mut pending: Vec<_> = rollout.keys().filter(|k| edits.contains_key(k)).collect();
     let mut all = BTreeSet::new();

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::writer";
 
-/// The compiler state on which the next change builds. A clone can compile without the lock, but cannot activate its results.
+/// The compiler state on which the next change builds. A clone can compile without the lock, but
+/// cannot activate its results.
 #[derive(Clone)]
 pub(super) struct Writer {
     pub(super) compiler: Compiler,
@@ -65,7 +66,8 @@ impl Writer {
         }
     }
 
-    /// Compiles the planned state if the configuration or the global settings change. Adds the warnings to the plan.
+    /// Compiles the planned state if the configuration or the global settings change. Adds the
+    /// warnings to the plan.
     pub(super) fn compile(
         &self,
         planned: &mut Planned,
@@ -73,7 +75,8 @@ impl Writer {
         current: &State,
         deletes: Option<Key>,
     ) -> Result<CompileOutcome, Rejection> {
-        // Unchanged settings must not trigger a compilation, because an older revision may be in use.
+        // Unchanged settings must not trigger a compilation, because an older revision may be in
+        // use.
         let globals = globals.filter(|new| new != self.compiler.globals());
         let next = match planned.configuration() {
             Some(next) => next,
@@ -117,8 +120,8 @@ impl Writer {
         self.compiler.preload(next, &self.compiled, retried)
     }
 
-    /// Rejects a change that removes `authenticate` from a module whose plugin entries are unchanged, or that edits a
-    /// namespace's plugin without the right to change the namespace.
+    /// Rejects a change that removes `authenticate` from a module whose plugin entries are
+    /// unchanged, or that edits a namespace's plugin without the right to change the namespace.
     pub(super) fn check_module_plugins(
         &self,
         planned: &Planned,
@@ -166,7 +169,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Rejects a team's change that makes a plugin open a new local path, which could expose files such as the admin keys.
+    /// Rejects a team's change that makes a plugin open a new local path, which could expose files
+    /// such as the admin keys.
     pub(super) fn check_local_paths(
         &self,
         planned: &Planned,
@@ -207,7 +211,8 @@ impl Writer {
         ))
     }
 
-    /// Makes a committed state the base of the next change. Pass the result to [`Control::activate`](super::Control::activate).
+    /// Makes a committed state the base of the next change. Pass the result to
+    /// [`Control::activate`](super::Control::activate).
     pub(super) fn advance(&mut self, state: Arc<State>, outcome: CompileOutcome) -> Activation {
         match outcome {
             CompileOutcome::Unchanged => {}
@@ -260,7 +265,8 @@ impl Writer {
         super::log::possible_errors(modules.iter().map(|module| &module.warning));
     }
 
-    /// Marks the snapshot as stale, and suspends its candidates because their rollouts may have ended.
+    /// Marks the snapshot as stale, and suspends its candidates because their rollouts may have
+    /// ended.
     fn set_stale(&mut self, stale: Stale) {
         self.compiled.splits().for_each(|split| split.suspend());
         self.stale = Some(Arc::new(stale));
@@ -304,7 +310,8 @@ fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
     None
 }
 
-/// Returns the rejection for a state that does not compile. If a deletion is the only cause, the rejection lists the referring resources.
+/// Returns the rejection for a state that does not compile. If a deletion is the only cause, the
+/// rejection lists the referring resources.
 fn compile_rejection(planned: &Planned, deleted: Option<Key>, problems: Vec<Problem>) -> Rejection {
     let Some(key) = deleted.filter(|_| !planned.has_owner()) else {
         return located_rejection(planned, problems);
@@ -352,7 +359,8 @@ fn check_reserved_namespace(
     Ok(())
 }
 
-/// Rejects a new write of a module that would take too much memory to compile. Stored modules only get a warning.
+/// Rejects a new write of a module that would take too much memory to compile. Stored modules only
+/// get a warning.
 #[cfg(feature = "js")]
 fn check_module_sizes(planned: &Planned, current: &State, next: &State) -> Result<(), Rejection> {
     let written_keys = planned
@@ -410,7 +418,8 @@ fn add_warnings(planned: &mut Planned, snapshot: &Snapshot, new_rollout: Option<
     planned
         .warnings
         .extend(snapshot.warnings_caused_by(new_rollout, is_in_input));
-    // These warnings belong to the resource that uses the module, and the input may have only the module.
+    // These warnings belong to the resource that uses the module, and the input may have only the
+    // module.
     for usage in snapshot.modules_without_hooks(new_rollout) {
         if is_in_input(&usage.module) && !is_in_input(&usage.warning.key) {
             planned.warnings.push(usage.warning.clone());

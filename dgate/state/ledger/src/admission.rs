@@ -1,6 +1,9 @@
-//! Admission control: checks disk space and the storage quota before an entry is committed or proposed to the cluster.
+//! Admission control: checks disk space and the storage quota before an entry is committed or
+//! proposed to the cluster.
 //!
-//! The node that receives a change decides based on its own disk and quota. The check must come first because a node stores log entries in order, so an entry that does not fit would block the deletions that follow it.
+//! The node that receives a change decides based on its own disk and quota. The check must come
+//! first because a node stores log entries in order, so an entry that does not fit would block the
+//! deletions that follow it.
 
 use super::command::{Action, Command, RolloutCommand};
 use super::commit::NoOpPolicy;
@@ -18,7 +21,8 @@ const MAX_SWEEP_TIME: Duration = Duration::from_secs(1);
 const SWEEP_BYTES: u64 = 4 << 20;
 
 impl Entry {
-    /// Returns whether the entry only deletes data or stops a rollout. Such entries may use the reserved space of a full disk.
+    /// Returns whether the entry only deletes data or stops a rollout. Such entries may use the
+    /// reserved space of a full disk.
     pub fn is_urgent(&self) -> bool {
         match &self.command {
             Command::Change { .. } => self.change.ops.iter().all(|op| matches!(op, Op::Delete(_))),
@@ -38,7 +42,9 @@ impl Entry {
         }
     }
 
-    /// Returns the key and data size of each document that the entry writes. Plugin records and documents from the configuration file count as configuration instead, because the gateway needs them to operate.
+    /// Returns the key and data size of each document that the entry writes. Plugin records and
+    /// documents from the configuration file count as configuration instead, because the gateway
+    /// needs them to operate.
     fn written_documents(&self) -> Vec<(Key, u64)> {
         let mut written = match &self.command {
             Command::Change { file: Some(_), .. } => Vec::new(),
@@ -56,7 +62,8 @@ impl Entry {
 }
 
 impl Ledger {
-    /// Checks that there is enough space for an entry, deleting expired documents if necessary. This call blocks.
+    /// Checks that there is enough space for an entry, deleting expired documents if necessary.
+    /// This call blocks.
     ///
     /// # Errors
     /// Returns [`Rejection::Storage`] if the disk is full or the quota is exceeded.
@@ -70,7 +77,8 @@ impl Ledger {
         let deadline = Instant::now() + MAX_SWEEP_TIME;
         self.delete_expired_separately(entry.at, deadline);
         while let Some(space_error) = self.space_error(&documents) {
-            // Exempt restores from the quota: the same data may take more space in another store, but a backup must be restorable under the same quota.
+            // Exempt restores from the quota: the same data may take more space in another store,
+            // but a backup must be restorable under the same quota.
             if entry.options.identity.is_some() && matches!(space_error, StoreError::Quota { .. }) {
                 return self
                     .space_error(&[])
@@ -87,9 +95,11 @@ impl Ledger {
         Ok(())
     }
 
-    /// Deletes expired documents in separate commits, which may use the reserved space, if the disk is nearly full.
+    /// Deletes expired documents in separate commits, which may use the reserved space, if the disk
+    /// is nearly full.
     ///
-    /// Every commit also deletes expired documents, and could otherwise fail for that reason alone. Clusters do not need this, because all their commits may use the reserve.
+    /// Every commit also deletes expired documents, and could otherwise fail for that reason alone.
+    /// Clusters do not need this, because all their commits may use the reserve.
     fn delete_expired_separately(&self, now: OffsetDateTime, deadline: Instant) {
         if self.log().is_some() {
             return;
@@ -104,7 +114,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the disk space or quota error that writing these documents would cause. Other storage errors are left for the write to report.
+    /// Returns the disk space or quota error that writing these documents would cause. Other
+    /// storage errors are left for the write to report.
     fn space_error(&self, documents: &[(Key, u64)]) -> Option<StoreError> {
         let is_in_cluster = self.log().is_some();
         // On a single node the write itself is checked, and a no-op change needs no space.
@@ -120,7 +131,8 @@ impl Ledger {
         // The cluster log stores a second copy.
         let bytes = if is_in_cluster { 2 * data } else { data };
         let mut checked = self.store.check_room(bytes, priority);
-        // In a cluster even a replacement grows the log, so it is exempt from the quota but not from the disk space check.
+        // In a cluster even a replacement grows the log, so it is exempt from the quota but not
+        // from the disk space check.
         let allows_replacements =
             !is_in_cluster || matches!(checked, Err(StoreError::Quota { .. }));
         if checked.is_err() && allows_replacements && self.only_replaces(documents) {
@@ -141,7 +153,8 @@ impl Ledger {
         })
     }
 
-    /// Commits an empty change to delete one batch of expired documents. Returns whether any were deleted.
+    /// Commits an empty change to delete one batch of expired documents. Returns whether any were
+    /// deleted.
     fn delete_expired(&self, now: OffsetDateTime, time_limit: Duration) -> bool {
         let Some(first) = self.first_expired(now) else {
             return false;

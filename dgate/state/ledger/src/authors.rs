@@ -1,4 +1,5 @@
-//! Backfills `updated_by` from the revision history, for resources written by releases that did not store that field.
+//! Backfills `updated_by` from the revision history, for resources written by releases that did not
+//! store that field.
 
 use super::{Ledger, layout};
 use dgate_model::resource::{Key, State};
@@ -13,7 +14,8 @@ struct RevisionAuthor {
 }
 
 impl Ledger {
-    /// Sets each missing author to the author of the resource's revision, if that revision is still stored.
+    /// Sets each missing author to the author of the resource's revision, if that revision is still
+    /// stored.
     pub(super) fn backfill_authors(&self, state: &mut State) {
         let mut keys_by_revision = BTreeMap::<u64, Vec<Key>>::new();
         for (key, stored) in state.all().filter(|(_, s)| s.updated_by.is_none()) {

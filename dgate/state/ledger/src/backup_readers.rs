@@ -1,6 +1,9 @@
 //! Gives backups a consistent snapshot of the documents, without a slow backup blocking writers.
 //!
-//! A reader scans documents in key order, and skips any written after its snapshot. When a write replaces or deletes a document that the reader has not reached, it pushes the old version onto a queue, which the reader drains first. The reader therefore sees each document in its snapshot exactly once. It fails if the queue grows too large.
+//! A reader scans documents in key order, and skips any written after its snapshot. When a write
+//! replaces or deletes a document that the reader has not reached, it pushes the old version onto a
+//! queue, which the reader drains first. The reader therefore sees each document in its snapshot
+//! exactly once. It fails if the queue grows too large.
 
 use super::layout;
 use super::pages::{PAGE, Record, Records};
@@ -20,7 +23,8 @@ const BUSY_QUEUE_BYTES: usize = 8 << 20;
 /// A record's memory overhead in addition to its key and value.
 const OVERHEAD: usize = 96;
 
-/// The open readers of a store. The lock is held while a reader scans a page, and while documents are written.
+/// The open readers of a store. The lock is held while a reader scans a page, and while documents
+/// are written.
 #[derive(Default)]
 pub(super) struct Readers(Mutex<BTreeMap<u64, Reader>>);
 
@@ -35,7 +39,8 @@ struct Reader {
 }
 
 impl Readers {
-    /// Opens a reader for the state after changeset `applied`, and returns its ID. No document write may be in progress.
+    /// Opens a reader for the state after changeset `applied`, and returns its ID. No document
+    /// write may be in progress.
     pub(super) fn open(&self, applied: u64) -> u64 {
         let mut readers = self.0.lock();
         let id = readers.last_key_value().map_or(0, |(id, _)| id + 1);
@@ -69,7 +74,8 @@ impl Readers {
             .any(|reader| reader.queue_bytes > BUSY_QUEUE_BYTES)
     }
 
-    /// Writes a batch with `write`, and queues the overwritten documents for the readers that need them.
+    /// Writes a batch with `write`, and queues the overwritten documents for the readers that need
+    /// them.
     pub(super) fn around_write(
         &self,
         store: &dyn Store,
@@ -175,7 +181,8 @@ fn size((key, value): &Record) -> usize {
     OVERHEAD + key.len() + value.len()
 }
 
-/// Returns whether a document was written after changeset `applied`. Returns `false` for a corrupt record, so that the reader reports it.
+/// Returns whether a document was written after changeset `applied`. Returns `false` for a corrupt
+/// record, so that the reader reports it.
 fn is_newer_than((store_key, bytes): &Record, applied: u64) -> bool {
     let Some(key) = layout::document_key(store_key) else {
         return false;

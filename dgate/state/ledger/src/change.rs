@@ -140,21 +140,24 @@ pub struct Options {
     pub if_exists: bool,
     /// For a single-item change, requires that the resource does not exist (`If-None-Match: *`).
     pub if_none_match: bool,
-    /// Accepts documents that do not match the schema of their collection. A restore needs this, because the schema may
-    /// have changed after the documents were written.
+    /// Accepts documents that do not match the schema of their collection. A restore needs this,
+    /// because the schema may have changed after the documents were written.
     pub bypass_document_validation: bool,
     /// Digests of permanently revoked credentials, which a rollback does not restore.
     #[doc(hidden)]
     pub revoked: Vec<String>,
-    /// Rejects problems that only cause warnings in files and stored data. Set for new Admin API writes.
+    /// Rejects problems that only cause warnings in files and stored data. Set for new Admin API
+    /// writes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub strict: bool,
-    /// The deployment pipeline that applies the changeset. It takes ownership of the declared resources, and its undeclared resources are pruned.
+    /// The deployment pipeline that applies the changeset. It takes ownership of the declared
+    /// resources, and its undeclared resources are pruned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub owner: Option<String>,
-    /// With `owner`, allows taking over resources from other owners, and allows a changeset that contains none of the owner's current resources.
+    /// With `owner`, allows taking over resources from other owners, and allows a changeset that
+    /// contains none of the owner's current resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub take: bool,
@@ -192,7 +195,9 @@ pub enum Part {
     Changes,
 }
 
-/// Planning inputs that the proposing node must compute, because only it sees passwords before they are hashed and because history retention varies between nodes. Resources are identified by the `Display` form of [`Key`].
+/// Planning inputs that the proposing node must compute, because only it sees passwords before they
+/// are hashed and because history retention varies between nodes. Resources are identified by the
+/// `Display` form of [`Key`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Findings {
@@ -202,15 +207,19 @@ pub struct Findings {
     pub missing: BTreeSet<String>,
     /// The ownership to assign to restored resources.
     pub holders: BTreeMap<String, Ownership>,
-    /// Whether a plugin configuration uses `null` for an omitted field, which earlier releases cannot compile.
+    /// Whether a plugin configuration uses `null` for an omitted field, which earlier releases
+    /// cannot compile.
     pub has_nulls: bool,
-    /// With `identity`, whether any document or the first revision has an author other than the configuration file.
+    /// With `identity`, whether any document or the first revision has an author other than the
+    /// configuration file.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_documents: bool,
-    /// For each module, the modules whose paths occur in its source although it does not import them.
+    /// For each module, the modules whose paths occur in its source although it does not import
+    /// them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub not_imported: BTreeMap<String, BTreeSet<String>>,
-    /// For a restore, each consumer's revision at the time the history was searched for revoked credentials.
+    /// For a restore, each consumer's revision at the time the history was searched for revoked
+    /// credentials.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checked_consumers: BTreeMap<String, u64>,
 }
@@ -236,7 +245,8 @@ impl Options {
         self.owner.as_deref()
     }
 
-    /// Whether a release without owners and roles would ignore one of the options, or fail to compile the result.
+    /// Whether a release without owners and roles would ignore one of the options, or fail to
+    /// compile the result.
     pub(super) fn needs_ownership_support(&self) -> bool {
         self.owner.is_some()
             || self.unchanged_since.is_some()
@@ -401,7 +411,8 @@ impl Applied {
         }
     }
 
-    /// Like [`Self::to_json`], but serializes directly to a string, which takes a tenth of the memory.
+    /// Like [`Self::to_json`], but serializes directly to a string, which takes a tenth of the
+    /// memory.
     pub fn to_text(&self) -> String {
         self.to_text_with(Vec::new())
     }

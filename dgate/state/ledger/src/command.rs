@@ -61,8 +61,8 @@ pub enum RolloutCommand {
         /// The rollout that the new one aborts, with its final statistics.
         older: Option<(u64, Json)>,
     },
-    /// An ordinary change that also completes rollouts. The Raft log stores a [`Command::Change`] with
-    /// `completes_rollouts` in this form.
+    /// An ordinary change that also completes rollouts. The Raft log stores a [`Command::Change`]
+    /// with `completes_rollouts` in this form.
     Overtake,
     /// A notification was delivered or abandoned.
     Settle(DeliveryReceipt),

@@ -22,8 +22,9 @@ pub(super) enum NoOpPolicy {
 }
 
 impl Ledger {
-    /// Commits a change that was planned on [`Self::committed`]. A dry run only checks it. Configuration changes must
-    /// be committed one at a time, but documents may be written at any time.
+    /// Commits a change that was planned on [`Self::committed`]. A dry run only checks it.
+    /// Configuration changes must be committed one at a time, but documents may be written at any
+    /// time.
     ///
     /// # Errors
     /// Fails if a document is invalid or the store returns an error.

@@ -11,7 +11,8 @@ use time::OffsetDateTime;
 /// The maximum size of a document's JSON data, in bytes.
 pub const MAX_DATA: usize = 1024 * 1024;
 
-/// A callback that receives each document's key, metadata and raw record. Returning `false` ends the scan.
+/// A callback that receives each document's key, metadata and raw record. Returning `false` ends
+/// the scan.
 type ScanDocuments<'a> = &'a mut dyn FnMut(Key, DocumentRecord, &[u8]) -> Result<bool, LedgerError>;
 
 /// A document with its metadata.
@@ -22,7 +23,8 @@ pub struct StoredDocument {
     pub data: String,
     /// Counts the writes, starting at 1.
     pub version: u64,
-    /// The sequence number of the changeset that last wrote the document. This is not a configuration revision number.
+    /// The sequence number of the changeset that last wrote the document. This is not a
+    /// configuration revision number.
     // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub revision: u64,
@@ -125,7 +127,8 @@ impl Ledger {
         Ok(is_live.then_some(record))
     }
 
-    /// Returns a document's stored record and whether it is live, meaning neither expired nor [tombstoned](super::removal).
+    /// Returns a document's stored record and whether it is live, meaning neither expired nor
+    /// [tombstoned](super::removal).
     pub(super) fn document_record(
         &self,
         key: &Key,
@@ -172,7 +175,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns the configuration file's digest for a document. The outer option is `None` if the document does not exist.
+    /// Returns the configuration file's digest for a document. The outer option is `None` if the
+    /// document does not exist.
     ///
     /// # Errors
     /// The store cannot be read.

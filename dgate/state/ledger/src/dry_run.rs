@@ -1,4 +1,5 @@
-//! The output of a dry run: each affected resource and document before and after the change, without sensitive values.
+//! The output of a dry run: each affected resource and document before and after the change,
+//! without sensitive values.
 
 use super::documents::StoredDocument;
 use super::record::{DocumentRecord, Versions};
@@ -15,7 +16,8 @@ pub(super) struct DryRun {
     pub(super) after: Arc<State>,
     /// The affected documents, with the data of encrypted records cleared.
     pub(super) documents: BTreeMap<Key, Versions>,
-    /// The plugins whose sensitive fields are masked. The wrapper preserves the auto traits of the public `Applied`.
+    /// The plugins whose sensitive fields are masked. The wrapper preserves the auto traits of the
+    /// public `Applied`.
     pub(super) plugins: OnceLock<AssertUnwindSafe<Box<dyn masks::Schemas>>>,
 }
 
@@ -44,7 +46,8 @@ impl DryRun {
             before = resource_version(key, &self.before);
             after = resource_version(key, &self.after);
         }
-        // Expired documents and the initial namespace have a stored version even when they count as newly created.
+        // Expired documents and the initial namespace have a stored version even when they count as
+        // newly created.
         if json["op"] == "create" {
             before = None;
         }

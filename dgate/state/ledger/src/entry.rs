@@ -22,8 +22,8 @@ use time::OffsetDateTime;
 /// The version of the serialization format.
 const VERSION: u32 = 1;
 
-/// A command with its time and number. Applying it needs neither a clock nor random numbers, so every copy of the
-/// ledger gets the same result.
+/// A command with its time and number. Applying it needs neither a clock nor random numbers, so
+/// every copy of the ledger gets the same result.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The changeset's sequence number. An unreplicated ledger uses `None` to mean the next number.
@@ -205,7 +205,8 @@ impl Entry {
             kind: FORMAT_4,
             description: "`x-delete`".to_owned(),
         });
-        // Reverse, because `max_by_key` returns the last maximum and the message should name the first.
+        // Reverse, because `max_by_key` returns the last maximum and the message should name the
+        // first.
         values
             .chain(deletions)
             .rev()

@@ -1,6 +1,8 @@
-//! Tracks what this node's configuration file declares, in order to detect changes since it was last applied.
+//! Tracks what this node's configuration file declares, in order to detect changes since it was
+//! last applied.
 //!
-//! The digests in this list are local to the node. Resources also store a file digest, which is replicated.
+//! The digests in this list are local to the node. Resources also store a file digest, which is
+//! replicated.
 
 use super::{Ledger, LedgerError, Unreadable, layout, to_bytes};
 use dgate_model::resource::{FileDigest, Key};
@@ -14,7 +16,8 @@ use std::sync::Arc;
 pub struct FileDeclarations {
     /// All resources and documents in the file.
     pub declares: Arc<BTreeMap<Key, FileDigest>>,
-    /// Resources that the file no longer declares. They are deleted unless something else needs them.
+    /// Resources that the file no longer declares. They are deleted unless something else needs
+    /// them.
     pub dropped: Vec<Key>,
 }
 
@@ -34,7 +37,8 @@ pub struct LastFileChange {
 /// The configuration file declarations of a resource that the retained history contains.
 #[derive(Debug, Default)]
 pub struct DeclarationHistory {
-    /// Each digest with the last revision in which it appears as the old or new value, oldest first.
+    /// Each digest with the last revision in which it appears as the old or new value, oldest
+    /// first.
     pub digests: Vec<(u64, FileDigest)>,
     /// The last revision that created the resource, or 0.
     pub created: u64,
@@ -63,7 +67,8 @@ impl Ledger {
             return Ok(serde_json::from_slice(&bytes)
                 .map_err(|error| Unreadable::new("mark of the configuration file", error))?);
         }
-        // Single nodes and earlier releases do not store this record, so their file counts as the newest.
+        // Single nodes and earlier releases do not store this record, so their file counts as the
+        // newest.
         let had_file = !self.file().is_empty() || self.store.get(layout::HAD_FILE)?.is_some();
         Ok(LastFileChange {
             revision: if had_file { u64::MAX } else { 0 },
@@ -71,7 +76,8 @@ impl Ledger {
         })
     }
 
-    /// Records the declarations of this cluster node's configuration file. `mark` is only stored if they have changed, or if the file has no such record yet.
+    /// Records the declarations of this cluster node's configuration file. `mark` is only stored if
+    /// they have changed, or if the file has no such record yet.
     pub fn set_file(
         &self,
         declares: Arc<BTreeMap<Key, FileDigest>>,
@@ -97,12 +103,15 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns the file data from storage format 1, which exists until the configuration file is first applied after an upgrade.
+    /// Returns the file data from storage format 1, which exists until the configuration file is
+    /// first applied after an upgrade.
     pub fn former_file(&self) -> Option<FormerFile> {
         self.inner.lock().meta.former_file.clone()
     }
 
-    /// Clears this node's log position and file digests, and durably writes that together with `batch`. The digests would be invalid in the next cluster, which uses a different digest key.
+    /// Clears this node's log position and file digests, and durably writes that together with
+    /// `batch`. The digests would be invalid in the next cluster, which uses a different digest
+    /// key.
     pub fn leave_cluster(&self, mut batch: Batch) -> Result<(), LedgerError> {
         let mut inner = self.inner.lock();
         write(&mut batch, &inner.file, &BTreeMap::new());
@@ -116,7 +125,8 @@ impl Ledger {
     }
 
     pub(super) fn load_file(&self) -> Result<(), LedgerError> {
-        // Build the map in bulk, because inserting sorted keys one at a time leaves its nodes half empty.
+        // Build the map in bulk, because inserting sorted keys one at a time leaves its nodes half
+        // empty.
         let mut file = Vec::new();
         self.scan(layout::FILE.as_bytes(), &mut |at, bytes| {
             let unreadable = |why: String| Unreadable::new("list of the configuration file", why);

@@ -1,6 +1,7 @@
 //! An inventory of everything that a gateway stores, with the backup policy of each item.
 //!
-//! Add every new kind of stored data here. `tests/it/cluster/backup/inventory.rs` fails if an item is missing, or if a backed-up item does not survive a restore.
+//! Add every new kind of stored data here. `tests/it/cluster/backup/inventory.rs` fails if an item
+//! is missing, or if a backed-up item does not survive a restore.
 
 use dgate_model::resource::{Key, is_plugin_record};
 

@@ -1,10 +1,13 @@
 //! The layout of keys in the key-value store.
 //!
-//! Key components are separated by `NUL`, which names and IDs cannot contain. Numbers are big-endian, so that keys sort numerically. The [inventory](super::inventory) lists which keys are backed up.
+//! Key components are separated by `NUL`, which names and IDs cannot contain. Numbers are
+//! big-endian, so that keys sort numerically. The [inventory](super::inventory) lists which keys
+//! are backed up.
 
 use dgate_model::resource::{Key, Kind};
 
-/// The format version of the types in [`record`](super::record). [`migrate`](super::migrate) converts older formats.
+/// The format version of the types in [`record`](super::record). [`migrate`](super::migrate)
+/// converts older formats.
 pub(super) const FORMAT: u32 = 2;
 
 /// The ledger's metadata, including the format version and sequence numbers.
@@ -101,7 +104,8 @@ pub(super) fn revisions_end() -> Vec<u8> {
     end_of(REVISIONS.as_bytes())
 }
 
-/// The key of one change in a revision. The changes of revision `id` end before `change(id + 1, 0)`.
+/// The key of one change in a revision. The changes of revision `id` end before
+/// `change(id + 1, 0)`.
 pub(super) fn change(id: u64, at: u32) -> Vec<u8> {
     let mut key = numbered(CHANGES, &id.to_be_bytes());
     key.extend(at.to_be_bytes());

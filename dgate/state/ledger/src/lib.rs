@@ -1,16 +1,19 @@
-//! The state machine of the control plane. Applying an [`Entry`] to a state always gives the same new state,
-//! on every machine.
+//! The state machine of the control plane. Applying an [`Entry`] to a state always gives the same
+//! new state, on every machine.
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It may depend on
 //! `dgate-core`, `dgate-model` and `dgate-store`. It does not compile snapshots or use the network.
 //!
-//! [`Ledger::plan`] computes the changes of an entry. [`Ledger::commit`] writes them and the number of the entry as one
-//! batch, so a crash leaves all of them or none. [`Ledger::sync`] makes them durable. The whole configuration is in
-//! memory ([`State`]). Documents and the history are read from the store.
+//! [`Ledger::plan`] computes the changes of an entry. [`Ledger::commit`] writes them and the number
+//! of the entry as one batch, so a crash leaves all of them or none. [`Ledger::sync`] makes them
+//! durable. The whole configuration is in memory ([`State`]). Documents and the history are read
+//! from the store.
 //!
 //! An entry carries its own timestamps, author, hashes and generated keys, and applying it again
 //! has no effect. Module sources and assets are content-addressed, so resources and revisions refer
-//! to them by hash. When a commit deletes too many documents for one small batch, it writes a tombstone instead. Readers skip tombstoned documents, and a background thread removes them (`removal.rs`).
+//! to them by hash. When a commit deletes too many documents for one small batch, it writes a
+//! tombstone instead. Readers skip tombstoned documents, and a background thread removes them
+//! (`removal.rs`).
 //!
 //! - **Plugin records** are documents in the `plugins.dgate.internal` namespace, which is not
 //!   itself a resource. Each commit notifies their watchers (`plugin_records.rs`). Automatic
@@ -19,8 +22,8 @@
 //! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). A state
 //!   transition adds an event to an outbox in the rollout's record (`notifications.rs`). A thread
 //!   on the leader posts the event and removes it with another entry.
-//! - **A backup** reads a [`BackupSnapshot`] and contains everything in the [`inventory`]. A restore is a
-//!   change that carries the backup's identity (`plan/restore.rs`).
+//! - **A backup** reads a [`BackupSnapshot`] and contains everything in the [`inventory`]. A
+//!   restore is a change that carries the backup's identity (`plan/restore.rs`).
 //! - **A change carries its author's `Scope`** (`scope.rs`). The planner checks every planned
 //!   change against it, including deletions by an owner.
 
@@ -104,7 +107,8 @@ use view::ViewableStore;
 
 const LOG_TARGET: &str = "dgate::ledger";
 
-/// The maximum size in bytes of a page of resources, documents or revisions, regardless of the requested item count. It roughly matches the maximum body size.
+/// The maximum size in bytes of a page of resources, documents or revisions, regardless of the
+/// requested item count. It roughly matches the maximum body size.
 pub const PAGE_BYTES: usize = 8 << 20;
 
 /// Default number of stored revisions.
@@ -151,7 +155,8 @@ type ScanWhile<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, LedgerError
 /// The key prefix of cluster log entries. It is followed by the entry's index.
 pub const CLUSTER_LOG: &[u8] = b"raft/log/";
 
-/// The key that holds a snapshot's file name while a cluster node installs it. During that time the store contains a mix of two states.
+/// The key that holds a snapshot's file name while a cluster node installs it. During that time the
+/// store contains a mix of two states.
 pub const CLUSTER_INSTALLING: &[u8] = b"raft/installing";
 
 /// Returns the encryption context for the command at `index` in the cluster log.
@@ -184,7 +189,8 @@ pub trait Log: Send + Sync {
     /// Returns whether this node has received the cluster's state, even if it is stale.
     fn has_state(&self) -> bool;
 
-    /// Returns why this node no longer receives changes, if it is not a member of the active cluster.
+    /// Returns why this node no longer receives changes, if it is not a member of the active
+    /// cluster.
     fn exclusion_reason(&self) -> Option<String>;
 
     /// Returns whether this node is the leader, or `None` if it knows of no leader with a quorum.
@@ -196,10 +202,12 @@ pub trait Log: Send + Sync {
     /// Checks that all members support the plugins and fields that an entry uses. This call blocks.
     fn check_fields(&self, entry: &Entry) -> Result<(), Rejection>;
 
-    /// Checks that an entry is within the size limit, and that all members support its kind and fields. This call blocks.
+    /// Checks that an entry is within the size limit, and that all members support its kind and
+    /// fields. This call blocks.
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection>;
 
-    /// Fetches the other nodes' rollout statistics, keyed by rollout ID and round. This call blocks.
+    /// Fetches the other nodes' rollout statistics, keyed by rollout ID and round. This call
+    /// blocks.
     fn rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)>;
 }
 
@@ -263,7 +271,8 @@ impl Ledger {
         ledger.migrate()?;
         match ledger.reseal() {
             Err(LedgerError::Store(error)) if error.is_refusal() => {
-                // Administrators search the log for the success message, so this message must not contain it.
+                // Administrators search the log for the success message, so this message must not
+                // contain it.
                 tracing::warn!(target: LOG_TARGET, %error, "the key rotation is incomplete: keep the old key, and restart when the disk is writable");
                 ledger.needs_old_keys = true;
             }
@@ -280,7 +289,8 @@ impl Ledger {
     fn load(&self) -> Result<State, LedgerError> {
         let meta = self.inner.lock().meta.clone();
         let mut state = State::with_keys(self.keys(&meta)?);
-        // Defer modules, because loading their sources reads the store, which is not allowed during a scan.
+        // Defer modules, because loading their sources reads the store, which is not allowed during
+        // a scan.
         let mut modules = Vec::new();
         self.scan(RESOURCES.as_bytes(), &mut |key, bytes| {
             let key = layout::resource_key(key)
@@ -358,9 +368,11 @@ impl Ledger {
         self.codec.seal("meta/digest_key", &String::from(keys))
     }
 
-    /// Re-encrypts all values that were sealed with an older key, so that the old key can be removed.
+    /// Re-encrypts all values that were sealed with an older key, so that the old key can be
+    /// removed.
     fn reseal(&self) -> Result<(), LedgerError> {
-        // Skip the scan if possible, because it reads the whole history. If a key is missing, scan anyway so that the error names the first affected resource.
+        // Skip the scan if possible, because it reads the whole history. If a key is missing, scan
+        // anyway so that the error names the first affected resource.
         let lacks_key = self.codec.is_old(&self.inner.lock().meta.digest_key);
         if !self.codec.has_old_keys() && !lacks_key {
             return Ok(());
@@ -397,7 +409,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Re-encrypts the cluster log. Each entry consists of a header line followed by the encrypted command.
+    /// Re-encrypts the cluster log. Each entry consists of a header line followed by the encrypted
+    /// command.
     fn reseal_cluster_log(&self, batch: &mut Batch) -> Result<(), LedgerError> {
         self.scan(CLUSTER_LOG, &mut |store_key, bytes| {
             let Some(index) = store_key.last_chunk::<8>() else {
@@ -471,7 +484,8 @@ impl Ledger {
     /// Blocks until all previous commits are durable on disk.
     ///
     /// # Errors
-    /// [`Rejection::Storage`]. Changes that were not acknowledged may be lost, and the store accepts no further writes.
+    /// [`Rejection::Storage`]. Changes that were not acknowledged may be lost, and the store
+    /// accepts no further writes.
     pub fn sync(&self) -> Result<(), Rejection> {
         Ok(self.store.sync()?)
     }
@@ -502,7 +516,8 @@ impl Ledger {
 // Internal API, used by `dgate-control` and other DGate crates.
 #[doc(hidden)]
 impl Ledger {
-    /// Returns whether the ledger is not persisted, in which case revision numbers reset on restart.
+    /// Returns whether the ledger is not persisted, in which case revision numbers reset on
+    /// restart.
     pub fn is_in_memory(&self) -> bool {
         self.is_in_memory
     }
@@ -542,7 +557,8 @@ impl Ledger {
         Ok(store.get(META)?.is_some())
     }
 
-    /// Adds the initial resources of a new gateway, if nothing was committed yet. The first change stores them.
+    /// Adds the initial resources of a new gateway, if nothing was committed yet. The first change
+    /// stores them.
     pub fn begin(&self, now: OffsetDateTime) {
         let mut state = (*self.committed()).clone();
         if state.revision() == 0 {
@@ -553,7 +569,8 @@ impl Ledger {
         }
     }
 
-    /// Returns whether values are still encrypted with an older key, because writing the re-encrypted values failed.
+    /// Returns whether values are still encrypted with an older key, because writing the
+    /// re-encrypted values failed.
     pub fn needs_old_keys(&self) -> bool {
         self.needs_old_keys
     }
@@ -567,7 +584,8 @@ impl Ledger {
         self.published.store(state);
     }
 
-    /// The state after the last commit, which may not be durable yet. The next change starts from it.
+    /// The state after the last commit, which may not be durable yet. The next change starts from
+    /// it.
     pub fn committed(&self) -> Arc<State> {
         self.committed.load_full()
     }
@@ -640,6 +658,7 @@ fn scan(
 fn to_bytes<T: serde::Serialize>(value: &T) -> Vec<u8> {
     let bytes =
         serde_json::to_vec(value).expect("strings, numbers, lists and maps with string keys");
-    // Copy to drop the spare capacity: an in-memory store retains the vector, and shrinking in place may not free memory.
+    // Copy to drop the spare capacity: an in-memory store retains the vector, and shrinking in
+    // place may not free memory.
     bytes.as_slice().to_vec()
 }

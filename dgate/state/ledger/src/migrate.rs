@@ -1,6 +1,9 @@
 //! Migrates a store from an older format.
 //!
-//! Format 1 embeds a module's source in every record of that module, including the history. The migration first updates the format number, so that older releases reject a partially converted store. It then converts the history page by page, and the modules in one batch. An interrupted migration resumes at the next startup.
+//! Format 1 embeds a module's source in every record of that module, including the history. The
+//! migration first updates the format number, so that older releases reject a partially converted
+//! store. It then converts the history page by page, and the modules in one batch. An interrupted
+//! migration resumes at the next startup.
 
 use super::layout::FORMAT;
 use super::record::Record;
@@ -20,7 +23,8 @@ impl Ledger {
         if meta.format == FORMAT && !meta.migrating {
             return Ok(());
         }
-        // Verify the encryption key first. After migrating with the wrong key, neither this nor an older release could read the store.
+        // Verify the encryption key first. After migrating with the wrong key, neither this nor an
+        // older release could read the store.
         self.keys(&meta)?;
         tracing::info!(
             target: LOG_TARGET,

@@ -1,4 +1,5 @@
-//! Maintains each rollout's queue of webhook notifications. An entry that changes a rollout's state adds an event to its outbox, and a later entry removes the event after delivery.
+//! Maintains each rollout's queue of webhook notifications. An entry that changes a rollout's state
+//! adds an event to its outbox, and a later entry removes the event after delivery.
 
 use super::command::DeliveryReceipt;
 use super::plan::{self, Deletions, HasDocuments};
@@ -6,7 +7,8 @@ use super::{Entry, Planned, Rejection};
 use dgate_model::resource::State;
 use dgate_model::resource::rollout::{Outbox, Rollout};
 
-/// Queues an event for each rollout whose state the plan changes. A new rollout's webhook is moved to its outbox, because the Admin API exposes the settings.
+/// Queues an event for each rollout whose state the plan changes. A new rollout's webhook is moved
+/// to its outbox, because the Admin API exposes the settings.
 pub(super) fn queue_events(current: &State, mut planned: Planned) -> Result<Planned, Rejection> {
     let Some(next) = &mut planned.next_state else {
         return Ok(planned);
@@ -34,7 +36,8 @@ pub(super) fn queue_events(current: &State, mut planned: Planned) -> Result<Plan
     Ok(planned)
 }
 
-/// Plans the removal of a delivered or abandoned event. This needs no compilation, so it works even if the state does not compile.
+/// Plans the removal of a delivered or abandoned event. This needs no compilation, so it works even
+/// if the state does not compile.
 pub(super) fn settle(
     current: &State,
     entry: Entry,

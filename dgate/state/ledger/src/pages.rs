@@ -1,4 +1,5 @@
-//! Paginated scans of the store. Pages bound memory use and keep each scan short, because a scan blocks writers.
+//! Paginated scans of the store. Pages bound memory use and keep each scan short, because a scan
+//! blocks writers.
 
 use crate::layout;
 use dgate_store::{Store, StoreError};

@@ -5,7 +5,8 @@
 //! changes would be unsafe: between them, a public route could receive requests meant for a
 //! protected route that does not exist yet.
 //!
-//! The serialized form is JSON Lines: first the entry without its operations, then one line per operation.
+//! The serialized form is JSON Lines: first the entry without its operations, then one line per
+//! operation.
 
 use super::entry::SerializedOp;
 use super::{
@@ -31,7 +32,8 @@ const ENTRY_BYTES: usize = PIECES_PER_ENTRY * PIECE_BYTES;
 /// How long the pieces of an interrupted change are retained.
 const LIFETIME: Duration = Duration::hours(2);
 
-/// Proposes an entry, in pieces if it is large, and blocks until it is applied. All members must support its kind and [`Entry::FULL_RESTORE`].
+/// Proposes an entry, in pieces if it is large, and blocks until it is applied. All members must
+/// support its kind and [`Entry::FULL_RESTORE`].
 ///
 /// # Errors
 /// As for [`Log::propose`].
@@ -64,7 +66,8 @@ struct Upload<'a> {
     ledger: &'a Ledger,
     log: &'a dyn Log,
     started_at: OffsetDateTime,
-    /// The IDs of the pieces sent so far. Each ends with a content hash to detect tampering, because editors can also write plugin records.
+    /// The IDs of the pieces sent so far. Each ends with a content hash to detect tampering,
+    /// because editors can also write plugin records.
     ids: Vec<String>,
 }
 
@@ -127,7 +130,8 @@ impl Upload<'_> {
     }
 }
 
-/// Reassembles the entry that a [`Command::Assemble`] represents. Other entries are returned unchanged.
+/// Reassembles the entry that a [`Command::Assemble`] represents. Other entries are returned
+/// unchanged.
 ///
 /// # Errors
 /// Fails if the store cannot be read, or if a piece is missing or modified, which every node

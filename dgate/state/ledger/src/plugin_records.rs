@@ -1,6 +1,8 @@
 //! Reads plugin records and notifies watchers when they change.
 //!
-//! A record is a document in the [`PLUGIN_RECORDS`] namespace, in a collection named after its plugin. Neither the namespace nor the collection is a resource, so listings, exports, revisions and `prune` ignore them.
+//! A record is a document in the [`PLUGIN_RECORDS`] namespace, in a collection named after its
+//! plugin. Neither the namespace nor the collection is a resource, so listings, exports, revisions
+//! and `prune` ignore them.
 
 use super::documents::{DocumentQuery, StoredDocument};
 use super::{Change, Ledger, LedgerError};
@@ -16,7 +18,8 @@ const LOG_TARGET: &str = "dgate::ledger::plugin_records";
 
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// Each watcher with its plugin's name. Events are sent under this lock, so the last event always carries the latest value.
+    /// Each watcher with its plugin's name. Events are sent under this lock, so the last event
+    /// always carries the latest value.
     all: Mutex<Vec<(&'static str, Weak<RecordWatcher>)>>,
     /// Pending events with their plugin's name, in commit order.
     unsent: Mutex<Vec<(String, RecordEvent)>>,
@@ -45,7 +48,8 @@ impl Ledger {
 
     /// Queues the events for a commit, and returns whether there are any.
     ///
-    /// Must run before the next commit, or a plugin could overwrite a restored record without ever receiving it.
+    /// Must run before the next commit, or a plugin could overwrite a restored record without ever
+    /// receiving it.
     pub(super) fn queue_record_events(&self, changes: &[Change]) -> bool {
         let mut has_events = false;
         for Change { key, .. } in changes.iter().filter(|c| is_plugin_record(&c.key)) {
@@ -98,7 +102,8 @@ impl Ledger {
 
     fn all_records(&self, plugin: &str) -> Result<RecordEvent, LedgerError> {
         let mut all = Vec::new();
-        // The usage history does not fit in memory, so its watcher reads the current periods itself.
+        // The usage history does not fit in memory, so its watcher reads the current periods
+        // itself.
         if plugin == super::inventory::USAGE_RECORDS {
             return Ok(RecordEvent::All(all));
         }

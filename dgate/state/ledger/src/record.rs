@@ -1,6 +1,7 @@
 //! The storage format of resources, documents and ledger metadata.
 //!
-//! Sensitive fields are sealed (encrypted) before they are written and opened (decrypted) after they are read. Without a sealer, they are stored in plaintext.
+//! Sensitive fields are sealed (encrypted) before they are written and opened (decrypted) after
+//! they are read. Without a sealer, they are stored in plaintext.
 
 use super::{FormerFile, Unreadable, layout};
 use dgate_model::resource::{FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored};
@@ -34,7 +35,8 @@ pub(super) struct Meta {
     pub(super) oldest: u64,
     /// The serialized and encrypted [`KeyRing`](dgate_model::resource::KeyRing).
     pub(super) digest_key: String,
-    /// The cutoff of the last expiry sweep, as a Unix timestamp in milliseconds. Unset in a replicated ledger.
+    /// The cutoff of the last expiry sweep, as a Unix timestamp in milliseconds. Unset in a
+    /// replicated ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) swept_until: Option<u64>,
     /// Legacy data from format 1, which is removed when the configuration file is first applied.
@@ -191,7 +193,8 @@ impl Codec {
     }
 }
 
-/// Returns the encryption context of a field, which prevents its value from being decrypted as any other field.
+/// Returns the encryption context of a field, which prevents its value from being decrypted as any
+/// other field.
 pub(super) fn seal_context(key: &Key, pointer: &str) -> String {
     format!("{}/{}{pointer}", key.kind, key.path())
 }

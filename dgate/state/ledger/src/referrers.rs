@@ -58,7 +58,8 @@ pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
         .collect()
 }
 
-/// Whether a resource or document of the same namespace refers to another resource, or belongs to it.
+/// Whether a resource or document of the same namespace refers to another resource, or belongs to
+/// it.
 fn refers(spec: &Spec, key: &Key) -> bool {
     match (key.kind, spec) {
         (Kind::Namespace, _) => !matches!(spec, Spec::Namespace(_)),
@@ -103,7 +104,8 @@ fn fallback(service: &Service) -> Option<&str> {
 
 /// Returns every resource that `spec` may depend on, including its namespace.
 ///
-/// The ledger cannot parse JavaScript, so any `./NAME` in a module's source counts as an import. Use [`references_with`] if false positives matter.
+/// The ledger cannot parse JavaScript, so any `./NAME` in a module's source counts as an import.
+/// Use [`references_with`] if false positives matter.
 pub fn references(spec: &Spec) -> BTreeSet<Key> {
     references_with(spec, |_| true)
 }

@@ -82,7 +82,8 @@ pub enum Rejection {
     /// The change includes none of the resources that its owner currently manages.
     #[error("{0}")]
     Owned(String),
-    /// The change includes resources of other owners. Contains a summary, and a diagnostic that locates each resource in the input.
+    /// The change includes resources of other owners. Contains a summary, and a diagnostic that
+    /// locates each resource in the input.
     #[error("{0}")]
     // Internal API, used by `dgate-admin`.
     #[doc(hidden)]
@@ -181,7 +182,8 @@ pub(super) fn names(keys: &[Key]) -> String {
 }
 
 impl Rejection {
-    /// Whether the change may have taken effect despite the error, for example before a failed sync.
+    /// Whether the change may have taken effect despite the error, for example before a failed
+    /// sync.
     // Internal API, used by `dgate-control` and `dgate-js`.
     #[doc(hidden)]
     pub fn is_outcome_unknown(&self) -> bool {
@@ -231,7 +233,8 @@ impl Rejection {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
     }
 
-    /// Converts compiler errors into a rejection. `locate` returns the JSON pointer of a resource in the input.
+    /// Converts compiler errors into a rejection. `locate` returns the JSON pointer of a resource
+    /// in the input.
     pub fn from_problems(problems: Vec<Problem>, locate: &dyn Fn(&Key) -> Option<String>) -> Self {
         let conflict = problems.iter().all(|p| p.kind == ProblemKind::Conflict);
         let diagnostics = problems

@@ -1,6 +1,11 @@
-//! Compatibility checks for rolling upgrades. Detects values that an earlier release would misinterpret in a field that it supports, such as a new placeholder or URL scheme. A cluster only accepts such values once all nodes are upgraded.
+//! Compatibility checks for rolling upgrades. Detects values that an earlier release would
+//! misinterpret in a field that it supports, such as a new placeholder or URL scheme. A cluster
+//! only accepts such values once all nodes are upgraded.
 //!
-//! Nodes advertise the entry kinds that they support as one-letter tags, so a tag identifies a release here. New fields, enum values and plugins need no check in this file, because `dgate-cluster` compares the nodes' schemas. It also checks module code, which requires a parser (`js/compile/releases.rs`).
+//! Nodes advertise the entry kinds that they support as one-letter tags, so a tag identifies a
+//! release here. New fields, enum values and plugins need no check in this file, because
+//! `dgate-cluster` compares the nodes' schemas. It also checks module code, which requires a parser
+//! (`js/compile/releases.rs`).
 
 use dgate_core::consumer::Credential;
 use dgate_model::config::PluginUse;
@@ -54,7 +59,8 @@ pub struct ReleaseRequirement {
     pub description: String,
 }
 
-/// Checks for a resource kind that older releases lack. A release without streams cannot even parse the deletion of one.
+/// Checks for a resource kind that older releases lack. A release without streams cannot even parse
+/// the deletion of one.
 pub(super) fn new_kind(key: &Key) -> Option<ReleaseRequirement> {
     (key.kind == Kind::Stream).then(|| ReleaseRequirement {
         kind: FORMAT_4,
@@ -172,7 +178,8 @@ fn new_placeholder(spec: &Spec) -> Option<String> {
     Some(format!("the placeholder `{name}`"))
 }
 
-/// Returns the named capture groups in `hosts`, except for names that are also path parameters, which earlier releases support.
+/// Returns the named capture groups in `hosts`, except for names that are also path parameters,
+/// which earlier releases support.
 fn groups_only_in_hosts(route: &Route) -> Vec<&str> {
     let paths = route.paths.iter();
     let paths: Vec<_> = paths.filter_map(|path| Pattern::parse(path).ok()).collect();

@@ -1,8 +1,13 @@
 //! Deletes large numbers of documents with bounded memory and disk usage.
 //!
-//! A commit deletes at most one [`RemovalBatch`] of a collection or of the expired documents. For the rest, it writes a *tombstone* in the same batch: a key or key prefix with the changeset's sequence number. A tombstone hides all matching documents written by earlier changesets, so the deletion is atomic, and a new collection with the same name starts out empty.
+//! A commit deletes at most one [`RemovalBatch`] of a collection or of the expired documents. For
+//! the rest, it writes a *tombstone* in the same batch: a key or key prefix with the changeset's
+//! sequence number. A tombstone hides all matching documents written by earlier changesets, so the
+//! deletion is atomic, and a new collection with the same name starts out empty.
 //!
-//! A background thread removes tombstoned documents in small batches, and drops each tombstone with its last document. It resumes after a restart. Tombstones are local to a node, and the result of a changeset never depends on the thread's progress.
+//! A background thread removes tombstoned documents in small batches, and drops each tombstone with
+//! its last document. It resumes after a restart. Tombstones are local to a node, and the result of
+//! a changeset never depends on the thread's progress.
 
 use super::record::{DocumentHead, DocumentRecord, millis};
 use super::view::ViewableStore;
@@ -24,7 +29,8 @@ const MAX_TOMBSTONES: usize = 4096;
 /// The delay before retrying a postponed or failed batch, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Tracks the size of a batch of deletions. The store rewrites a deleted document's neighbours, so memory and disk usage are proportional to the data size and not just to the keys.
+/// Tracks the size of a batch of deletions. The store rewrites a deleted document's neighbours, so
+/// memory and disk usage are proportional to the data size and not just to the keys.
 #[derive(Default)]
 pub(super) struct RemovalBatch {
     documents: usize,
@@ -83,8 +89,8 @@ pub(super) struct Removal {
 
 struct Shared {
     store: Arc<ViewableStore>,
-    /// Held by a commit, and for each batch of the removal. Otherwise a batch could delete a document that was written
-    /// after it was read.
+    /// Held by a commit, and for each batch of the removal. Otherwise a batch could delete a
+    /// document that was written after it was read.
     write_lock: Mutex<()>,
     /// Locked while documents are read, so that tombstones and documents are consistent.
     tombstones: RwLock<Tombstones>,
@@ -256,12 +262,14 @@ impl Shared {
         }
         drop(tombstones);
         MutexGuard::unlock_fair(write_lock);
-        // Without a sync, the store would merge many small batches into a large one, and could not reuse their space.
+        // Without a sync, the store would merge many small batches into a large one, and could not
+        // reuse their space.
         self.store.sync()?;
         Ok(true)
     }
 
-    /// Adds deletions for a tombstone's documents to `batch`. Returns the key to resume from if the size limit is reached.
+    /// Adds deletions for a tombstone's documents to `batch`. Returns the key to resume from if the
+    /// size limit is reached.
     fn collect(
         &self,
         tombstoned: &[u8],
@@ -306,13 +314,15 @@ pub(super) fn delete(batch: &mut Batch, key: &Key, head: &DocumentHead) {
 }
 
 impl Ledger {
-    /// Removes all tombstoned documents. No new ones can appear until the caller releases the ledger lock.
+    /// Removes all tombstoned documents. No new ones can appear until the caller releases the
+    /// ledger lock.
     pub(super) fn finish_removal(&self, _: &mut Inner) -> Result<(), LedgerError> {
         while self.removal.shared.remove_batch()? {}
         Ok(())
     }
 
-    /// Blocks for up to `within` to remove tombstoned documents, while allowing concurrent writes. The background thread removes the rest and reports any errors.
+    /// Blocks for up to `within` to remove tombstoned documents, while allowing concurrent writes.
+    /// The background thread removes the rest and reports any errors.
     // Internal API, used by `dgate-admin`.
     #[doc(hidden)]
     pub fn remove_deleted(&self, within: Duration) {

@@ -1,6 +1,7 @@
 //! Role-based access control for changes.
 //!
-//! The author's [`Scope`] is part of the entry, so the planner enforces it against the state at commit time, including for implied deletions.
+//! The author's [`Scope`] is part of the entry, so the planner enforces it against the state at
+//! commit time, including for implied deletions.
 
 use dgate_model::config::AdminRole;
 use dgate_model::resource::{Key, Kind, Spec, plugin_files};
@@ -31,7 +32,8 @@ impl Grant {
 pub struct Scope(pub Vec<Grant>);
 
 impl Scope {
-    /// Checks that the author may access a key, even if the resource is missing or unchanged. Errors are complete messages.
+    /// Checks that the author may access a key, even if the resource is missing or unchanged.
+    /// Errors are complete messages.
     pub fn may_access(&self, key: &Key) -> Result<(), String> {
         if self.0.iter().any(|grant| grant.covers(&key.namespace)) {
             Ok(())
@@ -42,7 +44,8 @@ impl Scope {
         }
     }
 
-    /// Checks that the author may access a resource of `owner`. The error omits the key, which the author may not know.
+    /// Checks that the author may access a resource of `owner`. The error omits the key, which the
+    /// author may not know.
     pub(crate) fn check_owner_access(&self, owner: &str, key: &Key) -> Result<(), String> {
         self.may_access(key).map_err(|_| {
             format!(
@@ -57,20 +60,23 @@ impl Scope {
         self.check_change(&Key::namespace(name), None, None).is_ok()
     }
 
-    /// Returns whether the author's access comes only from namespace-restricted grants, which do not allow references to local files.
+    /// Returns whether the author's access comes only from namespace-restricted grants, which do
+    /// not allow references to local files.
     pub(crate) fn is_restricted_to(&self, namespace: &str) -> bool {
         let grants = self.strongest_grants(namespace);
         !grants.is_empty() && grants.iter().all(|grant| grant.namespaces.is_some())
     }
 
-    /// Returns the grants with the highest role in a namespace. Lower roles are ignored, so that an editor's dry run fails whenever the write would.
+    /// Returns the grants with the highest role in a namespace. Lower roles are ignored, so that an
+    /// editor's dry run fails whenever the write would.
     fn strongest_grants(&self, namespace: &str) -> Vec<&Grant> {
         let covering = self.0.iter().filter(|grant| grant.covers(namespace));
         let role = covering.clone().map(|grant| grant.role).max();
         covering.filter(|grant| Some(grant.role) == role).collect()
     }
 
-    /// Checks that the author may make a change. For documents, `before` and `after` are both `None`.
+    /// Checks that the author may make a change. For documents, `before` and `after` are both
+    /// `None`.
     pub(crate) fn check_change(
         &self,
         key: &Key,
@@ -111,7 +117,8 @@ impl Scope {
     }
 }
 
-/// Rejects a stream that claims ports or connections beyond what an admin assigned, because all namespaces share the ports.
+/// Rejects a stream that claims ports or connections beyond what an admin assigned, because all
+/// namespaces share the ports.
 fn check_ports(key: &Key, before: Option<&Spec>, after: Option<&Spec>) -> Result<(), String> {
     let Some(Spec::Stream(stream)) = after else {
         return Ok(());
@@ -156,7 +163,8 @@ fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> 
     ))
 }
 
-/// Returns whether a granted host covers every host that `pattern` matches. Regular expressions end with `/` and trailing wildcards with `*`, so neither passes the suffix check.
+/// Returns whether a granted host covers every host that `pattern` matches. Regular expressions end
+/// with `/` and trailing wildcards with `*`, so neither passes the suffix check.
 fn includes(host: &str, pattern: &str) -> bool {
     let Ok(host) = DomainPattern::parse(host) else {
         return false;
@@ -170,7 +178,8 @@ fn includes(host: &str, pattern: &str) -> bool {
     }
 }
 
-/// Returns the local files and sockets that a resource opens, with their fields. They are restricted because they could expose the configuration file and its admin keys.
+/// Returns the local files and sockets that a resource opens, with their fields. They are
+/// restricted because they could expose the configuration file and its admin keys.
 fn local_paths(spec: &Spec) -> BTreeSet<(&'static str, String)> {
     let (plugins, urls) = match spec {
         Spec::Route(route) => (&route.plugins[..], &[][..]),

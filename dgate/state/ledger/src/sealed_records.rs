@@ -1,6 +1,8 @@
 //! Encrypts [plugin records](super::plugin_records) that contain private keys.
 //!
-//! Encryption is deterministic and uses a key derived from the replicated state. All nodes therefore store the same bytes, and neither a state transfer nor a storage key rotation requires re-encryption. Backups contain the plaintext, which a restore encrypts again.
+//! Encryption is deterministic and uses a key derived from the replicated state. All nodes
+//! therefore store the same bytes, and neither a state transfer nor a storage key rotation requires
+//! re-encryption. Backups contain the plaintext, which a restore encrypts again.
 
 use super::Ledger;
 use super::documents::StoredDocument;
@@ -12,7 +14,8 @@ use dgate_model::resource::{Key, State, StateKey};
 /// The prefix of encrypted data, including the opening quote of the JSON string.
 const SEALED_PREFIX: &str = "\"sealed:";
 
-/// AES-GCM-SIV (RFC 8452) with a fixed nonce reveals only whether two versions of one record are equal.
+/// AES-GCM-SIV (RFC 8452) with a fixed nonce reveals only whether two versions of one record are
+/// equal.
 fn cipher(state_key: &StateKey, key: &Key) -> (LessSafeKey, Nonce) {
     let secret = state_key.derive(&[b"record", key.path().as_bytes()]);
     let secret = UnboundKey::new(&AES_256_GCM_SIV, &secret).expect("the key has 32 bytes");
@@ -22,7 +25,8 @@ fn cipher(state_key: &StateKey, key: &Key) -> (LessSafeKey, Nonce) {
     )
 }
 
-/// Encrypts a document's JSON if its collection requires it. Already encrypted data, which a client may have read and written back, is unchanged.
+/// Encrypts a document's JSON if its collection requires it. Already encrypted data, which a client
+/// may have read and written back, is unchanged.
 pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
     if !is_sealed_record(key) || data.starts_with(SEALED_PREFIX) {
         return data;
@@ -35,14 +39,16 @@ pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
     format!("{SEALED_PREFIX}{}\"", BASE64.encode(&bytes))
 }
 
-/// Decrypts a document's JSON. Returns `None` if it is not encrypted, or none of the state's keys match.
+/// Decrypts a document's JSON. Returns `None` if it is not encrypted, or none of the state's keys
+/// match.
 fn open(state: &State, key: &Key, data: &str) -> Option<String> {
     let text = data.strip_prefix(SEALED_PREFIX)?;
     if !is_sealed_record(key) {
         return None;
     }
     let sealed = BASE64.decode(text.strip_suffix('"')?.as_bytes()).ok()?;
-    // Try every key, because a restore may have replaced the current one since the record was written.
+    // Try every key, because a restore may have replaced the current one since the record was
+    // written.
     state.keys().all().find_map(|state_key| {
         let (cipher, nonce) = cipher(state_key, key);
         let mut bytes = sealed.clone();

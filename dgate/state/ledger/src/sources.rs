@@ -1,6 +1,8 @@
-//! Content-addressed storage for module sources and assets. Each is stored once under its hash, and reference-counted by the modules and revisions that use it.
+//! Content-addressed storage for module sources and assets. Each is stored once under its hash, and
+//! reference-counted by the modules and revisions that use it.
 //!
-//! An asset is stored as a base64-encoded source, so state transfers need no separate record type for assets.
+//! An asset is stored as a base64-encoded source, so state transfers need no separate record type
+//! for assets.
 
 use super::record::Record;
 use super::{LedgerError, Unreadable, layout};
@@ -124,7 +126,8 @@ pub(super) fn load_source(store: &dyn Store, record: &mut Record) -> Result<(), 
     Ok(())
 }
 
-/// Returns an asset's storage name. The prefix avoids a collision with an identical source, which is stored unencoded.
+/// Returns an asset's storage name. The prefix avoids a collision with an identical source, which
+/// is stored unencoded.
 fn asset_name(hash: &str) -> String {
     format!("asset/{hash}")
 }

@@ -1,6 +1,7 @@
 //! The expiry sweep, which deletes a bounded number of expired documents in each commit.
 //!
-//! All cluster nodes must delete the same documents. A later entry can have an earlier timestamp, so a document that remained on only some nodes would become live again there.
+//! All cluster nodes must delete the same documents. A later entry can have an earlier timestamp,
+//! so a document that remained on only some nodes would become live again there.
 
 use super::record::{DocumentRecord, millis};
 use super::removal::{self, RemovalBatch};
@@ -14,10 +15,12 @@ use time::OffsetDateTime;
 /// Maximum number of expired documents that each commit deletes.
 const MAX_DELETIONS: usize = 256;
 
-/// The maximum lag of the sweep cutoff. Without this limit, a gateway that only ever runs briefly would never catch up.
+/// The maximum lag of the sweep cutoff. Without this limit, a gateway that only ever runs briefly
+/// would never catch up.
 const MAX_DELAY_MILLIS: u64 = 25 * 60 * 60 * 1000;
 
-/// Delays sweeps after startup. A gateway cannot distinguish an hour of downtime from a clock that is an hour fast, so it advances the previous cutoff by its uptime until the clock has settled.
+/// Delays sweeps after startup. A gateway cannot distinguish an hour of downtime from a clock that
+/// is an hour fast, so it advances the previous cutoff by its uptime until the clock has settled.
 pub(super) struct SweepDelay {
     /// The cutoff of the last sweep before startup.
     last_limit: Option<u64>,
@@ -32,7 +35,8 @@ impl SweepDelay {
         }
     }
 
-    /// Returns the cutoff as a Unix timestamp in milliseconds. Only documents that expired earlier may be deleted.
+    /// Returns the cutoff as a Unix timestamp in milliseconds. Only documents that expired earlier
+    /// may be deleted.
     pub(super) fn limit(&self, now: OffsetDateTime) -> u64 {
         self.limit_after(self.started.elapsed(), millis(now))
     }
@@ -49,7 +53,8 @@ impl SweepDelay {
 }
 
 impl Ledger {
-    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that exceed the batch size and need a tombstone instead.
+    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that
+    /// exceed the batch size and need a tombstone instead.
     pub(super) fn sweep(
         &self,
         batch: &mut Batch,
@@ -92,7 +97,9 @@ impl Ledger {
         Ok(due)
     }
 
-    /// Removes one batch of tombstoned documents from `due`, and returns whether there were any. They must not count towards the sweep's limit, because other nodes may have already removed them.
+    /// Removes one batch of tombstoned documents from `due`, and returns whether there were any.
+    /// They must not count towards the sweep's limit, because other nodes may have already removed
+    /// them.
     fn remove_tombstoned(&self, due: &[Vec<u8>]) -> Result<bool, LedgerError> {
         let tombstones = self.removal.tombstones();
         let mut batch = Batch::new();

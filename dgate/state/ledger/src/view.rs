@@ -1,6 +1,8 @@
 //! A point-in-time view of the documents and history that allows concurrent writes.
 //!
-//! While a [`View`] is open, each write first saves the records that it replaces. The view reads the store and overlays the saved records. If they exceed a memory limit, writers block until the view is closed.
+//! While a [`View`] is open, each write first saves the records that it replaces. The view reads
+//! the store and overlays the saved records. If they exceed a memory limit, writers block until the
+//! view is closed.
 
 use super::backup_readers::Readers;
 use super::pages::{Page, Record, Records};
@@ -44,7 +46,8 @@ impl ViewableStore {
         }
     }
 
-    /// Opens a view, waiting for any other view to close. The caller must hold the ledger lock, so that no write is in progress.
+    /// Opens a view, waiting for any other view to close. The caller must hold the ledger lock, so
+    /// that no write is in progress.
     pub(super) fn view(&self) -> View<'_> {
         let mut replaced = self.replaced.lock();
         self.closed
@@ -152,7 +155,8 @@ pub(super) struct View<'a>(&'a ViewableStore);
 
 impl Records for View<'_> {
     fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError> {
-        // Read the store first. Writers save old values before writing, so the overlay then covers every change in the page.
+        // Read the store first. Writers save old values before writing, so the overlay then covers
+        // every change in the page.
         let Page { records, next } = self.0.store.page(from, end)?;
         let mut records: BTreeMap<_, _> = records.into_iter().collect();
         let until = next.as_deref().unwrap_or(end);

@@ -1,7 +1,8 @@
 //! Sets the permissions and the owner of a storage folder and its files.
 //!
-//! The folder may already exist, and root may open the storage of a gateway that runs as another user, for example to
-//! rotate its key. In both cases, other users must have no access, and the gateway must keep its access.
+//! The folder may already exist, and root may open the storage of a gateway that runs as another
+//! user, for example to rotate its key. In both cases, other users must have no access, and the
+//! gateway must keep its access.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -21,7 +22,9 @@ pub(super) fn parent(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// Changes a file's owner to its directory's owner if permitted, which is necessary when running as root. Files in a root-owned directory, such as a volume, keep their owner because the gateway's user is unknown.
+/// Changes a file's owner to its directory's owner if permitted, which is necessary when running as
+/// root. Files in a root-owned directory, such as a volume, keep their owner because the gateway's
+/// user is unknown.
 pub(super) fn chown_to_directory_owner(path: &Path) {
     if let Ok(folder) = fs::metadata(parent(path))
         && let Ok(file) = fs::symlink_metadata(path)
@@ -48,8 +51,8 @@ pub(super) fn copy_owner_and_mode(new: &File, old: &Metadata) -> io::Result<()> 
     new.set_permissions(Permissions::from_mode(old.mode() & 0o770))
 }
 
-/// Removes the permissions of other users from a folder. The group keeps its permissions, because Kubernetes uses them
-/// to give a pod access to its volumes (`fsGroup`).
+/// Removes the permissions of other users from a folder. The group keeps its permissions, because
+/// Kubernetes uses them to give a pod access to its volumes (`fsGroup`).
 #[cfg(feature = "sled")]
 pub(super) fn remove_world_access(path: &Path) -> io::Result<()> {
     let folder = fs::metadata(path)?;
@@ -65,7 +68,8 @@ pub(super) fn remove_world_access(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The generated `.gitignore`. It lists names explicitly, because the directory may contain unrelated files.
+/// The generated `.gitignore`. It lists names explicitly, because the directory may contain
+/// unrelated files.
 #[cfg(feature = "sled")]
 const GITIGNORE: &str = "# Made by DGate: what it stores, and the key that opens it.\n\
                        /.gitignore\n/DAMAGED\n/lock\n/next\n/secret.key*\n/snapshot\n/snapshot.*\n/state/\n/state.damaged-*\n";
@@ -86,7 +90,8 @@ pub(super) fn add_to_gitignore(path: &Path, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Changes the owner of all storage files to the directory's owner, and excludes them from Git because they include the key file.
+/// Changes the owner of all storage files to the directory's owner, and excludes them from Git
+/// because they include the key file.
 #[cfg(feature = "sled")]
 pub(super) fn set_owner_and_gitignore(path: &Path) {
     let ignore = path.join(".gitignore");

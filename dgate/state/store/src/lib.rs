@@ -55,17 +55,19 @@ pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
 /// An ordered map of bytes. Keys are compared as bytes, so numbers in them are big-endian.
 ///
-/// All calls block: `get` and `write` take microseconds unless they read from disk, and `sync` waits for the disk. In
-/// async code, call `sync` in `tokio::task::spawn_blocking`.
+/// All calls block: `get` and `write` take microseconds unless they read from disk, and `sync`
+/// waits for the disk. In async code, call `sync` in `tokio::task::spawn_blocking`.
 pub trait Store: Send + Sync + 'static {
     /// Reads the value of a key.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if the stored data does not match its checksum. Damaged data is never returned.
+    /// [`StoreError::Damaged`] if the stored data does not match its checksum. Damaged data is
+    /// never returned.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Visits all keys from `from` (inclusive) to `to` (exclusive; `None` means the end) in ascending order, as a
-    /// consistent view: writers wait until the scan is over. `visit` must not call the store.
+    /// Visits all keys from `from` (inclusive) to `to` (exclusive; `None` means the end) in
+    /// ascending order, as a consistent view: writers wait until the scan is over. `visit` must not
+    /// call the store.
     ///
     /// # Errors
     /// As [`get`](Store::get).
@@ -82,17 +84,20 @@ pub trait Store: Send + Sync + 'static {
     /// and durable after the next [`sync`](Store::sync).
     ///
     /// # Errors
-    /// [`StoreError::Full`] and [`StoreError::ReadOnly`], before anything has changed. [`StoreError::Failed`] after a
-    /// failed write or sync. [`StoreError::TooLarge`] for a key above [`MAX_KEY`] or a value above [`MAX_VALUE`].
+    /// [`StoreError::Full`] and [`StoreError::ReadOnly`], before anything has changed.
+    /// [`StoreError::Failed`] after a failed write or sync. [`StoreError::TooLarge`] for a key
+    /// above [`MAX_KEY`] or a value above [`MAX_VALUE`].
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Returns when all writes before the call are durable, so that they survive `kill -9` and a power failure.
-    /// Concurrent callers share one flush, so eight writers cost little more than one.
+    /// Returns when all writes before the call are durable, so that they survive `kill -9` and a
+    /// power failure. Concurrent callers share one flush, so eight writers cost little more than
+    /// one.
     ///
     /// # Errors
-    /// [`StoreError::Failed`] or [`StoreError::Io`]. Writes since the last successful sync must then not be
-    /// acknowledged, and the store accepts no more writes until it is opened again. A later successful sync proves
-    /// nothing, because the kernel drops pages that it could not write.
+    /// [`StoreError::Failed`] or [`StoreError::Io`]. Writes since the last successful sync must
+    /// then not be acknowledged, and the store accepts no more writes until it is opened again. A
+    /// later successful sync proves nothing, because the kernel drops pages that it could not
+    /// write.
     fn sync(&self) -> Result<(), StoreError>;
 
     /// Returns the disk status, or `None` for an in-memory store.
@@ -119,7 +124,8 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Logs and counts a write that the caller rejected because [`check_room`](Store::check_room) failed.
+    /// Logs and counts a write that the caller rejected because [`check_room`](Store::check_room)
+    /// failed.
     // Internal API for `dgate-ledger`.
     #[doc(hidden)]
     fn report_refusal(&self, _error: &StoreError) {}
@@ -129,8 +135,8 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Syncs, and releases the storage for the next process. All later calls return [`StoreError::Closed`]. A second
-    /// `close` does nothing.
+    /// Syncs, and releases the storage for the next process. All later calls return
+    /// [`StoreError::Closed`]. A second `close` does nothing.
     ///
     /// # Errors
     /// The errors of [`sync`](Store::sync). The storage is released anyway.
@@ -192,7 +198,8 @@ impl Batch {
         self.set(key.into(), None)
     }
 
-    /// Allows the batch to use a full disk's reserved space. A batch that contains only deletions may always use it.
+    /// Allows the batch to use a full disk's reserved space. A batch that contains only deletions
+    /// may always use it.
     // Internal API for `dgate-cluster` and `dgate-ledger`.
     #[doc(hidden)]
     pub fn set_urgent(&mut self) -> &mut Self {
@@ -359,7 +366,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Returns whether a write was rejected, without any effect, because the disk is full or read-only.
+    /// Returns whether a write was rejected, without any effect, because the disk is full or
+    /// read-only.
     // Internal API for `dgate-cluster`, `dgate-gateway`, `dgate-ledger` and `dgate-program`.
     #[doc(hidden)]
     pub fn is_refusal(&self) -> bool {

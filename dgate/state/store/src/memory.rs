@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The default limit for the total size of keys and values in bytes, so that modules cannot exhaust memory.
+/// The default limit for the total size of keys and values in bytes, so that modules cannot exhaust
+/// memory.
 const LIMIT: usize = 1 << 30;
 
 /// An in-memory store, backed by a sorted map behind a lock. `sync` does nothing.

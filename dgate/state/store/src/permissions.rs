@@ -1,11 +1,13 @@
-//! Suggests a fix when the storage directory belongs to another user, which is common for directories mounted into a container.
+//! Suggests a fix when the storage directory belongs to another user, which is common for
+//! directories mounted into a container.
 
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Returns a hint if access to the storage in `folder` is denied because another user owns a file or directory.
+/// Returns a hint if access to the storage in `folder` is denied because another user owns a file
+/// or directory.
 pub fn ownership_advice(folder: &Path) -> Option<String> {
     let user = rustix::process::geteuid().as_raw();
     advice_for(folder, user, |path| {

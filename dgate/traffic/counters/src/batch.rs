@@ -1,12 +1,16 @@
-//! Encodes the arguments and decodes the reply of `batch.lua`, which updates a batch of counts in Redis.
+//! Encodes the arguments and decodes the reply of `batch.lua`, which updates a batch of counts in
+//! Redis.
 //!
-//! Each gateway gives its batches sequence numbers, and Redis stores the last one that it applied. The gateway uses that number to determine whether a batch with a lost reply was applied, and whether Redis has lost data.
+//! Each gateway gives its batches sequence numbers, and Redis stores the last one that it applied.
+//! The gateway uses that number to determine whether a batch with a lost reply was applied, and
+//! whether Redis has lost data.
 
 use dgate_core::internal::quota::{CalendarPeriod, UsageRow, key_partition};
 use dgate_core::quota::{AccountOwner, Claim};
 use redis::{Cmd, ParsingError, Value};
 
-/// The script is sent with every batch, so it does not depend on a server's or proxy's script cache.
+/// The script is sent with every batch, so it does not depend on a server's or proxy's script
+/// cache.
 const SCRIPT: &str = include_str!("batch.lua");
 
 /// How long the count of a quota outlives its period, for gateways whose clocks are behind.
@@ -16,13 +20,17 @@ const QUOTA_TTL_MARGIN_SECONDS: u64 = 600;
 #[derive(Clone, Debug)]
 pub(crate) struct QuotaCount {
     pub(crate) period: CalendarPeriod,
-    /// The usage report row, set once this gateway has charged the account. Redis stores it prefixed with the amount.
+    /// The usage report row, set once this gateway has charged the account. Redis stores it
+    /// prefixed with the amount.
     pub(crate) row: Option<UsageRow>,
-    /// Whether the count is included in the gateway's limit on accounts. Cleared when the period closes.
+    /// Whether the count is included in the gateway's limit on accounts. Cleared when the period
+    /// closes.
     pub(crate) counts_towards_limit: bool,
-    /// The account's usage in local storage, recorded before `counters` was enabled or restored from a backup.
+    /// The account's usage in local storage, recorded before `counters` was enabled or restored
+    /// from a backup.
     pub(crate) in_storage: f64,
-    /// How much of that locally stored usage has already been added to the count in Redis, if known.
+    /// How much of that locally stored usage has already been added to the count in Redis, if
+    /// known.
     pub(crate) inherited: Option<f64>,
 }
 
@@ -67,7 +75,8 @@ pub(crate) fn parse_inherited(value: &str) -> Option<(u128, f64)> {
     Some((u128::from_str_radix(key, 16).ok()?, amount.parse().ok()?))
 }
 
-/// The operations on one count, which Redis applies in field order. The default only reads the count.
+/// The operations on one count, which Redis applies in field order. The default only reads the
+/// count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Update {
     pub(crate) key: u128,

@@ -1,4 +1,6 @@
-//! A local write-behind cache of the counts in Redis. Budgets are always charged locally, and tokens are granted locally while Redis is unavailable. The next batch sends both kinds of change to Redis.
+//! A local write-behind cache of the counts in Redis. Budgets are always charged locally, and
+//! tokens are granted locally while Redis is unavailable. The next batch sends both kinds of change
+//! to Redis.
 
 use crate::batch::{QuotaCount, Update, UpdateResult};
 use dgate_core::internal::quota::{CalendarPeriod, UsageCharge, UsageRow, key_partition};
@@ -21,7 +23,8 @@ const BUCKET_RATE: f64 = 1e9;
 /// The age at which an active budget is refreshed in the background.
 const REFRESH_AGE: Duration = Duration::from_millis(200);
 
-/// The age at which requests wait for a refresh. Including the batch interval, requests see spending that is at most one second out of date.
+/// The age at which requests wait for a refresh. Including the batch interval, requests see
+/// spending that is at most one second out of date.
 const MAX_AGE: Duration = Duration::from_millis(800);
 
 struct Count {
@@ -34,9 +37,11 @@ struct Count {
     unsent: Option<f64>,
     /// Whether Redis may also be missing the previously sent amount.
     needs_restore: bool,
-    /// Whether an amount has been imported from local storage. Restoring a backup can trigger an import at any time.
+    /// Whether an amount has been imported from local storage. Restoring a backup can trigger an
+    /// import at any time.
     has_imported: bool,
-    /// A token bucket's capacity. It caps the debt from an outage, which could otherwise lock the client out for several windows.
+    /// A token bucket's capacity. It caps the debt from an outage, which could otherwise lock the
+    /// client out for several windows.
     capacity: Option<f64>,
     /// When the amount was last read from Redis.
     read_at: Option<Instant>,
@@ -114,7 +119,8 @@ impl Shard {
         count
     }
 
-    /// Evicts the quarter of the counts that will reach zero soonest, preferring counts without unsent changes.
+    /// Evicts the quarter of the counts that will reach zero soonest, preferring counts without
+    /// unsent changes.
     fn evict(&mut self, now: Instant) {
         let mut ranked = Vec::with_capacity(self.counts.len());
         for (key, count) in self.counts.iter().filter(|(_, count)| !count.is_pinned()) {
@@ -187,7 +193,8 @@ impl Counts {
         self.shard(key).counts.get(&key).map(|count| count.rate)
     }
 
-    /// Returns whether the cached count is fresh enough to use, and schedules a refresh if one is due.
+    /// Returns whether the cached count is fresh enough to use, and schedules a refresh if one is
+    /// due.
     pub(crate) fn is_current(&self, key: u128) -> bool {
         let mut shard = self.shard(key);
         let Some(read_at) = shard.counts.get(&key).and_then(|count| count.read_at) else {
@@ -200,7 +207,8 @@ impl Counts {
         age <= MAX_AGE
     }
 
-    /// Raises a count to a locally stored amount that Redis may be missing. This applies at most once per count.
+    /// Raises a count to a locally stored amount that Redis may be missing. This applies at most
+    /// once per count.
     pub(crate) fn import_stored(&self, key: u128, rate: f64, amount: f64) {
         let mut shard = self.shard(key);
         if amount <= 0.0 {
@@ -262,7 +270,8 @@ impl Counts {
         self.pinned.load(Relaxed)
     }
 
-    /// Returns a quota's usage, including locally stored usage that has not been added to Redis yet.
+    /// Returns a quota's usage, including locally stored usage that has not been added to Redis
+    /// yet.
     pub(crate) fn quota_used(&self, key: u128) -> f64 {
         let mut shard = self.shard(key);
         let count = shard.entry(key);
@@ -329,7 +338,8 @@ impl Counts {
         }
     }
 
-    /// Drops the counts of closed periods, except for usage that the server's report may still lack.
+    /// Drops the counts of closed periods, except for usage that the server's report may still
+    /// lack.
     pub(crate) fn drop_closed(&self, now: u64, unconfirmed: &[Update]) {
         let unconfirmed: HashSet<u128> = unconfirmed.iter().map(|update| update.key).collect();
         for shard in &self.shards {
@@ -367,7 +377,8 @@ impl Counts {
     }
 }
 
-/// Batch synchronization. Every update must be passed to [`Self::confirm`] or [`Self::requeue`], unless Redis applied it and only the reply was lost.
+/// Batch synchronization. Every update must be passed to [`Self::confirm`] or [`Self::requeue`],
+/// unless Redis applied it and only the reply was lost.
 impl Counts {
     pub(crate) fn has_due(&self) -> bool {
         self.shards.iter().any(|shard| !shard.lock().due.is_empty())
@@ -382,7 +393,8 @@ impl Counts {
         update.rate = Some(BUCKET_RATE);
         update.claim = claim;
         if claim.returned.is_some() {
-            // A lower amount does not indicate an eviction here. The limit's account is restored instead.
+            // A lower amount does not indicate an eviction here. The limit's account is restored
+            // instead.
             update.known = 0.0;
         }
         update

@@ -63,14 +63,16 @@ struct Shared {
     durability: Mutex<Durability>,
 }
 
-/// A Redis operation that a request waits for. If Redis does not respond, it is dropped and the request uses the local copy.
+/// A Redis operation that a request waits for. If Redis does not respond, it is dropped and the
+/// request uses the local copy.
 enum Query {
     Claim(Claim, oneshot::Sender<Grant>),
     Load(u128, oneshot::Sender<()>),
 }
 
 impl RedisStore {
-    /// Starts the store. It connects in the background, so the gateway can start while Redis is unavailable.
+    /// Starts the store. It connects in the background, so the gateway can start while Redis is
+    /// unavailable.
     ///
     /// # Errors
     /// The thread cannot start.

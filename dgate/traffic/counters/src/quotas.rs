@@ -1,4 +1,5 @@
-//! Stores calendar quotas in Redis. Each account has one count per period. For the usage report, `batch.lua` copies each consumer's total into a hash that outlives the period.
+//! Stores calendar quotas in Redis. Each account has one count per period. For the usage report,
+//! `batch.lua` copies each consumer's total into a hash that outlives the period.
 
 use crate::RedisStore;
 use crate::batch::{parse_inherited, parse_report_row, report_key};
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Derives the key of an account's count for a period. The lowest bits are preserved, because they select the partition.
+/// Derives the key of an account's count for a period. The lowest bits are preserved, because they
+/// select the partition.
 fn count_key(period: CalendarPeriod, account: u128) -> u128 {
     let minutes = (period.end - period.start) / 60;
     account ^ (u128::from(period.start) << 24) ^ (u128::from(minutes) << 8)

@@ -1,5 +1,5 @@
-//! Detects that Redis has evicted a hash of the usage report. An active consumer's next request restores its own row, but
-//! the rows of idle consumers have to be sent again.
+//! Detects that Redis has evicted a hash of the usage report. An active consumer's next request
+//! restores its own row, but the rows of idle consumers have to be sent again.
 
 use crate::batch::{Update, UpdateResult};
 use crate::counts::Counts;
@@ -17,7 +17,8 @@ struct ReportHash {
 }
 
 impl ReportWatch {
-    /// Resends the rows in an updated count's hash if the hash's creation time has changed, which indicates an eviction.
+    /// Resends the rows in an updated count's hash if the hash's creation time has changed, which
+    /// indicates an eviction.
     pub(crate) fn observe(&mut self, update: &Update, updated: UpdateResult, counts: &Counts) {
         let Some(quota) = update.quota.as_ref().filter(|quota| quota.has_report_row()) else {
             return;

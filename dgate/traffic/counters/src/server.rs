@@ -1,4 +1,5 @@
-//! Connects to the Redis server. Connections use the upstream dialer, so DNS resolution and certificate verification work as they do for upstreams.
+//! Connects to the Redis server. Connections use the upstream dialer, so DNS resolution and
+//! certificate verification work as they do for upstreams.
 
 use crate::batch::{Batch, Reply};
 use dgate_core::internal::upstream::{Dialer, Duplex, SocketTls, TlsFields};
@@ -47,7 +48,8 @@ impl Drop for Connection {
 }
 
 impl Server {
-    /// Validates the settings without connecting. `source` is the configuration file to name in errors.
+    /// Validates the settings without connecting. `source` is the configuration file to name in
+    /// errors.
     ///
     /// # Errors
     /// The URL or a file for TLS is invalid.

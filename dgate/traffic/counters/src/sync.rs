@@ -1,4 +1,6 @@
-//! The background thread that synchronizes counts with Redis. It sends one batch at a time, containing the queries and changes collected since the previous batch. After a failure, requests use local counts until a new connection responds within the timeout.
+//! The background thread that synchronizes counts with Redis. It sends one batch at a time,
+//! containing the queries and changes collected since the previous batch. After a failure, requests
+//! use local counts until a new connection responds within the timeout.
 
 use crate::batch::{Batch, Reply, Update, UpdateResult};
 use crate::counts::grant;
@@ -16,7 +18,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const LOG_TARGET: &str = "dgate::counters";
 
-/// The maximum number of queries per batch, and separately of background updates. A batch blocks Redis while it runs.
+/// The maximum number of queries per batch, and separately of background updates. A batch blocks
+/// Redis while it runs.
 const MAX_BATCH: usize = 512;
 
 /// How long changes are accumulated when no request is waiting.
@@ -25,10 +28,12 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between an idle gateway's heartbeat batches, and between connection attempts.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the server's eviction policy and usage report are checked, and the counts of closed periods are dropped.
+/// How often the server's eviction policy and usage report are checked, and the counts of closed
+/// periods are dropped.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts the thread. A task would not work, because the workers' runtimes stop before the last charge is sent.
+/// Starts the thread. A task would not work, because the workers' runtimes stop before the last
+/// charge is sent.
 pub(crate) fn start(
     server: Server,
     shared: Arc<Shared>,
@@ -57,7 +62,8 @@ pub(crate) fn start(
     Ok(())
 }
 
-/// State that persists across reconnects. See [`Batch`] and [`Reply`] for the IDs and sequence numbers.
+/// State that persists across reconnects. See [`Batch`] and [`Reply`] for the IDs and sequence
+/// numbers.
 struct Session {
     server: Server,
     shared: Arc<Shared>,
@@ -71,7 +77,8 @@ struct Session {
     unconfirmed: Vec<Update>,
     calendar: Calendar,
     report_watch: ReportWatch,
-    /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported commands.
+    /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported
+    /// commands.
     was_closed_at_info: bool,
     skips_info: bool,
 }
@@ -166,7 +173,8 @@ impl Session {
                 }
             }
             self.shared.is_sending.store(false, SeqCst);
-            // Report recovery only now, because Redis may handle an empty batch in time but time out on the backlog.
+            // Report recovery only now, because Redis may handle an empty batch in time but time
+            // out on the backlog.
             if is_first {
                 is_first = false;
                 self.report_success();
@@ -194,7 +202,8 @@ impl Session {
         }
     }
 
-    /// Sends updates and caches the results. Returns `None` if Redis has lost data, in which case the caller must rebuild the batch so that it restores the counts.
+    /// Sends updates and caches the results. Returns `None` if Redis has lost data, in which case
+    /// the caller must rebuild the batch so that it restores the counts.
     async fn apply(
         &mut self,
         connection: &mut Connection,
@@ -290,7 +299,8 @@ fn complete_query(query: Query, updated: UpdateResult) {
     }
 }
 
-/// Drops all queries after a delay, so that requests fall back to local counts. Returns when the store is dropped.
+/// Drops all queries after a delay, so that requests fall back to local counts. Returns when the
+/// store is dropped.
 async fn drop_queries_after(connect_wait: Duration, queries: &mut Receiver<Query>) {
     sleep(connect_wait).await;
     while queries.recv().await.is_some() {}

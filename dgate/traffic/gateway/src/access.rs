@@ -1,5 +1,6 @@
-//! Applies the access rules of domains: redirects plain HTTP to `https`, and rejects requests without the required
-//! client certificate or over a connection for another name. This happens before routes and hooks see the request.
+//! Applies the access rules of domains: redirects plain HTTP to `https`, and rejects requests
+//! without the required client certificate or over a connection for another name. This happens
+//! before routes and hooks see the request.
 
 use dgate_core::pipeline::Answer;
 use dgate_core::{
@@ -17,12 +18,14 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 #[derive(Clone)]
 struct HandshakeAuth(Arc<ClientAuth>);
 
-/// The HTTPS listener settings used for redirects and `Alt-Svc`. The redirect port depends on the port in the request's `Host` header.
+/// The HTTPS listener settings used for redirects and `Alt-Svc`. The redirect port depends on the
+/// port in the request's `Host` header.
 #[derive(Default)]
 pub(super) struct HttpsSettings {
     /// The port of the first TLS listener. 0 if there is none.
     listener: AtomicU16,
-    /// The redirect port for requests to port 80. If the gateway does not listen on port 80 itself, a container or load balancer maps that port and usually maps 443 too.
+    /// The redirect port for requests to port 80. If the gateway does not listen on port 80 itself,
+    /// a container or load balancer maps that port and usually maps 443 too.
     for_port_80: AtomicU16,
     /// `proxy.tls.public_port`, which overrides both ports above, or 0 if it is not set.
     public: AtomicU16,
@@ -112,7 +115,8 @@ pub(super) fn check(
     }))
 }
 
-/// Returns whether a trusted proxy terminated TLS. The header has already been removed if the peer is untrusted.
+/// Returns whether a trusted proxy terminated TLS. The header has already been removed if the peer
+/// is untrusted.
 fn is_forwarded_https(req: &Request) -> bool {
     let proto = req.headers().get("x-forwarded-proto");
     proto.is_some_and(|proto| proto.as_bytes().eq_ignore_ascii_case(b"https"))

@@ -1,6 +1,7 @@
 //! Advertises HTTP/3 to HTTPS clients with the `Alt-Svc` header (RFC 7838).
 //!
-//! The advertised port comes from the `Host` header rather than the listener, so port mappings need no configuration.
+//! The advertised port comes from the `Host` header rather than the listener, so port mappings need
+//! no configuration.
 
 use super::access::HttpsSettings;
 use dgate_core::Exchange;
@@ -56,7 +57,8 @@ fn value_for(host: Option<&HeaderValue>) -> Option<HeaderValue> {
     })
 }
 
-/// Adds the prepared header, unless a plugin, module or handler has set one. The upstream's `Alt-Svc` header has already been removed.
+/// Adds the prepared header, unless a plugin, module or handler has set one. The upstream's
+/// `Alt-Svc` header has already been removed.
 pub(super) fn set(ctx: &Exchange, headers: &mut HeaderMap) {
     if let Some(AltSvc(value)) = ctx.vars().remove()
         && !headers.contains_key(ALT_SVC)

@@ -1,4 +1,5 @@
-//! Connects a gateway to its [automatic certificates](dgate_acme), and responds to ACME HTTP-01 challenges.
+//! Connects a gateway to its [automatic certificates](dgate_acme), and responds to ACME HTTP-01
+//! challenges.
 
 use super::DataPlane;
 use crate::Gateway;
@@ -20,13 +21,15 @@ impl Gateway {
 }
 
 impl DataPlane {
-    /// Returns the response to one of this gateway's challenges. Access rules and layers do not apply, because the CA has no credentials. Requests with unknown tokens are routed normally.
+    /// Returns the response to one of this gateway's challenges. Access rules and layers do not
+    /// apply, because the CA has no credentials. Requests with unknown tokens are routed normally.
     #[inline]
     pub(super) fn challenge(&self, req: &Request) -> Option<Pipeline> {
         self.response_to(req.uri().path().strip_prefix(acme::PATH)?)
     }
 
-    /// Returns whether this is a challenge request, even with an unknown token. Such requests are not redirected to HTTPS, because an upstream may order its own certificates.
+    /// Returns whether this is a challenge request, even with an unknown token. Such requests are
+    /// not redirected to HTTPS, because an upstream may order its own certificates.
     pub(super) fn is_challenge(&self, req: &Request) -> bool {
         let is_token = |text: &str| {
             text.bytes()

@@ -15,7 +15,8 @@ pub(super) fn first_present<'n>(
         .find(|name| headers.get_all(*name).iter().any(|value| !value.is_empty()))
 }
 
-/// Returns the rightmost address in the header that is not a trusted proxy. Returns `None` on reaching a malformed entry, because the client may have forged everything to its left.
+/// Returns the rightmost address in the header that is not a trusted proxy. Returns `None` on
+/// reaching a malformed entry, because the client may have forged everything to its left.
 pub(super) fn reported(
     headers: &HeaderMap,
     name: &HeaderName,
@@ -40,7 +41,8 @@ pub(super) fn reported(
     ip
 }
 
-/// Splits a list at unquoted separators. It starts from the right, so that quotes sent by the client cannot affect entries added by proxies.
+/// Splits a list at unquoted separators. It starts from the right, so that quotes sent by the
+/// client cannot affect entries added by proxies.
 fn split_from_right(list: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut quoted = false;
     list.rsplit(move |byte| {
@@ -49,7 +51,8 @@ fn split_from_right(list: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Returns the `for` parameter of a `Forwarded` element (RFC 7239 §4), or `None` if the client may have injected one.
+/// Returns the `for` parameter of a `Forwarded` element (RFC 7239 §4), or `None` if the client may
+/// have injected one.
 fn parameter_for(element: &[u8]) -> Option<&[u8]> {
     let mut values = split_from_right(element, b';').filter_map(|pair| {
         let (name, value) = pair.trim_ascii().split_at_checked(4)?;
@@ -65,7 +68,8 @@ fn parameter_for(element: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Parses an address as proxies write it: with or without a port, and IPv6 with or without brackets.
+/// Parses an address as proxies write it: with or without a port, and IPv6 with or without
+/// brackets.
 fn parse_ip(hop: &str) -> Option<IpAddr> {
     let bare = hop.strip_prefix('[').and_then(|hop| hop.strip_suffix(']'));
     bare.unwrap_or(hop)

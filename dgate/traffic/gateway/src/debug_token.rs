@@ -1,6 +1,9 @@
 //! Debug tokens, which enable `Server-Timing` and logging for individual requests.
 //!
-//! A token consists of its expiry as a Unix timestamp, a dot and an HMAC signature. The key is derived from the replicated state, so every cluster node accepts the token without storing it. A namespace-scoped token lists its namespaces after the expiry, as in `1767225600:shop:blog`. Nodes on older releases ignore such tokens.
+//! A token consists of its expiry as a Unix timestamp, a dot and an HMAC signature. The key is
+//! derived from the replicated state, so every cluster node accepts the token without storing it. A
+//! namespace-scoped token lists its namespaces after the expiry, as in `1767225600:shop:blog`.
+//! Nodes on older releases ignore such tokens.
 
 use data_encoding::BASE64URL_NOPAD;
 use dgate_core::Exchange;

@@ -1,4 +1,5 @@
-//! Applies the resources declared in a configuration file, and maps their errors to positions in the file.
+//! Applies the resources declared in a configuration file, and maps their errors to positions in
+//! the file.
 
 use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_model::StartError;
@@ -24,7 +25,8 @@ impl DeclaredBundle<'_> {
     fn invalid(&self, found: Vec<Diagnostic>) -> StartError {
         let mut text = None;
         let mut locate = |diagnostic| {
-            // Read only if there is an error, and only once. If the file no longer exists, the message has no excerpt.
+            // Read only if there is an error, and only once. If the file no longer exists, the
+            // message has no excerpt.
             let text = text.get_or_insert_with(|| {
                 // A pipe has already been read, and reading it again would block forever.
                 let file = self.source.filter(|path| path.is_file());
@@ -77,7 +79,8 @@ impl DeclaredBundle<'_> {
     }
 }
 
-/// Applies a configuration file's resources. `None` is treated as an empty bundle, which removes previously declared resources.
+/// Applies a configuration file's resources. `None` is treated as an empty bundle, which removes
+/// previously declared resources.
 ///
 /// `globals` are applied together with the bundle, because each may need the other.
 pub fn apply_file_resources(
@@ -99,7 +102,8 @@ pub fn apply_file_resources(
     let is_start = globals.is_none() && control.ledger().log().is_none();
     let has_stored = control.state().revision() > 0;
     match control.apply_file(declared.bundle, globals) {
-        // Starting with the stored resources is better than not starting. With none stored, the gateway would report ready but return only 404.
+        // Starting with the stored resources is better than not starting. With none stored, the
+        // gateway would report ready but return only 404.
         Err(Rejection::Storage(error))
             if is_start
                 && has_stored

@@ -1,4 +1,6 @@
-//! Lets an axum router use DGate's layers and services without a gateway. The adapter takes over the gateway's duties: it validates the request, identifies the client, creates the exchange, and converts errors into responses.
+//! Lets an axum router use DGate's layers and services without a gateway. The adapter takes over
+//! the gateway's duties: it validates the request, identifies the client, creates the exchange, and
+//! converts errors into responses.
 
 use super::nesting::{WithoutPrefix, mark_reported, restore_prefix};
 use super::settings::Settings;
@@ -22,7 +24,8 @@ use tower_service::Service;
 
 /// Adapts a plugin or other DGate layer for axum's `Router::layer` and `Router::route_layer`.
 ///
-/// In a nested router, the layer sees the whole path, and the handlers behind it see the path without the prefix.
+/// In a nested router, the layer sees the whole path, and the handlers behind it see the path
+/// without the prefix.
 pub fn layer<L>(layer: L) -> AdapterLayer
 where
     L: Layer<Pipeline> + Send + Sync + 'static,
@@ -34,10 +37,11 @@ where
     }
 }
 
-/// Adapts an `Upstream` or a `Pipeline` for `Router::fallback_service`, `route_service` and `nest_service`.
+/// Adapts an `Upstream` or a `Pipeline` for `Router::fallback_service`, `route_service` and
+/// `nest_service`.
 ///
-/// A nested service gets the path without the prefix, as behind a [`StripPrefixLayer`]. Give plugins that read the path
-/// to [`layer()`] instead.
+/// A nested service gets the path without the prefix, as behind a [`StripPrefixLayer`]. Give
+/// plugins that read the path to [`layer()`] instead.
 pub fn service(service: impl Inner) -> Adapter {
     Adapter {
         stack: Pipeline::new(service),
@@ -54,7 +58,8 @@ pub struct AdapterLayer {
 }
 
 impl AdapterLayer {
-    /// Sets the peers whose `X-Forwarded-*` headers are trusted. Only the outermost adapter of a request reads them.
+    /// Sets the peers whose `X-Forwarded-*` headers are trusted. Only the outermost adapter of a
+    /// request reads them.
     #[must_use]
     pub fn trusted_proxies(mut self, networks: impl IntoIterator<Item = IpNet>) -> Self {
         Arc::make_mut(&mut self.settings).trusted_proxies = Vec::from_iter(networks);
@@ -84,14 +89,16 @@ pub struct Adapter {
 }
 
 impl Adapter {
-    /// Sets the peers whose `X-Forwarded-*` headers are trusted. Only the outermost adapter of a request reads them.
+    /// Sets the peers whose `X-Forwarded-*` headers are trusted. Only the outermost adapter of a
+    /// request reads them.
     #[must_use]
     pub fn trusted_proxies(mut self, networks: impl IntoIterator<Item = IpNet>) -> Self {
         Arc::make_mut(&mut self.settings).trusted_proxies = Vec::from_iter(networks);
         self
     }
 
-    /// Returns the stack for a request whose full path has been restored. `prefix` is the path at which the router is nested.
+    /// Returns the stack for a request whose full path has been restored. `prefix` is the path at
+    /// which the router is nested.
     fn stack_below(
         &self,
         prefix: Option<NestPrefix>,
@@ -149,7 +156,8 @@ impl Service<Request> for Adapter {
 
     fn call(&mut self, mut req: Request) -> Self::Future {
         let prefix = restore_prefix(&mut req).map_err(|_| Error::new(ErrorKind::UriTooLong));
-        // An outer adapter or gateway has already validated the request. Doing so again would strip the identity headers that its authentication plugins set.
+        // An outer adapter or gateway has already validated the request. Doing so again would strip
+        // the identity headers that its authentication plugins set.
         if let Some(ctx) = Exchange::of(&req).cloned()
             && ctx.client().has_clean_headers
             && let Ok(prefix) = &prefix

@@ -1,4 +1,5 @@
-//! Looks up the location and autonomous system of client IP addresses in the MaxMind databases listed in `proxy.geoip_file`.
+//! Looks up the location and autonomous system of client IP addresses in the MaxMind databases
+//! listed in `proxy.geoip_file`.
 
 use dgate_core::internal::placeholder::GeoLocator;
 use dgate_model::config::{Config, ConfigError};
@@ -7,11 +8,13 @@ use serde::de::DeserializeOwned;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// The GeoIP databases. They are loaded into memory, so lookups never block on disk and are unaffected by file updates.
+/// The GeoIP databases. They are loaded into memory, so lookups never block on disk and are
+/// unaffected by file updates.
 pub(super) struct Geoip(Vec<Reader<Vec<u8>>>);
 
 impl Geoip {
-    /// Loads the configured databases, or returns `None` if there are none. `source` is the configuration file, for error messages.
+    /// Loads the configured databases, or returns `None` if there are none. `source` is the
+    /// configuration file, for error messages.
     pub(super) fn read(
         config: &Config,
         base: &Path,

@@ -27,7 +27,8 @@ const LOG_TARGET: &str = "dgate::gateway::ingress";
 const HTTP: HeaderValue = HeaderValue::from_static("http");
 const HTTPS: HeaderValue = HeaderValue::from_static("https");
 
-/// Determines the client and sets `X-Forwarded-*` accordingly. Also returns whether the request has a debug token.
+/// Determines the client and sets `X-Forwarded-*` accordingly. Also returns whether the request has
+/// a debug token.
 pub(super) fn identify_client(
     req: &mut Request,
     host: Option<&HeaderValue>,
@@ -50,7 +51,8 @@ pub(super) fn identify_client(
     trailers::restrict(req);
     let is_http2_or_later = req.version() >= Version::HTTP_2;
     let headers = req.headers_mut();
-    // Space for six headers here, and for the request id, the trace and `Via`, so that the table grows only once.
+    // Space for six headers here, and for the request id, the trace and `Via`, so that the table
+    // grows only once.
     headers.reserve(9);
     let present = PresentHeaders::scan(headers, is_trusted);
     let is_proxied = present.origin && is_trusted;
@@ -104,7 +106,8 @@ pub(super) fn identify_client(
     (client, has_debug_token)
 }
 
-/// The kinds of special headers that a request has. One pass finds them, so that most requests need no further lookups.
+/// The kinds of special headers that a request has. One pass finds them, so that most requests need
+/// no further lookups.
 #[derive(Default)]
 struct PresentHeaders {
     connection: bool,
@@ -183,7 +186,8 @@ impl ForwardedHeaders<'_> {
         self.is_proxied && self.headers.contains_key(name)
     }
 
-    /// Sets `X-Forwarded-For` and `X-Real-IP`. `reported_ip` is the address in one of `proxy.client_ip_headers`.
+    /// Sets `X-Forwarded-For` and `X-Real-IP`. `reported_ip` is the address in one of
+    /// `proxy.client_ip_headers`.
     #[inline(always)]
     fn set_client(
         &mut self,
@@ -221,7 +225,8 @@ impl ForwardedHeaders<'_> {
         }
     }
 
-    /// Sets `X-Forwarded-Proto`, `-Host` and `-Port`. Returns the address at which the client has reached the gateway.
+    /// Sets `X-Forwarded-Proto`, `-Host` and `-Port`. Returns the address at which the client has
+    /// reached the gateway.
     #[inline(always)]
     fn set_public_address(
         &mut self,
@@ -240,7 +245,8 @@ impl ForwardedHeaders<'_> {
         let has_port = self.is_set_by_proxy(PORT);
         if !has_port {
             let is_unix_socket = self.conn.is_some_and(|conn| conn.local.port() == 0);
-            // Behind a proxy, the port of this listener is not the client's. A unix socket has no port.
+            // Behind a proxy, the port of this listener is not the client's. A unix socket has no
+            // port.
             if has_scheme || is_unix_socket || self.has_port_mapping {
                 let port = port_of(self.headers, host);
                 self.headers.insert(PORT, port);
@@ -269,8 +275,9 @@ fn ip_value(ip: IpAddr) -> Option<HeaderValue> {
     HeaderValue::try_from(ip.to_string()).ok()
 }
 
-/// Removes the headers listed in `Connection`, which apply to this hop only (RFC 9110 §7.6.1), and keeps the options
-/// that the upstream client needs. Headers set by proxies stay, because a client must not be able to remove them.
+/// Removes the headers listed in `Connection`, which apply to this hop only (RFC 9110 §7.6.1), and
+/// keeps the options that the upstream client needs. Headers set by proxies stay, because a client
+/// must not be able to remove them.
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
     // Browsers send this with every request.
     let is_keep_alive = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"keep-alive");
@@ -454,8 +461,8 @@ static IS_IN_NAME: [bool; 256] = {
     table
 };
 
-/// Whether a host, with or without a port, is valid (RFC 3986 §3.2.2). Names and IPv4 addresses take a fast path;
-/// `http` parses everything else.
+/// Whether a host, with or without a port, is valid (RFC 3986 §3.2.2). Names and IPv4 addresses
+/// take a fast path; `http` parses everything else.
 fn valid_host(host: &[u8]) -> bool {
     match host.iter().position(|b| !IS_IN_NAME[usize::from(*b)]) {
         None => !host.is_empty(),

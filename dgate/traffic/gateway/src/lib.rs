@@ -126,7 +126,8 @@ impl Gateway {
         &self.0.control
     }
 
-    /// Makes this gateway a node of a cluster. While `lacks_routes` is true, a request without a route gets 503.
+    /// Makes this gateway a node of a cluster. While `lacks_routes` is true, a request without a
+    /// route gets 503.
     pub fn join_cluster(&self, lacks_routes: impl Fn() -> bool + Send + Sync + 'static) {
         let _ = self.0.data_plane.lacks_routes.set(Box::new(lacks_routes));
         self.0.control.supervise_rollouts();
@@ -161,7 +162,8 @@ impl Gateway {
         self.0.data_plane.recording.set_tracer(tracer);
     }
 
-    /// Sets the target port for `redirect_https` to the first TLS listener's port. `direct` means that the gateway itself listens on port 80.
+    /// Sets the target port for `redirect_https` to the first TLS listener's port. `direct` means
+    /// that the gateway itself listens on port 80.
     #[cfg(feature = "tls")]
     pub(crate) fn set_https_port(&self, port: u16, direct: bool) {
         self.0.data_plane.https.set(port, direct);
@@ -182,7 +184,8 @@ impl Gateway {
         // Validate before the gateway adds headers, which do not count towards the limits.
         let validity = data_plane.check(&req, &settings, conn.is_some());
 
-        // Begin the exchange. An invalid request needs it too, for its access record and its response headers.
+        // Begin the exchange. An invalid request needs it too, for its access record and its
+        // response headers.
         let host = ingress::host_of(&req);
         let host = host.as_ref();
         let (mut client, has_debug_token) =
@@ -261,7 +264,8 @@ impl Gateway {
     }
 }
 
-/// Begins the record for the access log and the metrics. It is written when the response body has ended.
+/// Begins the record for the access log and the metrics. It is written when the response body has
+/// ended.
 #[inline(always)]
 fn begin_access_record(ctx: &Exchange, req: &mut Request, settings: &Settings) -> trace::Record {
     trace::Record::new(ctx.clone(), req)
@@ -269,7 +273,8 @@ fn begin_access_record(ctx: &Exchange, req: &mut Request, settings: &Settings) -
         .expose_module_errors(settings.expose_module_errors)
 }
 
-/// Prepares the exchange for a protocol upgrade. For a WebSocket over HTTP/2, returns the handshake that the response must complete.
+/// Prepares the exchange for a protocol upgrade. For a WebSocket over HTTP/2, returns the handshake
+/// that the response must complete.
 #[inline(always)]
 fn prepare_upgrade(
     ctx: &Exchange,
@@ -285,7 +290,8 @@ fn prepare_upgrade(
     WebSocketHandshake::from_request(ctx, req)
 }
 
-/// The response future for a request. It is a named type so that the server can store it without boxing.
+/// The response future for a request. It is a named type so that the server can store it without
+/// boxing.
 pub struct ResponseFuture {
     /// Set if the response gets additional headers.
     decorator: Option<Arc<DataPlane>>,

@@ -30,7 +30,8 @@ impl Gateway {
         Ok(server)
     }
 
-    /// Binds the listeners but serves no requests until [`Server::release`]. Clients can already connect, and wait.
+    /// Binds the listeners but serves no requests until [`Server::release`]. Clients can already
+    /// connect, and wait.
     pub fn listen_held(
         &self,
         listen: Vec<Listen>,
@@ -208,7 +209,8 @@ impl Handler for Proxy {
         ingress::reject(None, &[], status, None, |_| None)
     }
 
-    /// Headers with placeholders are omitted, because there is no request to take their values from.
+    /// Headers with placeholders are omitted, because there is no request to take their values
+    /// from.
     fn refusal_headers(&self) -> HeaderMap {
         self.gateway.settings().response_headers.clone()
     }

@@ -1,4 +1,6 @@
-//! Supports nested axum routers. `Router::nest` strips a prefix from the path, but plugins need the client's full path for cache keys, signatures and redirects. The prefix is therefore restored before a plugin runs and stripped again afterwards.
+//! Supports nested axum routers. `Router::nest` strips a prefix from the path, but plugins need the
+//! client's full path for cache keys, signatures and redirects. The prefix is therefore restored
+//! before a plugin runs and stripped again afterwards.
 
 use axum::extract::{NestedPath, OriginalUri};
 use dgate_core::exchange::Client;
@@ -26,8 +28,8 @@ pub(super) fn reported_prefix(req: &Request) -> &str {
         .map_or("", |prefix| &prefix.0)
 }
 
-/// Treats the prefix of a nested gateway like one that a trusted proxy has removed, so that redirects, cache keys and
-/// `X-Forwarded-Prefix` include it.
+/// Treats the prefix of a nested gateway like one that a trusted proxy has removed, so that
+/// redirects, cache keys and `X-Forwarded-Prefix` include it.
 pub(super) fn adopt_prefix(req: &mut Request, client: &mut Client) {
     let Some((prefix, _)) = split_sent_path(req) else {
         return;
@@ -65,7 +67,8 @@ pub(super) fn restore_prefix(req: &mut Request) -> Result<Option<NestPrefix>, ht
 
 /// Strips the prefix again before calling the inner service, as axum would.
 ///
-/// This must wrap the service directly. With a `Pipeline` in between, the plugin's request handler would see the stripped path.
+/// This must wrap the service directly. With a `Pipeline` in between, the plugin's request handler
+/// would see the stripped path.
 #[derive(Clone)]
 pub(super) struct WithoutPrefix<S>(pub(super) S);
 
@@ -103,7 +106,8 @@ fn remove_prefix(req: &mut Request) {
     }
 }
 
-/// Splits the client's path into the prefix and the rest. It counts segments, because a prefix can have parameters.
+/// Splits the client's path into the prefix and the rest. It counts segments, because a prefix can
+/// have parameters.
 fn split_sent_path(req: &Request) -> Option<(&str, &str)> {
     let pattern = req.extensions().get::<NestedPath>()?.as_str();
     let path = match req.extensions().get::<RouterUri>() {

@@ -1,4 +1,5 @@
-//! Parses the `X-Forwarded-*` and `Forwarded` headers, which describe the scheme, host and port that the client originally requested.
+//! Parses the `X-Forwarded-*` and `Forwarded` headers, which describe the scheme, host and port
+//! that the client originally requested.
 
 use dgate_core::exchange::PublicAddress;
 pub(super) use dgate_core::internal::exchange::{
@@ -14,13 +15,14 @@ pub(super) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(super) const PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(super) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// Returns whether a header is `X-DGate-Shadow` in any spelling. Upstreams may skip side effects when it is present.
+/// Returns whether a header is `X-DGate-Shadow` in any spelling. Upstreams may skip side effects
+/// when it is present.
 pub(super) fn is_shadow_header(name: &HeaderName) -> bool {
     is_variant_of(name, "x-dgate-shadow")
 }
 
-/// Normalises the scheme from a trusted proxy to `http` or `https` in [`PROTO`], as applications expect it. Returns
-/// `false` if there is no known scheme.
+/// Normalises the scheme from a trusted proxy to `http` or `https` in [`PROTO`], as applications
+/// expect it. Returns `false` if there is no known scheme.
 pub(super) fn normalize_scheme(headers: &mut HeaderMap) -> bool {
     let mut lines = headers.get_all(PROTO).iter();
     let scheme = match (lines.next(), lines.next()) {
@@ -34,7 +36,8 @@ pub(super) fn normalize_scheme(headers: &mut HeaderMap) -> bool {
     scheme.is_some()
 }
 
-/// Parses a scheme header. A list has one entry per proxy, and the first entry describes the client.
+/// Parses a scheme header. A list has one entry per proxy, and the first entry describes the
+/// client.
 fn scheme(value: &[u8]) -> Option<&'static str> {
     let mut hops = value.split(|b| *b == b',').map(<[u8]>::trim_ascii);
     let first = hops.find(|hop| !hop.is_empty())?;
@@ -76,7 +79,8 @@ fn scheme_from_other_headers(headers: &HeaderMap) -> Option<&'static str> {
     })
 }
 
-/// The client's port according to the scheme in [`PROTO`]: the port in `host`, or the default port of the scheme.
+/// The client's port according to the scheme in [`PROTO`]: the port in `host`, or the default port
+/// of the scheme.
 pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> HeaderValue {
     let host = headers.get(HOST).or(host);
     // In a list, the first entry is the host that the client requested.
@@ -90,7 +94,8 @@ pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> Header
     }
 }
 
-/// Returns the address that the client requested, according to a trusted proxy. `has_port` means that the proxy set [`PORT`].
+/// Returns the address that the client requested, according to a trusted proxy. `has_port` means
+/// that the proxy set [`PORT`].
 pub(super) fn reported_address(headers: &HeaderMap, has_port: bool) -> Option<PublicAddress> {
     let https = headers.get(PROTO).is_some_and(|proto| proto == "https");
     let host = headers.get(HOST)?.to_str().ok()?.split(',').next()?.trim();

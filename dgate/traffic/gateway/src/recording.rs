@@ -1,4 +1,6 @@
-//! Creates each request's exchange and decides whether it records a [timeline](dgate_core::internal::timeline). A request may be recorded if it carries a debug token, if trace export is enabled, or if a live trace is running.
+//! Creates each request's exchange and decides whether it records a
+//! [timeline](dgate_core::internal::timeline). A request may be recorded if it carries a debug
+//! token, if trace export is enabled, or if a live trace is running.
 
 use super::debug_token::{self, TokenScope};
 use super::ingress;

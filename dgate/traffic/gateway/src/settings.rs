@@ -1,4 +1,5 @@
-//! The settings from the configuration file that apply to every request. They can change at run time.
+//! The settings from the configuration file that apply to every request. They can change at run
+//! time.
 
 use super::geoip::Geoip;
 use super::origin::FOR;
@@ -60,7 +61,8 @@ pub struct Settings {
     /// Whether `proxy.tls.min_version` is 1.3.
     #[cfg(feature = "tls")]
     pub(super) requires_tls13: bool,
-    /// The reason why `dgate dev` cannot serve requests yet. While set, every request receives 503 with this message.
+    /// The reason why `dgate dev` cannot serve requests yet. While set, every request receives 503
+    /// with this message.
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub not_ready: Option<Arc<str>>,
@@ -78,7 +80,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Creates the settings from a validated configuration. It reads no files, so `geoip_file` has no effect.
+    /// Creates the settings from a validated configuration. It reads no files, so `geoip_file` has
+    /// no effect.
     pub fn new(config: &Config) -> Self {
         let proxy = &config.proxy;
         let limits = &config.proxy.limits;
@@ -165,7 +168,8 @@ impl Settings {
         }
     }
 
-    /// Like [`Self::new`], but also loads the GeoIP databases. `source` is the configuration file, for error messages.
+    /// Like [`Self::new`], but also loads the GeoIP databases. `source` is the configuration file,
+    /// for error messages.
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub fn read(config: &Config, base: &Path, source: Option<&Path>) -> Result<Self, ConfigError> {

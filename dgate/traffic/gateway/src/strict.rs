@@ -1,4 +1,5 @@
-//! Implements `proxy.strict_requests`, which rejects the requests that nginx would reject. Upstreams that used to run behind nginx may not handle them safely.
+//! Implements `proxy.strict_requests`, which rejects the requests that nginx would reject.
+//! Upstreams that used to run behind nginx may not handle them safely.
 //!
 //! The checks in `ingress.rs` apply to all requests and run first.
 
@@ -21,7 +22,8 @@ const SINGLE_HEADERS: [HeaderName; 9] = [
     header::IF_UNMODIFIED_SINCE,
 ];
 
-/// Runs the strict checks. `max_line` limits the request line and each header line, including the line break.
+/// Runs the strict checks. `max_line` limits the request line and each header line, including the
+/// line break.
 pub(super) fn check(req: &Request, max_line: usize, snapshot: &Snapshot) -> Result<(), Error> {
     check_method(req.method())?;
     check_path(req.uri().path())?;
@@ -39,7 +41,9 @@ pub(super) fn check(req: &Request, max_line: usize, snapshot: &Snapshot) -> Resu
 
 /// Rejects repeated headers that must be unique or that a route matches on.
 ///
-/// A route matches any value of a repeated header, whereas nginx reads the first value or the joined values, depending on its version. Joining them would let a request bypass a route that rejects one of the values.
+/// A route matches any value of a repeated header, whereas nginx reads the first value or the
+/// joined values, depending on its version. Joining them would let a request bypass a route that
+/// rejects one of the values.
 fn check_repeated(req: &Request, host: &str, snapshot: &Snapshot) -> Result<(), Error> {
     let headers = req.headers();
     if headers.len() == headers.keys_len() {
@@ -120,7 +124,8 @@ fn check_lengths(req: &Request, max_line: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether `Connection` lists another request header. Removing that header would hide it from route conditions, whereas nginx would see it.
+/// Returns whether `Connection` lists another request header. Removing that header would hide it
+/// from route conditions, whereas nginx would see it.
 fn hides_header(headers: &HeaderMap) -> bool {
     let standard_options = ["close", "keep-alive", "upgrade", "te", "http2-settings"];
     let lines = headers.get_all(header::CONNECTION).iter();

@@ -1,4 +1,6 @@
-//! Sanitizes request trailers by removing hop-by-hop fields and the fields that clients must not send as headers. Some upstreams merge trailers into the headers, although RFC 9110 §6.5.1 allows that only for known fields.
+//! Sanitizes request trailers by removing hop-by-hop fields and the fields that clients must not
+//! send as headers. Some upstreams merge trailers into the headers, although RFC 9110 §6.5.1 allows
+//! that only for known fields.
 
 use super::debug_token;
 use super::origin::{is_origin_header, is_shadow_header};
@@ -28,7 +30,8 @@ fn remove_reserved(trailers: &mut HeaderMap) {
     });
 }
 
-/// Sanitizes response trailers for an embedding application's server. The gateway's own listeners do this themselves.
+/// Sanitizes response trailers for an embedding application's server. The gateway's own listeners
+/// do this themselves.
 pub(super) fn sanitize_response(body: Body) -> Body {
     if body.size_hint().exact().is_some() {
         return body;

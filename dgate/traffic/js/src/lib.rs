@@ -1,5 +1,5 @@
-//! The JavaScript engine for modules. A module implements the hooks, so [`dgate_core::HookLayer`] runs
-//! it like a native plugin.
+//! The JavaScript engine for modules. A module implements the hooks, so [`dgate_core::HookLayer`]
+//! runs it like a native plugin.
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It may depend on
 //! `dgate-core`, `dgate-model` and `dgate-typescript`. It accesses documents and secrets only
@@ -7,27 +7,34 @@
 //!
 //! Each part depends only on the parts listed before it:
 //!
-//! 1. `assets` serves static files, and `engine` provides runtime state, limits and asynchronous operations.
+//! 1. `assets` serves static files, and `engine` provides runtime state, limits and asynchronous
+//!    operations.
 //! 2. `bridge`: requests, responses and the context as JavaScript classes.
 //! 3. `builtins`: the built-in modules and globals.
 //! 4. `invocation`: engine pools and the execution of a single hook.
 //! 5. `hooks`: [`JsModule`] and its hooks.
 //! 6. `compile` creates modules from sources, and `testing` runs their tests.
 //!
-//! An *engine* is one QuickJS runtime loaded with a group of modules that import each other. Most built-in modules are *optional*: they are compiled on first use in the process, and loaded on first use in each engine. `builtins/table.rs` lists them.
+//! An *engine* is one QuickJS runtime loaded with a group of modules that import each other. Most
+//! built-in modules are *optional*: they are compiled on first use in the process, and loaded on
+//! first use in each engine. `builtins/table.rs` lists them.
 //!
 //! # How a hook runs
 //!
 //! 1. `hooks/mod.rs` splits the request into its parts, and `hooks/invoke.rs` creates a `Call` with
 //!    the module's limits.
-//! 2. `invocation/group/mod.rs` selects this worker's engine. `invocation/loading.rs` initializes one if necessary.
-//! 3. `invocation/instance.rs` enters the engine and starts the clock. `bridge/context.rs` provides the hook's `ctx`.
+//! 2. `invocation/group/mod.rs` selects this worker's engine. `invocation/loading.rs` initializes
+//!    one if necessary.
+//! 3. `invocation/instance.rs` enters the engine and starts the clock. `bridge/context.rs` provides
+//!    the hook's `ctx`.
 //! 4. An asynchronous function, such as `builtins/fetch.rs`, registers a future in
 //!    `engine/vm/mod.rs` and returns a promise. `invocation/mod.rs` polls the future in the
-//!    request's task and re-enters the engine with the result. This avoids the wakeup that a task per
-//!    `fetch` would cost.
-//! 5. `hooks/results.rs` converts the returned value. `Call::error` in `engine/call.rs` converts a failure.
-//! 6. `invocation/background.rs` continues streams, `waitUntil`, and other work while the request runs.
+//!    request's task and re-enters the engine with the result. This avoids the wakeup that a task
+//!    per `fetch` would cost.
+//! 5. `hooks/results.rs` converts the returned value. `Call::error` in `engine/call.rs` converts a
+//!    failure.
+//! 6. `invocation/background.rs` continues streams, `waitUntil`, and other work while the request
+//!    runs.
 //!
 //! The Workers `fetch` handler is an alias for the request handler (`hooks/handler.rs`), and
 //! `ctx.next` is the same `Next` that plugins use (`bridge/next.rs`). `builtins/v1` adapts
@@ -41,8 +48,9 @@
 //! engine can run code for several requests (`engine/vm/owners.rs`). Code that belongs to no active
 //! request runs in a call owned by the engine.
 //!
-//! In a module with sockets, that call also owns the sockets and timers (`engine/vm/long_lived.rs`), and a task polls them
-//! until the engine closes (`invocation/io_task.rs`, `engine/resources.rs`).
+//! In a module with sockets, that call also owns the sockets and timers
+//! (`engine/vm/long_lived.rs`), and a task polls them until the engine closes
+//! (`invocation/io_task.rs`, `engine/resources.rs`).
 //!
 //! # Threads and limits
 //!

@@ -1,4 +1,5 @@
-//! Adapts a `Handler` to hyper's `Service` trait, and tracks each request's progress in the connection state.
+//! Adapts a `Handler` to hyper's `Service` trait, and tracks each request's progress in the
+//! connection state.
 
 use super::handler::Handler;
 use super::info::{ConnInfo, InFlight};
@@ -36,7 +37,8 @@ impl<H: Handler> Service<Request<Incoming>> for HandlerService<H> {
     fn call(&self, mut req: Request<Incoming>) -> Self::Future {
         detach_head(&mut req);
         let has_body = !req.body().is_end_stream();
-        // Create the guard before the handler runs, so that the request is marked finished even if the handler panics.
+        // Create the guard before the handler runs, so that the request is marked finished even if
+        // the handler panics.
         let in_flight = InFlight::begin(&self.info, has_body);
         let is_connect = req.method() == Method::CONNECT;
         let is_http_10 = req.version() == Version::HTTP_10;
@@ -73,8 +75,9 @@ impl<H: Handler> Service<Request<Incoming>> for HandlerService<H> {
     }
 }
 
-/// Copies the target and the header values, which are slices of hyper's read buffer. Otherwise, a tunnel or the HPACK
-/// table of an upstream connection would keep that whole buffer for a single value.
+/// Copies the target and the header values, which are slices of hyper's read buffer. Otherwise, a
+/// tunnel or the HPACK table of an upstream connection would keep that whole buffer for a single
+/// value.
 fn detach_head(req: &mut Request<Incoming>) {
     for value in req.headers_mut().values_mut() {
         if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
@@ -118,7 +121,8 @@ where
         let has_unknown_length = !body.is_end_stream()
             && body.size_hint().exact().is_none()
             && !response.headers().contains_key(CONTENT_LENGTH);
-        // HTTP/1.0 has no chunked encoding, so closing the connection delimits a body of unknown length.
+        // HTTP/1.0 has no chunked encoding, so closing the connection delimits a body of unknown
+        // length.
         if has_unknown_length && *this.is_http_10 {
             state.set_closing();
         }
@@ -128,7 +132,8 @@ where
         }
         state.set_chunked(has_unknown_length && supports_chunks);
         record_response_start(&mut response, state, is_tunnel);
-        // hyper adds `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client, even if `close` is present.
+        // hyper adds `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client, even if `close`
+        // is present.
         let is_close = |value: &HeaderValue| value == "close";
         if *this.is_http_10 && response.headers().get(CONNECTION).is_some_and(is_close) {
             *response.version_mut() = Version::HTTP_10;
@@ -147,8 +152,8 @@ pub(super) fn record_response_start<B>(
     state: &ConnState,
     is_tunnel: bool,
 ) {
-    // If much of the body is unread, the connection closes. The client must know this, or it would send its next
-    // request.
+    // If much of the body is unread, the connection closes. The client must know this, or it would
+    // send its next request.
     if response.extensions().get::<BodyRefused>().is_some()
         || state.must_close_for_unread_body(response.status())
     {
@@ -166,7 +171,9 @@ pub(super) fn record_response_start<B>(
 pub(super) struct TrackedBody<B> {
     body: B,
     _in_flight: InFlight,
-    /// The body's error, reported one poll later. When a body fails, hyper discards its unwritten output. Without the delay, the client would not even receive the response head if the body fails immediately.
+    /// The body's error, reported one poll later. When a body fails, hyper discards its unwritten
+    /// output. Without the delay, the client would not even receive the response head if the body
+    /// fails immediately.
     failed: Option<axum_core::Error>,
 }
 

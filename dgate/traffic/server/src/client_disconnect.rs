@@ -1,6 +1,8 @@
 //! Delays cancelling a request after its client disconnects.
 //!
-//! Fire-and-forget clients disconnect right after sending a request, so the request gets a grace period to reach its upstream. `conn/half_close.rs` applies it to HTTP/1, and [`finish_forwarding`] to HTTP/2 and HTTP/3.
+//! Fire-and-forget clients disconnect right after sending a request, so the request gets a grace
+//! period to reach its upstream. `conn/half_close.rs` applies it to HTTP/1, and
+//! [`finish_forwarding`] to HTTP/2 and HTTP/3.
 
 use crate::state::ConnState;
 use std::cell::Cell;
@@ -10,7 +12,8 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The minimum age at which a disconnect cancels a request. Most requests finish sooner, and upstreams get time to read the others.
+/// The minimum age at which a disconnect cancels a request. Most requests finish sooner, and
+/// upstreams get time to read the others.
 pub(super) const MIN_REQUEST_AGE: Duration = Duration::from_millis(300);
 /// How long a request may take to reach its upstream.
 pub(super) const FORWARD_GRACE: Duration = Duration::from_secs(2);
@@ -18,7 +21,8 @@ pub(super) const FORWARD_GRACE: Duration = Duration::from_secs(2);
 pub(super) const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 thread_local! {
-    /// Whether the handler that was just polled is waiting for an upstream response. The flag in `ConnState` cannot distinguish between streams.
+    /// Whether the handler that was just polled is waiting for an upstream response. The flag in
+    /// `ConnState` cannot distinguish between streams.
     static IS_FORWARDED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -27,7 +31,8 @@ pub(super) fn note_forwarded() {
     IS_FORWARDED.set(true);
 }
 
-/// Keeps polling a stream's handler after the connection closes, until the request is forwarded or the grace period expires.
+/// Keeps polling a stream's handler after the connection closes, until the request is forwarded or
+/// the grace period expires.
 pub(super) async fn finish_forwarding(
     mut call: Pin<&mut impl Future>,
     begun: Instant,
@@ -47,7 +52,8 @@ pub(super) async fn finish_forwarding(
             return;
         }
         let is_forwarded = IS_FORWARDED.get();
-        // Wait one more interval after forwarding, because an HTTP/2 upstream's task may not have written the request yet.
+        // Wait one more interval after forwarding, because an HTTP/2 upstream's task may not have
+        // written the request yet.
         let has_ended = timeout(MIN_CHECK_INTERVAL, call.as_mut()).await.is_ok();
         if has_ended || is_forwarded {
             return;

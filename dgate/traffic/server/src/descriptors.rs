@@ -1,11 +1,13 @@
 //! Raises the open file limit, and calculates how much of it client connections may use.
 //!
-//! The rest is reserved for upstreams, health checks, storage and the Admin API, which must keep working when the proxy is at its connection limit.
+//! The rest is reserved for upstreams, health checks, storage and the Admin API, which must keep
+//! working when the proxy is at its connection limit.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The highest soft limit that the gateway sets. Containers often have a hard limit of 2³⁰, and child processes such as
-/// `dns_hook` inherit the limit. Some of them close every possible descriptor, which then takes minutes.
+/// The highest soft limit that the gateway sets. Containers often have a hard limit of 2³⁰, and
+/// child processes such as `dns_hook` inherit the limit. Some of them close every possible
+/// descriptor, which then takes minutes.
 const MAX_SOFT_LIMIT: u64 = 1 << 20;
 /// `OPEN_MAX` of macOS, which may reject a higher limit although its hard limit is "unlimited".
 const OPEN_MAX: u64 = 10_240;
@@ -13,13 +15,15 @@ const OPEN_MAX: u64 = 10_240;
 const RESERVED_FOR_PROCESS: usize = 32;
 /// Descriptors reserved for each worker's runtime and listeners.
 const RESERVED_PER_WORKER: usize = 8;
-/// Up to this many clients, one upstream descriptor is reserved per client. Beyond that, most clients are assumed to be idle.
+/// Up to this many clients, one upstream descriptor is reserved per client. Beyond that, most
+/// clients are assumed to be idle.
 const MAX_PAIRED_CLIENTS: usize = 4096;
 
 /// Whether the gateway manages the open file limit. An embedding application may manage it instead.
 static MANAGED: AtomicBool = AtomicBool::new(false);
 
-/// Raises the soft open file limit to the hard limit, and restricts each listener to its share. Call this before starting listeners.
+/// Raises the soft open file limit to the hard limit, and restricts each listener to its share.
+/// Call this before starting listeners.
 pub fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

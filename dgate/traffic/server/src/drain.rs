@@ -1,9 +1,9 @@
 //! Graceful shutdown of connections. It costs nothing during normal operation.
 //!
-//! Every connection and every tunnel holds a [`Guard`], which is a slot with the waker of its task, written once. A
-//! poll reads one atomic that changes three times in the life of the process, so connections need no channel and no
-//! additional future. [`Drain::start`] raises the level and wakes every slot. [`Drain::force`] does so again when
-//! `shutdown_timeout` is over.
+//! Every connection and every tunnel holds a [`Guard`], which is a slot with the waker of its task,
+//! written once. A poll reads one atomic that changes three times in the life of the process, so
+//! connections need no channel and no additional future. [`Drain::start`] raises the level and
+//! wakes every slot. [`Drain::force`] does so again when `shutdown_timeout` is over.
 //!
 //! ```ignore
 //! let drain = Drain::new();
@@ -60,11 +60,13 @@ pub struct Guard {
 struct Inner {
     level: AtomicU8,
     table: Mutex<Table>,
-    /// Each background task of a module holds a clone. A [`Guard`] would take the lock for each request.
+    /// Each background task of a module holds a clone. A [`Guard`] would take the lock for each
+    /// request.
     background_tasks: Arc<()>,
 }
 
-/// One lock for the counts, slots and waiters. It is taken twice per connection, and never per request.
+/// One lock for the counts, slots and waiters. It is taken twice per connection, and never per
+/// request.
 #[derive(Default)]
 struct Table {
     slots: Vec<Slot>,
@@ -108,7 +110,8 @@ impl Drain {
         self.inner.background_tasks.clone()
     }
 
-    /// Returns whether modules still have background work for completed requests. [`Drain::wait_idle`] does not wait for that work. Used by `dgate-program`.
+    /// Returns whether modules still have background work for completed requests.
+    /// [`Drain::wait_idle`] does not wait for that work. Used by `dgate-program`.
     #[doc(hidden)]
     pub fn has_background_work(&self) -> bool {
         Arc::strong_count(&self.inner.background_tasks) > 1
@@ -239,7 +242,8 @@ impl Guard {
         poll_fn(move |cx| {
             if self.level() < level {
                 self.watch(cx.waker());
-                // Checked again, because the level may have changed before the waker was registered.
+                // Checked again, because the level may have changed before the waker was
+                // registered.
                 if self.level() < level {
                     return Poll::Pending;
                 }

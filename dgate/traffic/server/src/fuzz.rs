@@ -1,6 +1,9 @@
-//! A differential fuzz target for HTTP/1 request parsing. The input is everything that a client sends on one connection.
+//! A differential fuzz target for HTTP/1 request parsing. The input is everything that a client
+//! sends on one connection.
 //!
-//! The connection layer serves the input from memory, and its handler must receive the same requests as a plain hyper server's handler. The connection is polled manually, so timers never fire.
+//! The connection layer serves the input from memory, and its handler must receive the same
+//! requests as a plain hyper server's handler. The connection is polled manually, so timers never
+//! fire.
 
 use super::conn::serve;
 use super::drain::Drain;
@@ -79,7 +82,8 @@ fn check(input: &[u8]) {
         return;
     }
     let expected = serve_with_hyper(input);
-    // Skip a known limitation of `LinePart::MaybeStart`: a pipelined request's header that looks like a request line.
+    // Skip a known limitation of `LinePart::MaybeStart`: a pipelined request's header that looks
+    // like a request line.
     let mut values = expected
         .iter()
         .skip(1)
@@ -140,7 +144,8 @@ fn serve_with_hyper(input: &[u8]) -> Vec<RecordedRequest> {
     take(&mut *recorder.0.lock())
 }
 
-/// Polls a connection to completion. The client never stalls, so a connection that stays pending has lost a wake-up.
+/// Polls a connection to completion. The client never stalls, so a connection that stays pending
+/// has lost a wake-up.
 fn run(connection: impl Future) {
     struct Woken(AtomicBool);
     impl Wake for Woken {

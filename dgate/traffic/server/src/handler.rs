@@ -21,7 +21,8 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// rejected it (400, 414, 431) or its headers timed out (408).
     fn refusal(&self, status: StatusCode) -> Bytes;
 
-    /// Like [`Self::refusal`], but also receives the connection and the partial head for the access log. `detail` explains why the head is malformed. Implemented by `dgate-gateway`.
+    /// Like [`Self::refusal`], but also receives the connection and the partial head for the access
+    /// log. `detail` explains why the head is malformed. Implemented by `dgate-gateway`.
     #[doc(hidden)]
     fn refuse_head(
         &self,
@@ -33,7 +34,8 @@ pub trait Handler: Clone + Send + Sync + 'static {
         self.refusal(status)
     }
 
-    /// Returns the response headers to add when a request never reaches the handler. Implemented by `dgate-gateway`.
+    /// Returns the response headers to add when a request never reaches the handler. Implemented by
+    /// `dgate-gateway`.
     #[doc(hidden)]
     fn refusal_headers(&self) -> HeaderMap {
         HeaderMap::new()
@@ -44,7 +46,8 @@ pub trait Handler: Clone + Send + Sync + 'static {
         HeaderCase::Lower
     }
 
-    /// Returns the maximum number of concurrent requests on a new HTTP/2 connection. Implemented by `dgate-gateway`.
+    /// Returns the maximum number of concurrent requests on a new HTTP/2 connection. Implemented by
+    /// `dgate-gateway`.
     #[doc(hidden)]
     fn max_http2_streams(&self) -> u32 {
         dgate_model::config::LimitsConfig::MAX_HTTP2_STREAMS

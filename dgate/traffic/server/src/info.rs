@@ -22,12 +22,14 @@ pub struct ConnInfo {
     pub peer: SocketAddr,
     /// The local address.
     pub local: SocketAddr,
-    /// The listener's port, regardless of any PROXY header. 0 for a Unix socket. Used by `dgate-gateway`.
+    /// The listener's port, regardless of any PROXY header. 0 for a Unix socket. Used by
+    /// `dgate-gateway`.
     #[doc(hidden)]
     pub listener_port: u16,
     /// The TLS session, if there is one.
     pub tls: Option<TlsInfo>,
-    /// Set if the PROXY header indicates that a load balancer terminated TLS. Used by `dgate-gateway`.
+    /// Set if the PROXY header indicates that a load balancer terminated TLS. Used by
+    /// `dgate-gateway`.
     #[doc(hidden)]
     pub balancer_tls: Option<TlsVersion>,
     /// Allocated separately, because wakers reference it and may outlive the connection.
@@ -77,7 +79,8 @@ pub struct ConnLimits {
     pub extended_connect: bool,
 }
 
-/// Extra parser allowance for separators, the version and a long method, so that [`check_limits`] enforces the exact limits.
+/// Extra parser allowance for separators, the version and a long method, so that [`check_limits`]
+/// enforces the exact limits.
 pub(super) const HEAD_SLACK: usize = 4 * 1024;
 
 impl ConnLimits {
@@ -108,7 +111,8 @@ pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), Stat
         .sum();
     let allowed = |lines, bytes| lines <= limits.max_headers && bytes <= limits.max_header_bytes;
     if !allowed(lines, bytes) && req.version() >= http::Version::HTTP_2 {
-        // Cookies may be on separate lines, but count as one header, joined by `; ` (RFC 9113 §8.2.3).
+        // Cookies may be on separate lines, but count as one header, joined by `; ` (RFC 9113
+        // §8.2.3).
         let extra_cookie_lines = headers.get_all(COOKIE).iter().count().saturating_sub(1);
         lines -= extra_cookie_lines;
         bytes -= extra_cookie_lines * ("cookie".len() + 4 - "; ".len());
@@ -209,11 +213,12 @@ impl ConnInfo {
         self.state.requests()
     }
 
-    /// Sends a `103 Early Hints` response with these headers before the final response, if possible.
+    /// Sends a `103 Early Hints` response with these headers before the final response, if
+    /// possible.
     ///
-    /// Returns `false` if that is not possible: over HTTP/2 and HTTP/3, where a connection has many requests, or after
-    /// the response has started. HTTP/1.0 clients do not support 1xx responses (RFC 9110 §15.2), so check the version
-    /// of the request first.
+    /// Returns `false` if that is not possible: over HTTP/2 and HTTP/3, where a connection has many
+    /// requests, or after the response has started. HTTP/1.0 clients do not support 1xx responses
+    /// (RFC 9110 §15.2), so check the version of the request first.
     pub fn early_hints(&self, headers: &HeaderMap) -> bool {
         self.state.queue_interim(StatusCode::EARLY_HINTS, headers)
     }

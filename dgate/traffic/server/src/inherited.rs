@@ -1,4 +1,5 @@
-//! Socket activation (`LISTEN_FDS`, sd_listen_fds(3)). Inherited sockets are matched to listeners by address. Their accept queues survive a restart, so no connection is refused in between.
+//! Socket activation (`LISTEN_FDS`, sd_listen_fds(3)). Inherited sockets are matched to listeners
+//! by address. Their accept queues survive a restart, so no connection is refused in between.
 
 use super::acceptor::{Address, Listener};
 use socket2::Socket;
@@ -21,7 +22,8 @@ impl Inherited {
         }
     }
 
-    /// Collects the TCP, Unix and UDP sockets passed to this process. Other socket types are ignored.
+    /// Collects the TCP, Unix and UDP sockets passed to this process. Other socket types are
+    /// ignored.
     pub fn from_process() -> Self {
         let mut descriptors = listenfd::ListenFd::from_env();
         let udp = (0..descriptors.len()).filter_map(|index| {

@@ -5,9 +5,10 @@
 //! `dgate-core` and `dgate-model`. It does no routing: a `Host` provides the handlers, limits and
 //! certificates.
 //!
-//! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
-//! work for a connection stays on its core. One multi-threaded runtime needs a quarter more CPU per request.
-//! `acceptor/balance.rs` transfers a new connection to another worker when the kernel's distribution is uneven.
+//! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream
+//! connections, so that all work for a connection stays on its core. One multi-threaded runtime
+//! needs a quarter more CPU per request. `acceptor/balance.rs` transfers a new connection to
+//! another worker when the kernel's distribution is uneven.
 //!
 //! The proxy, the Admin API and the cluster all use the acceptor. It binds sockets, backs off after
 //! accept errors, enforces connection limits and TLS handshake timeouts, and signals shutdown
@@ -154,7 +155,8 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// Chooses the certificate for a server name.
     #[cfg(feature = "tls")]
     fn handshake(&self, name: &str, port: u16, default: Option<&Served>) -> Option<Handshake>;
-    /// Returns whether a client's certificate chain is valid. A successful handshake does not prove this, because `auth` may allow invalid chains.
+    /// Returns whether a client's certificate chain is valid. A successful handshake does not prove
+    /// this, because `auth` may allow invalid chains.
     #[cfg(feature = "tls")]
     fn trusts_client(
         &self,
@@ -168,12 +170,14 @@ pub trait Host: Clone + Send + Sync + 'static {
     fn requires_tls13(&self) -> bool {
         false
     }
-    /// Returns a future to await before [`Self::handshake`] if the name's certificate may be issued shortly.
+    /// Returns a future to await before [`Self::handshake`] if the name's certificate may be issued
+    /// shortly.
     #[cfg(feature = "tls")]
     fn wait_for_certificate(&self, _name: &str) -> Option<dgate_core::BoxFuture<()>> {
         None
     }
-    /// Returns the TLS configuration for an ACME TLS-ALPN challenge, given the server name and the client's first ALPN protocol.
+    /// Returns the TLS configuration for an ACME TLS-ALPN challenge, given the server name and the
+    /// client's first ALPN protocol.
     #[cfg(feature = "tls")]
     fn challenge(
         &self,
@@ -241,7 +245,8 @@ impl Listen {
         Ok(listeners)
     }
 
-    /// Binds the UDP port that matches the TCP port. If an ephemeral port is already in use for UDP, the TCP listeners are rebound to another port.
+    /// Binds the UDP port that matches the TCP port. If an ephemeral port is already in use for
+    /// UDP, the TCP listeners are rebound to another port.
     #[cfg(feature = "http3")]
     fn bind_udp(
         &self,
@@ -264,7 +269,8 @@ impl Listen {
 }
 
 impl Server {
-    /// Binds the listeners and starts the workers. Clients wait in the accept queue until [`Self::release`] is called.
+    /// Binds the listeners and starts the workers. Clients wait in the accept queue until
+    /// [`Self::release`] is called.
     pub fn open(
         host: &impl Host,
         listen: Vec<Listen>,
@@ -465,7 +471,8 @@ async fn drains_within(drain: &Drain, limit: Duration) -> bool {
     tokio::time::timeout(limit, drain.wait_idle()).await.is_ok()
 }
 
-/// Returns whether an IPv4 listener uses the same port, in which case `[::]` must not be dual-stack.
+/// Returns whether an IPv4 listener uses the same port, in which case `[::]` must not be
+/// dual-stack.
 fn shares_port_with_v4(address: SocketAddr, all: &[SocketAddr]) -> bool {
     address.is_ipv6()
         && address.port() != 0
@@ -551,7 +558,8 @@ impl<H: Host> Worker<H> {
                 frontends[listener_index].serve(accepted);
             }));
             self.drain.draining().await;
-            // A blocked tunnel or a handshake could outlast a forced shutdown, so it is dropped with the runtime after a grace period. This polling happens only during shutdown.
+            // A blocked tunnel or a handshake could outlast a forced shutdown, so it is dropped
+            // with the runtime after a grace period. This polling happens only during shutdown.
             while !drains_within(&self.drain, FORCED_SHUTDOWN_GRACE).await {
                 if self.drain.level() == Level::Forced
                     && !drains_within(&self.drain, FORCED_SHUTDOWN_GRACE).await

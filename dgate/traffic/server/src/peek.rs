@@ -20,7 +20,8 @@ pub(super) async fn is_silent(stream: &TcpStream) -> bool {
 
 /// Waits until more than `known` bytes are available. Returns `false` if the peer closes first.
 ///
-/// This is not cancel safe. After cancellation, the runtime no longer reports the socket as readable, so the connection must be closed.
+/// This is not cancel safe. After cancellation, the runtime no longer reports the socket as
+/// readable, so the connection must be closed.
 pub(super) async fn has_more_than(stream: &TcpStream, known: usize) -> io::Result<bool> {
     let mut buffer = vec![MaybeUninit::uninit(); known + 1];
     loop {

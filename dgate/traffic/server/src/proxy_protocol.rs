@@ -1,4 +1,6 @@
-//! Accepts the PROXY protocol. A load balancer listed in `proxy.proxy_protocol` may start a connection with a header that identifies the client. The header's addresses then replace the connection's addresses.
+//! Accepts the PROXY protocol. A load balancer listed in `proxy.proxy_protocol` may start a
+//! connection with a header that identifies the client. The header's addresses then replace the
+//! connection's addresses.
 //!
 //! Only the header is consumed, so TLS and HTTP can read directly from the socket.
 
@@ -22,7 +24,8 @@ use tokio::time::timeout;
 const FIRST_PEEK_BYTES: usize = 256;
 const TRUNCATED: &str = "the connection ended within the header";
 
-/// Accepts connections until shutdown and passes them to `serve`, first reading the PROXY header if the peer is a load balancer.
+/// Accepts connections until shutdown and passes them to `serve`, first reading the PROXY header if
+/// the peer is a load balancer.
 pub(super) async fn accept(
     listener: Listener,
     drain: Drain,
@@ -41,7 +44,8 @@ pub(super) async fn accept(
         let listen = listen.clone();
         let limits = host.limits();
         tokio::spawn(async move {
-            // The header is optional, and a TCP stream's client may wait for the server to send first.
+            // The header is optional, and a TCP stream's client may wait for the server to send
+            // first.
             if is_for_streams && is_silent(&accepted.stream).await {
                 let mut accepted = accepted;
                 accepted.may_hide_client = true;
@@ -59,7 +63,8 @@ pub(super) async fn accept(
         .await;
 }
 
-/// Applies the PROXY header's addresses and the per-IP limit. Returns `None` if the connection should be closed.
+/// Applies the PROXY header's addresses and the per-IP limit. Returns `None` if the connection
+/// should be closed.
 async fn identify_client(
     mut accepted: Accepted,
     listen: &Address,
@@ -68,7 +73,8 @@ async fn identify_client(
     let peer = accepted.peer.socket_addr();
     let idle_timeout = limits.idle_timeout.unwrap_or(Duration::MAX);
     let header_timeout = limits.header_timeout.unwrap_or(Duration::MAX);
-    // AWS delays the header until the client sends data, so `idle_timeout` applies to the first byte.
+    // AWS delays the header until the client sends data, so `idle_timeout` applies to the first
+    // byte.
     let first = first_byte(&accepted.stream, &accepted.guard, &accepted.permit, peer);
     timeout(idle_timeout, first).await.ok()??;
     let timed_out = |_| Err("the header did not end within `header_timeout`".into());

@@ -1,6 +1,9 @@
 //! A request body from hyper, which the connection can read ahead of its handler.
 //!
-//! hyper starts the next request only after the current body has been read. A handler may hold an unread body after responding, as a module with background work does. The connection then buffers a short body, which the handler can still read later. After a long body, the connection closes anyway.
+//! hyper starts the next request only after the current body has been read. A handler may hold an
+//! unread body after responding, as a module with background work does. The connection then buffers
+//! a short body, which the handler can still read later. After a long body, the connection closes
+//! anyway.
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -47,11 +50,13 @@ impl ReadAhead {
         )
     }
 
-    /// Buffers the next frame and returns whether it was the last. Returns `None` if no data is available.
+    /// Buffers the next frame and returns whether it was the last. Returns `None` if no data is
+    /// available.
     pub(super) fn read(&self) -> Option<bool> {
         let buffered = self.0.upgrade()?;
         let buffered = &mut *buffered.lock();
-        // hyper keeps one waker for a body. The connection needs none, because it polls hyper itself.
+        // hyper keeps one waker for a body. The connection needs none, because it polls hyper
+        // itself.
         let mut cx = Context::from_waker(buffered.reader.as_ref().unwrap_or(Waker::noop()));
         match Pin::new(&mut buffered.body).poll_frame(&mut cx) {
             Poll::Ready(Some(Ok(frame))) => {

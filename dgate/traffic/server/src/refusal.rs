@@ -1,5 +1,5 @@
-//! Responses to requests that do not reach a handler. hyper's own error responses are detected when it writes them, and
-//! replaced with one that has a body.
+//! Responses to requests that do not reach a handler. hyper's own error responses are detected when
+//! it writes them, and replaced with one that has a body.
 
 use bytes::Bytes;
 use dgate_core::internal::buffer::put_header;
@@ -32,7 +32,8 @@ pub(super) fn problem_response(
     )
 }
 
-/// Returns the response to plain HTTP on a TLS listener. It is plain text, because users typically see it in a browser.
+/// Returns the response to plain HTTP on a TLS listener. It is plain text, because users typically
+/// see it in a browser.
 #[cfg(feature = "tls")]
 pub(super) fn needs_tls(case: HeaderCase, extra: &HeaderMap) -> Bytes {
     let text = b"This port serves HTTPS, but the request is plain HTTP. Use https:// in the URL.\n";

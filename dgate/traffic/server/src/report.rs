@@ -1,6 +1,7 @@
 //! Metrics and rate-limited logs for connections and streams that the gateway rejects or aborts.
 //!
-//! Each reason has its own rate limit, so that a flood of one kind does not hide another. The `suppressed` field counts the records dropped since the previous one.
+//! Each reason has its own rate limit, so that a flood of one kind does not hide another. The
+//! `suppressed` field counts the records dropped since the previous one.
 
 use dgate_core::log_limit::LogRateLimit;
 use std::fmt::Display;
@@ -178,7 +179,8 @@ impl Reason {
     }
 }
 
-/// Initializes all counters to 0, because Prometheus would otherwise miss each counter's first increment.
+/// Initializes all counters to 0, because Prometheus would otherwise miss each counter's first
+/// increment.
 pub(super) fn publish() {
     for entry in ENTRIES.iter() {
         metrics::counter!(entry.metric, "reason" => entry.label).increment(0);

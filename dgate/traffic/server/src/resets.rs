@@ -1,6 +1,7 @@
 //! Reports the HTTP/2 streams that h2 rejects or resets internally.
 //!
-//! h2 does not expose these streams, so [`ResetReporter`] scans the frames that are sent to the client.
+//! h2 does not expose these streams, so [`ResetReporter`] scans the frames that are sent to the
+//! client.
 
 use super::info::ConnInfo;
 use super::report::Reason;
@@ -90,7 +91,8 @@ impl<S> ResetReporter<S> {
             h2::Reason::PROTOCOL_ERROR
             | h2::Reason::FLOW_CONTROL_ERROR
             | h2::Reason::FRAME_SIZE_ERROR => Reason::StreamProtocol,
-            // Other codes either end a request, which is logged separately, or respond to a late frame.
+            // Other codes either end a request, which is logged separately, or respond to a late
+            // frame.
             _ => return,
         };
         reason.report_error(self.info.peer, &format_args!("{code:?}"));

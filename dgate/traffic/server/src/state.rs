@@ -1,4 +1,5 @@
-//! State shared by a connection's tasks: the current exchange's phase, activity counters for the timeouts in `conn`, and queued interim (1xx) responses.
+//! State shared by a connection's tasks: the current exchange's phase, activity counters for the
+//! timeouts in `conn`, and queued interim (1xx) responses.
 
 use super::unread_body::UnreadBody;
 use dgate_core::internal::buffer::put_header;
@@ -12,7 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::AsyncWrite;
 
-/// The phase of an HTTP/1 connection. The numbers matter: `Call + 1 = Response`, `Response + 1 = Done`.
+/// The phase of an HTTP/1 connection. The numbers matter: `Call + 1 = Response`,
+/// `Response + 1 = Done`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Phase {
@@ -49,10 +51,12 @@ pub(super) enum BodyProgress {
 /// The queue size above which further interim responses are dropped.
 const MAX_INTERIM_BYTES: usize = 64 * 1024;
 
-/// A bit stored with the phase to indicate queued interim responses. It can be set only during `Call`.
+/// A bit stored with the phase to indicate queued interim responses. It can be set only during
+/// `Call`.
 const INTERIM_FLAG: u8 = 0x10;
 
-/// State shared by a connection's tasks. Most fields are written only by the connection's own task, so they use plain loads and stores. `phase` and `streams` need read-modify-write operations.
+/// State shared by a connection's tasks. Most fields are written only by the connection's own task,
+/// so they use plain loads and stores. `phase` and `streams` need read-modify-write operations.
 #[derive(Debug, Default)]
 pub(super) struct ConnState {
     phase: AtomicU8,
@@ -67,11 +71,13 @@ pub(super) struct ConnState {
     write_requested: AtomicBool,
     /// Whether the next flush or pending write should check for a client disconnect.
     liveness_check_due: AtomicBool,
-    /// Whether the next check should also send a probe byte, which triggers a reset if the client has disconnected.
+    /// Whether the next check should also send a probe byte, which triggers a reset if the client
+    /// has disconnected.
     probe_due: AtomicBool,
     /// The client has closed its sending side.
     half_closed: AtomicBool,
-    /// Whether the client's close is visible to handlers. This is delayed, because the client of a short request may still be reading.
+    /// Whether the client's close is visible to handlers. This is delayed, because the client of a
+    /// short request may still be reading.
     ended: AtomicBool,
     /// The body of the current response is sent in chunks.
     chunked: AtomicBool,
@@ -140,7 +146,8 @@ impl ConnState {
         self.requests.load(Relaxed)
     }
 
-    /// Returns a counter that changes whenever response data is written or acknowledged, or the handler reads from an HTTP/1 upload.
+    /// Returns a counter that changes whenever response data is written or acknowledged, or the
+    /// handler reads from an HTTP/1 upload.
     pub(super) fn progress(&self) -> u32 {
         self.progress.load(Relaxed)
     }
@@ -228,12 +235,14 @@ impl ConnState {
         &self.unread_body
     }
 
-    /// Buffers a short body that the handler still holds. Returns whether hyper must be polled again.
+    /// Buffers a short body that the handler still holds. Returns whether hyper must be polled
+    /// again.
     pub(super) fn read_ahead(&self) -> bool {
         self.has_short_body() && self.record_read(self.unread_body.read_ahead())
     }
 
-    /// Discards available data from a body that the handler dropped. Returns whether hyper must be polled again.
+    /// Discards available data from a body that the handler dropped. Returns whether hyper must be
+    /// polled again.
     pub(super) fn discard_rest(&self, cx: &mut Context<'_>) -> bool {
         self.record_read(self.unread_body.discard(cx))
     }
@@ -251,7 +260,8 @@ impl ConnState {
         self.body_progress.load(Relaxed) == BodyProgress::Abandoned as u8
     }
 
-    /// Whether the last request has no body, or all of it was read: the next bytes are then the next request.
+    /// Whether the last request has no body, or all of it was read: the next bytes are then the
+    /// next request.
     #[inline]
     pub(super) fn has_read_body(&self) -> bool {
         let body_progress = self.body_progress.load(Relaxed);
@@ -259,7 +269,8 @@ impl ConnState {
             || body_progress == BodyProgress::Complete as u8
     }
 
-    /// Whether a response with this status leaves so much of the body unread that the connection closes.
+    /// Whether a response with this status leaves so much of the body unread that the connection
+    /// closes.
     #[inline]
     pub(super) fn must_close_for_unread_body(&self, status: StatusCode) -> bool {
         // The client was too slow, so the connection does not wait for it again.
@@ -344,7 +355,8 @@ impl ConnState {
         self.interims.lock().task = Some(task.clone());
     }
 
-    /// Records the start of a handler call. `Relaxed` is sufficient, because an HTTP/1 connection is a single task and the HTTP/2 counters synchronize no other data.
+    /// Records the start of a handler call. `Relaxed` is sufficient, because an HTTP/1 connection
+    /// is a single task and the HTTP/2 counters synchronize no other data.
     #[inline]
     pub(super) fn begin_call(&self, has_body: bool) {
         let requests = self.requests.load(Relaxed).wrapping_add(1);
@@ -387,7 +399,8 @@ impl ConnState {
         }
     }
 
-    /// Queues an interim response. Returns `false` if the final response has started or the queue is full.
+    /// Queues an interim response. Returns `false` if the final response has started or the queue
+    /// is full.
     pub(super) fn queue_interim(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         const CALL: u8 = Phase::Call as u8;
         let mut interims = self.interims.lock();
@@ -424,7 +437,8 @@ impl ConnState {
         self.phase.load(Relaxed) & INTERIM_FLAG != 0
     }
 
-    /// Writes the queued interim responses, skipping the first `already_sent` bytes, which were sent as probes.
+    /// Writes the queued interim responses, skipping the first `already_sent` bytes, which were
+    /// sent as probes.
     #[cold]
     pub(super) fn poll_interim<S: AsyncWrite + Unpin>(
         &self,

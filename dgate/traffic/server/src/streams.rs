@@ -7,12 +7,15 @@ use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, HeaderValue};
 use http_body::Body;
 
-/// The number of streams with client protocol errors that triggers GOAWAY (RUSTSEC-2024-0003). Cancelled and rejected requests do not count.
+/// The number of streams with client protocol errors that triggers GOAWAY (RUSTSEC-2024-0003).
+/// Cancelled and rejected requests do not count.
 pub(super) const MAX_LOCAL_RESETS: usize = 1024;
-/// An allowance for a few hundred cookies sent as separate fields, each with 32 bytes of overhead (RFC 9113 §6.5.2).
+/// An allowance for a few hundred cookies sent as separate fields, each with 32 bytes of overhead
+/// (RFC 9113 §6.5.2).
 const COOKIE_LINES_BYTES: usize = 16 * 1024;
 
-/// Returns the maximum header list size, including the overhead of 32 bytes per field (RFC 9113 §6.5.2).
+/// Returns the maximum header list size, including the overhead of 32 bytes per field (RFC 9113
+/// §6.5.2).
 pub(super) fn max_header_list(limits: &ConnLimits) -> usize {
     limits.max_header_bytes + limits.max_uri + 32 * limits.max_headers + COOKIE_LINES_BYTES
 }

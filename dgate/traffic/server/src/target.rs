@@ -1,5 +1,5 @@
-//! Encodes request targets for hyper. curl, older browsers and other clients send a few characters unencoded that most
-//! servers accept but hyper rejects.
+//! Encodes request targets for hyper. curl, older browsers and other clients send a few characters
+//! unencoded that most servers accept but hyper rejects.
 //!
 //! | a client sends | hyper gets |
 //! | --- | --- |
@@ -15,7 +15,8 @@ use std::mem::take;
 /// The position of the next byte in a request line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinePart {
-    /// At the start of a request, or in the middle of a head whose start hyper has read with the previous request.
+    /// At the start of a request, or in the middle of a head whose start hyper has read with the
+    /// previous request.
     MaybeStart,
     Method,
     Path,
@@ -43,12 +44,14 @@ impl TargetEncoder {
         }
     }
 
-    /// Records that the last `count` encoded bytes did not fit into hyper's buffer and will be read again.
+    /// Records that the last `count` encoded bytes did not fit into hyper's buffer and will be read
+    /// again.
     pub(super) fn put_back(&mut self, count: usize) {
         self.already_encoded = count;
     }
 
-    /// Processes the next input. Returns a replacement, which may be empty, or `None` if the input can be used unchanged.
+    /// Processes the next input. Returns a replacement, which may be empty, or `None` if the input
+    /// can be used unchanged.
     #[inline]
     pub(super) fn read(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         if self.part == LinePart::Outside {

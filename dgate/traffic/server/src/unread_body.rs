@@ -1,9 +1,10 @@
 //! Drains the part of an HTTP/1.1 request body that the handler does not read.
 //!
-//! Many clients send the whole request before they read the response. When the gateway closes a socket with unread data,
-//! TCP resets the connection, and such a client loses the response. The task of the connection therefore reads the rest
-//! of the body and discards it while the response is sent. After a short body, the connection stays open for the next
-//! request. After a long one, it is closed.
+//! Many clients send the whole request before they read the response. When the gateway closes a
+//! socket with unread data, TCP resets the connection, and such a client loses the response. The
+//! task of the connection therefore reads the rest of the body and discards it while the response
+//! is sent. After a short body, the connection stays open for the next request. After a long one,
+//! it is closed.
 
 use super::read_ahead::{HyperBody, ReadAhead};
 use http_body::Body;
@@ -12,7 +13,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Longest body that is read to its end after the response. Up to this size, reading costs less than a new connection.
+/// Longest body that is read to its end after the response. Up to this size, reading costs less
+/// than a new connection.
 pub(super) const MAX_SHORT_BODY: u64 = 64 * 1024;
 /// The maximum time spent discarding a body, matching nginx.
 pub(super) const LINGER: Duration = Duration::from_secs(30);
@@ -33,8 +35,8 @@ enum BodySlot {
     Held(ReadAhead),
     /// The handler has dropped the body before its end.
     Abandoned(HyperBody),
-    /// The connection has ended. A body stored after that would never be dropped: hyper's body holds a waker, and the
-    /// waker holds this slot.
+    /// The connection has ended. A body stored after that would never be dropped: hyper's body
+    /// holds a waker, and the waker holds this slot.
     Closed,
 }
 
@@ -55,7 +57,8 @@ impl UnreadBody {
         drop(earlier);
     }
 
-    /// Buffers the next frame of a short body that the handler holds. Returns whether the body is complete, or `None` if nothing was read.
+    /// Buffers the next frame of a short body that the handler holds. Returns whether the body is
+    /// complete, or `None` if nothing was read.
     pub(super) fn read_ahead(&self) -> Option<bool> {
         match &*self.0.lock() {
             BodySlot::Held(body) => body.read(),

@@ -1,6 +1,9 @@
 //! Measures worker utilization and reports stalled workers.
 //!
-//! A separate thread samples two metrics that tokio already maintains: the busy time and the park/unpark count. This adds no work to the workers and does not wake idle ones. tokio updates both metrics whenever a worker polls for I/O, so a worker is stalled if it is awake and they do not change.
+//! A separate thread samples two metrics that tokio already maintains: the busy time and the
+//! park/unpark count. This adds no work to the workers and does not wake idle ones. tokio updates
+//! both metrics whenever a worker polls for I/O, so a worker is stalled if it is awake and they do
+//! not change.
 
 use parking_lot::Mutex;
 use std::io;
@@ -143,7 +146,8 @@ impl Worker {
         } else {
             Duration::ZERO
         };
-        // The start of a long task is seen late. That time is added gradually, so that the rate stays at most 1.
+        // The start of a long task is seen late. That time is added gradually, so that the rate
+        // stays at most 1.
         self.busy = (reported_busy + running).clamp(self.busy, self.busy + (now - self.sampled_at));
         self.sampled_at = now;
         if running >= STALL_THRESHOLD && !std::mem::replace(&mut self.is_stalled, true) {

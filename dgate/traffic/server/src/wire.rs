@@ -1,8 +1,13 @@
 //! Wraps a client socket to add byte-level features that hyper and h2 lack.
 //!
-//! A [`Wire`] sits between the HTTP implementation and the TCP or TLS stream. It detects the protocol, tracks the connection's [`Phase`] for the timeouts in `conn`, writes interim responses, and intercepts hyper's empty error responses so that they can be replaced. It also detects client disconnects. `LingeringClose` eventually closes the connection.
+//! A [`Wire`] sits between the HTTP implementation and the TCP or TLS stream. It detects the
+//! protocol, tracks the connection's [`Phase`] for the timeouts in `conn`, writes interim
+//! responses, and intercepts hyper's empty error responses so that they can be replaced. It also
+//! detects client disconnects. `LingeringClose` eventually closes the connection.
 //!
-//! This costs a few relaxed loads and stores per request, and no extra system calls or wake-ups. A single read receives the head and detects the protocol. Those bytes are replayed if hyper or h2 serves the request.
+//! This costs a few relaxed loads and stores per request, and no extra system calls or wake-ups. A
+//! single read receives the head and detects the protocol. Those bytes are replayed if hyper or h2
+//! serves the request.
 
 use super::info::ConnInfo;
 use super::protocol::{DetectedProtocol, ExpectedProtocol, protocol};
@@ -28,7 +33,8 @@ use tokio::net::TcpStream;
 
 /// The first bytes of every HTTP/1 response.
 const STATUS_LINE: &[u8] = b"HTTP/1.";
-/// The probe bytes for chunked bodies, sent as leading zeros of a chunk size. Clients accept sizes of 16 digits.
+/// The probe bytes for chunked bodies, sent as leading zeros of a chunk size. Clients accept sizes
+/// of 16 digits.
 const ZEROS: &[u8] = b"0000000";
 /// The size of the stack buffer for the read that detects a disconnect.
 const READ_AHEAD_BUFFER: usize = 2048;
@@ -37,7 +43,8 @@ const MAX_READ_AHEAD: usize = 8 * 1024;
 
 /// A stream that connections are served on.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// Returns the underlying TCP socket, if any, so that the kernel can be queried for acknowledgements.
+    /// Returns the underlying TCP socket, if any, so that the kernel can be queried for
+    /// acknowledgements.
     fn tcp(&self) -> Option<&TcpStream>;
 
     /// Prepares the stream for HTTP/2. See [`batch::coalesce_frames`].
@@ -71,8 +78,8 @@ impl<S: Transport> Transport for tokio_rustls::server::TlsStream<S> {
     }
 }
 
-/// A stream between HTTP and the socket. After an upgrade, `Upgraded::downcast` returns it inside hyper-util's
-/// `TokioIo`.
+/// A stream between HTTP and the socket. After an upgrade, `Upgraded::downcast` returns it inside
+/// hyper-util's `TokioIo`.
 #[derive(Debug)]
 pub(super) struct Wire<S> {
     stream: S,
@@ -93,7 +100,8 @@ pub(super) struct Wire<S> {
 }
 
 impl<S> Wire<S> {
-    /// Wraps `stream`. The client counts as unreachable if it acknowledges nothing for `ack_timeout`.
+    /// Wraps `stream`. The client counts as unreachable if it acknowledges nothing for
+    /// `ack_timeout`.
     pub(super) fn new(stream: S, info: Arc<ConnInfo>, ack_timeout: Option<Duration>) -> Self {
         Self {
             stream,
@@ -136,7 +144,8 @@ impl<S> Wire<S> {
         if all.is_empty() { Bytes::new() } else { all }
     }
 
-    /// Some clients send a line break after a body. It is not the start of the next request (RFC 9112 §2.2).
+    /// Some clients send a line break after a body. It is not the start of the next request (RFC
+    /// 9112 §2.2).
     fn skip_empty_lines(&mut self) {
         while let [b'\n', ..] | [b'\r', b'\n', ..] = self.unread[..] {
             self.unread.advance(1);
@@ -147,7 +156,8 @@ impl<S> Wire<S> {
         }
     }
 
-    /// Prepends `bytes` to the buffered input. They are copied, because even an empty slice would retain hyper's whole buffer.
+    /// Prepends `bytes` to the buffered input. They are copied, because even an empty slice would
+    /// retain hyper's whole buffer.
     pub(super) fn replay(&mut self, bytes: &[u8]) {
         self.unread = [bytes, &self.unread].concat().into();
     }
@@ -213,7 +223,8 @@ impl<S: Transport> Wire<S> {
         Poll::Ready(Ok(self.take_unread(max_bytes)))
     }
 
-    /// Sends queued interim responses, and intercepts hyper's error responses. Returns `Some(n)` if the caller should report `n` bytes as written without writing them.
+    /// Sends queued interim responses, and intercepts hyper's error responses. Returns `Some(n)` if
+    /// the caller should report `n` bytes as written without writing them.
     #[inline]
     fn poll_before_write(
         &mut self,
@@ -252,7 +263,8 @@ impl<S: Transport> Wire<S> {
         result
     }
 
-    /// Checks for an unreachable client while a write is blocked, because no flush calls [`Self::check_liveness`] in that state.
+    /// Checks for an unreachable client while a write is blocked, because no flush calls
+    /// [`Self::check_liveness`] in that state.
     #[cold]
     fn while_blocked(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.info.state.phase() == Phase::Tunnel {
@@ -282,7 +294,8 @@ impl<S: Transport> Wire<S> {
         Ok(())
     }
 
-    /// Applies the acknowledgement timeout to a tunnel, because the timers in `conn` stop after an upgrade.
+    /// Applies the acknowledgement timeout to a tunnel, because the timers in `conn` stop after an
+    /// upgrade.
     fn watch_tunnel(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(ack_watch) = &mut self.ack_watch
             && let Some(tcp) = self.stream.tcp()
@@ -296,7 +309,9 @@ impl<S: Transport> Wire<S> {
 
     /// Sets whether dropping the socket resets the connection.
     ///
-    /// An HTTP/1.0 client treats a normal close as the end of the body, so only a reset signals truncation. Setting this when the response starts covers every kind of failure, including timeouts and process exit.
+    /// An HTTP/1.0 client treats a normal close as the end of the body, so only a reset signals
+    /// truncation. Setting this when the response starts covers every kind of failure, including
+    /// timeouts and process exit.
     pub(super) fn set_reset_on_drop(&mut self, resets: bool) {
         if std::mem::replace(&mut self.resets_on_drop, resets) != resets
             && let Some(tcp) = self.stream.tcp()
@@ -305,7 +320,8 @@ impl<S: Transport> Wire<S> {
         }
     }
 
-    /// Shuts down both directions, which different tasks may be using, and makes the kernel discard unsent data.
+    /// Shuts down both directions, which different tasks may be using, and makes the kernel discard
+    /// unsent data.
     fn abort(&self, error: io::Error) -> io::Error {
         if let Some(tcp) = self.stream.tcp() {
             let socket = SockRef::from(tcp);
@@ -315,7 +331,8 @@ impl<S: Transport> Wire<S> {
         error
     }
 
-    /// Registers for a wake-up if the client half-closes while waiting for a response. This makes no system call unless the socket is readable.
+    /// Registers for a wake-up if the client half-closes while waiting for a response. This makes
+    /// no system call unless the socket is readable.
     #[inline]
     fn watch_for_half_close(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let state = &self.info.state;
@@ -338,7 +355,8 @@ impl<S: Transport> Wire<S> {
             let mut buf = ReadBuf::uninit(&mut storage);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
                 Poll::Pending => break,
-                // A complete request should still reach its upstream. The first probe reports the failure later.
+                // A complete request should still reach its upstream. The first probe reports the
+                // failure later.
                 Poll::Ready(Err(_)) if state.phase() == Phase::Call && state.has_read_body() => {}
                 // Some TLS clients close their sending side without an alert.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -376,7 +394,8 @@ impl<S: Transport> Wire<S> {
         Ok(())
     }
 
-    /// Sends a byte that does not alter the response: the next byte of the status line, or a leading zero of the next chunk size. This is safe because flushes occur only between chunks.
+    /// Sends a byte that does not alter the response: the next byte of the status line, or a
+    /// leading zero of the next chunk size. This is safe because flushes occur only between chunks.
     fn probe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let state = &self.info.state;
         let (bytes, sent) = match state.phase() {
@@ -497,7 +516,8 @@ impl<S: Transport> AsyncWrite for Wire<S> {
         self.stream.is_write_vectored()
     }
 
-    /// Callers flush only after writing all their data, so a finished response is fully sent when this completes.
+    /// Callers flush only after writing all their data, so a finished response is fully sent when
+    /// this completes.
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();

@@ -1,4 +1,5 @@
-//! Rejects requests with an ambiguous path: an upstream might interpret it as a path that another route protects.
+//! Rejects requests with an ambiguous path: an upstream might interpret it as a path that another
+//! route protects.
 //!
 //! Example with a protected route `/admin/**` and a public route `/**`:
 //!
@@ -19,7 +20,8 @@ use dgate_pattern::interpretation::{self, SLASH};
 use dgate_pattern::path;
 use std::sync::Arc;
 
-/// The route and service resources, whose plugins and modules protect a route. The namespace is omitted, because its plugins apply to all routes alike.
+/// The route and service resources, whose plugins and modules protect a route. The namespace is
+/// omitted, because its plugins apply to all routes alike.
 #[derive(Clone)]
 pub(super) struct RouteResources {
     pub(super) route: Arc<Stored>,
@@ -70,7 +72,8 @@ impl RouteResources {
 /// How to forward a path with dot segments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DotSegments {
-    /// A route matches when dot segments are treated literally, so the path can be forwarded unchanged.
+    /// A route matches when dot segments are treated literally, so the path can be forwarded
+    /// unchanged.
     Literal,
     /// No route matches the literal form, so the upstream receives the resolved path.
     Resolved,
@@ -93,7 +96,8 @@ fn other_route_reason(other: &CompiledRoute, read: &str) -> String {
     )
 }
 
-/// Finds the routes for all other interpretations of a path. Returns how to forward its dot segments, if it has any.
+/// Finds the routes for all other interpretations of a path. Returns how to forward its dot
+/// segments, if it has any.
 ///
 /// # Errors
 /// An interpretation leads to a route with protection that the `found` route does not have.
@@ -104,8 +108,9 @@ pub(super) fn check(
     found: &Match<'_, '_, Arc<CompiledRoute>>,
 ) -> Result<Option<DotSegments>, Error> {
     let is_found = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, found.value());
-    // A wider route that also matches the original path does not protect more, because the found route was intended to
-    // be more specific. This does not apply to dot segments and `;`, which can remove the specific part.
+    // A wider route that also matches the original path does not protect more, because the found
+    // route was intended to be more specific. This does not apply to dot segments and `;`, which
+    // can remove the specific part.
     let is_wider = |other: &Arc<CompiledRoute>| table.matches(other, lookup);
     let route_for = |path: &str| table.find(lookup, path).ok().map(|found| found.value());
     let mut dots = None;

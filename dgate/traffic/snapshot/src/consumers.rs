@@ -1,7 +1,8 @@
 //! Attaches consumers to routes lazily, so that changing a consumer does not recompile any route.
 //!
-//! Plugins find the consumers in the [`RouteInfo`] of a request. A route is compiled without them. Its first request
-//! after a change creates a copy of the `RouteInfo` with the new consumers, and later requests share that copy.
+//! Plugins find the consumers in the [`RouteInfo`] of a request. A route is compiled without them.
+//! Its first request after a change creates a copy of the `RouteInfo` with the new consumers, and
+//! later requests share that copy.
 
 use arc_swap::ArcSwapOption;
 use dgate_core::consumer::Consumers;
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// A route's cached [`RouteInfo`] for the newest consumer version that it has used, with that version's number.
+/// A route's cached [`RouteInfo`] for the newest consumer version that it has used, with that
+/// version's number.
 pub(super) type LatestInfo = ArcSwapOption<(u64, Arc<RouteInfo>)>;
 
 /// An immutable version of a namespace's consumers.
@@ -19,7 +21,8 @@ pub(super) struct ConsumerVersion {
     number: u64,
     /// `None` after the last consumer was deleted.
     pub(super) all: Option<Arc<Consumers>>,
-    /// The route caches that refer to this version. They are cleared on drop, so that idle routes do not keep an old index alive.
+    /// The route caches that refer to this version. They are cleared on drop, so that idle routes
+    /// do not keep an old index alive.
     route_caches: Mutex<Vec<Weak<LatestInfo>>>,
 }
 
@@ -54,7 +57,8 @@ impl ConsumerVersion {
             }
         });
         match before.as_deref() {
-            // Concurrent requests must get the same copy, because it may get a cache scope of its own.
+            // Concurrent requests must get the same copy, because it may get a cache scope of its
+            // own.
             Some((number, first)) if *number == self.number => return first.clone(),
             Some(newer) if is_current(newer) => {}
             _ => self.register(latest),

@@ -1,4 +1,6 @@
-//! Route destinations: the services, directories, modules and plugins that produce responses. Two routes with a common destination serve the same content, so the access audit compares their protection.
+//! Route destinations: the services, directories, modules and plugins that produce responses. Two
+//! routes with a common destination serve the same content, so the access audit compares their
+//! protection.
 
 use crate::order::ChainMember;
 use dgate_core::Target;
@@ -9,7 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Routes to the same service always have the same keys.
+/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Routes to
+/// the same service always have the same keys.
 const MAX_KEYS: usize = 8;
 
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -183,7 +186,8 @@ impl Destination {
             .any(|endpoint| !endpoint.base_path.is_empty())
     }
 
-    /// Returns the distinct base paths of the endpoints, or one empty path if there are no endpoints.
+    /// Returns the distinct base paths of the endpoints, or one empty path if there are no
+    /// endpoints.
     pub(crate) fn base_paths(&self) -> Vec<&str> {
         let mut all: Vec<_> = self
             .endpoints()
@@ -295,7 +299,8 @@ pub(crate) fn hash(value: impl Hash) -> u64 {
 }
 
 impl Endpoint {
-    /// Returns a service's endpoints, sorted. Names such as `localhost` expand to loopback addresses.
+    /// Returns a service's endpoints, sorted. Names such as `localhost` expand to loopback
+    /// addresses.
     pub(crate) fn all_of(service: &Service) -> Arc<[Self]> {
         let mut endpoints = Vec::new();
         for endpoint in &service.urls {
@@ -314,7 +319,8 @@ impl Endpoint {
         endpoints.into()
     }
 
-    /// Returns whether the endpoint is this loopback address. Names are not resolved, because the compiler performs no I/O.
+    /// Returns whether the endpoint is this loopback address. Names are not resolved, because the
+    /// compiler performs no I/O.
     pub(crate) fn is_at(&self, address: std::net::SocketAddr) -> bool {
         self.address.port == address.port()
             && address.ip().is_loopback()

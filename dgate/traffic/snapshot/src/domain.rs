@@ -9,7 +9,9 @@
 //! | `/^x[0-9]\.test$/` | `x1.test` | `xy.test` |
 //! | `*` | every host, and requests without one | |
 //!
-//! The pattern with the highest priority wins, then exact before wildcard before regex, then the longest pattern, then the first key. Matching ignores case, the port, a trailing dot and the brackets around IPv6 addresses. A `*` matches any string, including dots and the empty string.
+//! The pattern with the highest priority wins, then exact before wildcard before regex, then the
+//! longest pattern, then the first key. Matching ignores case, the port, a trailing dot and the
+//! brackets around IPv6 addresses. A `*` matches any string, including dots and the empty string.
 
 use std::collections::HashMap;
 
@@ -21,8 +23,9 @@ pub(crate) type Rank = (u8, std::cmp::Reverse<usize>);
 
 /// A lookup table that matches host names against a snapshot's domain patterns.
 ///
-/// For each priority, a lookup costs one hash for the exact hosts, one for each label for patterns like `*.example.com`,
-/// and a scan of the other patterns. It allocates only if the host has upper-case letters.
+/// For each priority, a lookup costs one hash for the exact hosts, one for each label for patterns
+/// like `*.example.com`, and a scan of the other patterns. It allocates only if the host has
+/// upper-case letters.
 #[derive(Debug)]
 pub struct DomainTable<T> {
     /// Highest priority first.
@@ -54,7 +57,8 @@ impl PriorityLevel {
         if let Some(exact) = self.exact.get(host).copied().filter(accepted) {
             return Some(exact);
         }
-        // Bound the suffix length, so that a host with thousands of dots cannot force thousands of lookups.
+        // Bound the suffix length, so that a host with thousands of dots cannot force thousands of
+        // lookups.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
         let suffixes = starts.filter_map(|at| host.get(at..).filter(|rest| rest.starts_with('.')));
         let suffix = suffixes
@@ -88,7 +92,8 @@ impl<T> DomainTable<T> {
                 .then_with(|| a_key.cmp(b_key))
         });
         let mut conflicts = Vec::new();
-        // Equal patterns are now adjacent. The second sort below restores the key as the tiebreaker between patterns of equal rank.
+        // Equal patterns are now adjacent. The second sort below restores the key as the tiebreaker
+        // between patterns of equal rank.
         for pair in entries.windows(2) {
             let [(a, a_priority, first, _), (b, b_priority, second, _)] = pair else {
                 continue;

@@ -1,8 +1,13 @@
-//! Provides axum's `ConnectInfo`, `OriginalUri`, `Path` and `MatchedPath` to handlers and middleware on routes defined in code.
+//! Provides axum's `ConnectInfo`, `OriginalUri`, `Path` and `MatchedPath` to handlers and
+//! middleware on routes defined in code.
 //!
-//! Only an axum `Router` can create `Path` and `MatchedPath`. Each route therefore has a router with a single pattern, which receives a synthetic path built from the matched parameters. The real path might not match that router, because DGate normalizes paths.
+//! Only an axum `Router` can create `Path` and `MatchedPath`. Each route therefore has a router
+//! with a single pattern, which receives a synthetic path built from the matched parameters. The
+//! real path might not match that router, because DGate normalizes paths.
 //!
-//! An inner axum router appends to any matched path and parameters already in the request, so these are removed before it runs. A service mounted on a route that ends in a wildcard is treated like a router.
+//! An inner axum router appends to any matched path and parameters already in the request, so these
+//! are removed before it runs. A service mounted on a route that ends in a wildcard is treated like
+//! a router.
 
 use axum::Router;
 use axum::extract::{
@@ -54,7 +59,8 @@ impl Answer for SetOriginalUri {
     }
 }
 
-/// The URI that an axum router on a route has received. Its `NestedPath` refers to this URI, not to `OriginalUri`.
+/// The URI that an axum router on a route has received. Its `NestedPath` refers to this URI, not to
+/// `OriginalUri`.
 #[derive(Clone)]
 pub struct RouterUri(pub Uri);
 
@@ -229,7 +235,8 @@ fn has_inner_match(extensions: &Extensions) -> bool {
 }
 
 impl Extractors for RouteExtractors {
-    /// Warns if a response looks like `Path` rejecting duplicate parameters: plain text with status 400 for a struct, or 500 otherwise.
+    /// Warns if a response looks like `Path` rejecting duplicate parameters: plain text with status
+    /// 400 for a struct, or 500 otherwise.
     fn diagnose(&self, ctx: &Exchange, response: &Response) {
         let status = response.status();
         if !matches!(

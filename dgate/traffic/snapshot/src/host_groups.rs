@@ -1,4 +1,5 @@
-//! Exposes named capture groups in a route's `hosts`, such as `/^www\.(?<site>.+)$/`, as route parameters alongside the path parameters.
+//! Exposes named capture groups in a route's `hosts`, such as `/^www\.(?<site>.+)$/`, as route
+//! parameters alongside the path parameters.
 
 use dgate_pattern::host::{DomainPattern, Kind, normalize_host};
 use regex::Regex;
@@ -9,7 +10,8 @@ use std::sync::Arc;
 pub(crate) struct HostGroups(Option<Arc<[Regex]>>);
 
 impl HostGroups {
-    /// Collects the regexes from `hosts`. Invalid patterns are skipped, because they are reported elsewhere.
+    /// Collects the regexes from `hosts`. Invalid patterns are skipped, because they are reported
+    /// elsewhere.
     pub(crate) fn from_hosts(hosts: &[String]) -> Self {
         let mut expressions = Vec::new();
         for host in hosts.iter().filter(|host| host.contains('<')) {
@@ -25,7 +27,8 @@ impl HostGroups {
         expressions.flat_map(|regex| regex.capture_names().flatten())
     }
 
-    /// Adds the captures from the first matching regex to `params`. A path parameter with the same name takes precedence.
+    /// Adds the captures from the first matching regex to `params`. A path parameter with the same
+    /// name takes precedence.
     #[inline]
     pub(crate) fn add_values(&self, host: &str, params: &mut Vec<(String, String)>) {
         let Some(expressions) = &self.0 else {

@@ -378,14 +378,16 @@ impl Snapshot {
         self.artifacts_of(rollout).warnings()
     }
 
-    /// Returns the JSON pointer for one of this snapshot's [warnings](Self::warnings), if it refers to a field.
+    /// Returns the JSON pointer for one of this snapshot's [warnings](Self::warnings), if it refers
+    /// to a field.
     pub fn pointer_of(&self, warning: &Warning) -> Option<&str> {
         let mut all = self.artifacts.notices.iter();
         all.find(|(known, _)| std::ptr::eq(known, warning))
             .map(|(_, pointer)| &**pointer)
     }
 
-    /// Returns the listed modules whose hooks do not run, in a rollout's candidate or the live version.
+    /// Returns the listed modules whose hooks do not run, in a rollout's candidate or the live
+    /// version.
     pub fn modules_without_hooks(&self, rollout: Option<u64>) -> &[compile::ModuleWithoutHooks] {
         &self.artifacts_of(rollout).modules_without_hooks
     }
@@ -539,7 +541,8 @@ impl Site {
 // Public only for `dgate-gateway`.
 #[doc(hidden)]
 impl Site {
-    /// Returns a stack that passes an unrouted request's error through the plugins that process error responses. Returns the error itself if there are no such plugins.
+    /// Returns a stack that passes an unrouted request's error through the plugins that process
+    /// error responses. Returns the error itself if there are no such plugins.
     pub fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
         stack::reject(&self.table.exclusive_plugins, &self.table.outer, error)
     }
@@ -568,7 +571,8 @@ impl Site {
         }
     }
 
-    /// Handles a request that `proxy.strict_requests` rejects. Only a route's outer layers run, and no hooks.
+    /// Handles a request that `proxy.strict_requests` rejects. Only a route's outer layers run, and
+    /// no hooks.
     pub fn refuse_invalid(
         &self,
         error: Error,
@@ -580,8 +584,8 @@ impl Site {
         stack::reject(&[], outer, error)
     }
 
-    /// Finds the route of a request. Hooks see a path with dot segments in its normalised form, and the exchange stores
-    /// the original one.
+    /// Finds the route of a request. Hooks see a path with dot segments in its normalised form, and
+    /// the exchange stores the original one.
     ///
     /// # Errors
     /// The path is ambiguous, and one interpretation leads to a protected route.
@@ -604,7 +608,8 @@ impl CompiledRoute {
         *req.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
     }
 
-    /// Returns the path that hooks see, if it differs from `sent`. Dot segments are resolved, and the `strip_path` prefix is spelled as configured.
+    /// Returns the path that hooks see, if it differs from `sent`. Dot segments are resolved, and
+    /// the `strip_path` prefix is spelled as configured.
     fn path_for_hooks(
         &self,
         ctx: &Exchange,

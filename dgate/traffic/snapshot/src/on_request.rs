@@ -1,4 +1,5 @@
-//! Turns a closure into a layer. The compiler uses this to inspect or modify requests directly before and after a plugin.
+//! Turns a closure into a layer. The compiler uses this to inspect or modify requests directly
+//! before and after a plugin.
 
 use dgate_core::pipeline::Answer;
 use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, PipelineLayer, Request, Response};

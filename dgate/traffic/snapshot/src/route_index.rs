@@ -1,4 +1,6 @@
-//! A secondary route index for the access audit. It provides lookups that the router cannot: routes by the path that they forward, and the anonymous consumers in use. An updated index shares its unchanged parts with the previous one.
+//! A secondary route index for the access audit. It provides lookups that the router cannot: routes
+//! by the path that they forward, and the anonymous consumers in use. An updated index shares its
+//! unchanged parts with the previous one.
 
 use crate::CompiledRoute;
 use crate::destination::{Destination, hash};
@@ -7,7 +9,8 @@ use dgate_model::resource::{Route, SharedMap};
 use dgate_pattern::host::normalize_host;
 use std::sync::Arc;
 
-/// Maximum number of hosts under which a route is indexed. A route with more is indexed under [`ANY_HOST`].
+/// Maximum number of hosts under which a route is indexed. A route with more is indexed under
+/// [`ANY_HOST`].
 const MAX_HOSTS: usize = 4;
 
 /// The host key for routes that may match any host.
@@ -16,7 +19,8 @@ const ANY_HOST: u64 = 0;
 /// The `upstream_path` placeholder for the whole request path.
 pub(crate) const WHOLE_PATH: &str = "{request.path}";
 
-/// Whether a route rejects unauthenticated clients. This ignores domains, whose `mtls` setting can protect any route.
+/// Whether a route rejects unauthenticated clients. This ignores domains, whose `mtls` setting can
+/// protect any route.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protection {
     Protected,
@@ -30,7 +34,8 @@ pub(crate) enum Protection {
 pub(crate) struct RouteIndex {
     /// The routes that rewrite paths or serve assets.
     rewriting: SharedMap<Entry, ()>,
-    /// The anonymous consumers whose groups or routes affect access. This may include stale entries.
+    /// The anonymous consumers whose groups or routes affect access. This may include stale
+    /// entries.
     anonymous_consumers: SharedMap<String, ()>,
     /// The number of routes that are not [`Protection::Unprotected`].
     guarded_count: usize,
@@ -129,7 +134,8 @@ impl RouteIndex {
         !self.rewriting.is_empty()
     }
 
-    /// Returns the names of matching routes that rewrite paths or serve assets, possibly with duplicates.
+    /// Returns the names of matching routes that rewrite paths or serve assets, possibly with
+    /// duplicates.
     pub(crate) fn rewriting(&self, query: &RewriteQuery<'_>) -> Vec<&str> {
         let mut hosts = host_keys(query.hosts);
         let has_all_hosts = hosts == [ANY_HOST];

@@ -74,7 +74,8 @@ impl OuterLayers {
 
     /// Wraps `inner` in these layers, from the innermost to the outermost.
     pub(super) fn around(&self, inner: Pipeline) -> Pipeline {
-        // Error pages and their headers cover the errors of all plugins, in whatever order those are listed.
+        // Error pages and their headers cover the errors of all plugins, in whatever order those
+        // are listed.
         let layers = self.plugins.iter().flat_map(|plugin| &plugin.outer);
         let mut stack = layers.rev().fold(inner, |inner, layer| layer.layer(inner));
         // Plugins and modules never see pings, and streams that they create or delay are still kept
@@ -101,11 +102,13 @@ pub(super) fn inside_plugins(
     if let Some(path) = path {
         stack = path.layer(stack);
     }
-    // Modules run as listed: request modifiers from the first to the last, and response modifiers the other way.
+    // Modules run as listed: request modifiers from the first to the last, and response modifiers
+    // the other way.
     for module in modules.iter().rev() {
         stack = ModuleLayer::shared(module.clone()).layer(stack);
     }
-    // If a module changes a partial response, all modules get the whole one, and plugins see only that.
+    // If a module changes a partial response, all modules get the whole one, and plugins see only
+    // that.
     with_whole_responses(modules, has_plugin_handler, stack)
 }
 
@@ -129,7 +132,8 @@ pub(super) fn route(
     inner: Pipeline,
 ) -> Pipeline {
     let (exclusive, others) = plugins.split_at(exclusive_count.min(plugins.len()));
-    // Plugins are outside the modules, so that a limit rejects requests before JavaScript runs, and modules know the consumer.
+    // Plugins are outside the modules, so that a limit rejects requests before JavaScript runs, and
+    // modules know the consumer.
     let stack = around(others, inner);
     // No other plugin or module sees a request that is too large.
     let stack = limit.layer(stack);
@@ -189,7 +193,8 @@ fn around(plugins: &[impl Layer<Pipeline, Service = Pipeline>], inner: Pipeline)
         .fold(inner, |inner, plugin| plugin.layer(inner))
 }
 
-/// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin requests can follow the redirect.
+/// Assembles the stack for `trailing_slash` redirects. It includes `cors`, so that cross-origin
+/// requests can follow the redirect.
 pub(super) fn redirect(exclusive: &[Plugged], outer: &OuterLayers) -> Pipeline {
     struct Redirecting;
     impl Answer for Redirecting {

@@ -1,4 +1,5 @@
-//! Compiled TCP streams: selects the stream for a connection, and tracks connection counts across configuration changes.
+//! Compiled TCP streams: selects the stream for a connection, and tracks connection counts across
+//! configuration changes.
 
 use crate::Snapshot;
 use crate::destination::Endpoint;
@@ -38,12 +39,14 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Returns whether a client may connect. An unknown IP address is allowed only if `clients` is empty.
+    /// Returns whether a client may connect. An unknown IP address is allowed only if `clients` is
+    /// empty.
     pub fn allows(&self, client: Option<IpAddr>) -> bool {
         self.clients.is_empty() || client.is_some_and(|client| self.clients.contains(client))
     }
 
-    /// Reserves a connection slot until the result is dropped. Returns `None` if `max_connections` is reached.
+    /// Reserves a connection slot until the result is dropped. Returns `None` if `max_connections`
+    /// is reached.
     pub fn admit(&self) -> Option<OpenConnection> {
         let max = self.max_connections.map_or(u32::MAX, NonZeroU32::get);
         let one_more = |open: u32| (open < max).then(|| open + 1);
@@ -174,7 +177,8 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
-    /// Returns the server name tables for a port. Streams without `ports` are skipped on plain TCP ports, which must not wait for a ClientHello.
+    /// Returns the server name tables for a port. Streams without `ports` are skipped on plain TCP
+    /// ports, which must not wait for a ClientHello.
     fn tables(
         &self,
         port: u16,
@@ -204,7 +208,8 @@ impl Snapshot {
                 .any(|table| !table.values().is_empty())
     }
 
-    /// Selects the stream for a connection. On an HTTPS listener, `None` means that the connection is served as HTTPS.
+    /// Selects the stream for a connection. On an HTTPS listener, `None` means that the connection
+    /// is served as HTTPS.
     pub fn find_stream(
         &self,
         port: u16,
@@ -227,7 +232,9 @@ impl Snapshot {
         named.or_else(|| self.streams.unnamed.get(&port))
     }
 
-    /// Returns the server name to assume for TLS clients that send none. If a port has a single stream and it terminates TLS, this is the stream's first host, whose certificate and `mtls` settings then apply.
+    /// Returns the server name to assume for TLS clients that send none. If a port has a single
+    /// stream and it terminates TLS, this is the stream's first host, whose certificate and `mtls`
+    /// settings then apply.
     pub fn default_server_name(&self, port: u16) -> Option<String> {
         let entries = self.streams.named.get(&port)?.values();
         let stream = &entries.first()?.stream;
@@ -250,7 +257,9 @@ impl Snapshot {
         Arc::ptr_eq(self.find_stream(port, false, Some(&name))?, stream).then_some(name)
     }
 
-    /// Returns whether a domain takes precedence over the stream for `name`. The domain determines the certificate and `mtls` settings, so a stream terminates TLS only for domains in its own namespace.
+    /// Returns whether a domain takes precedence over the stream for `name`. The domain determines
+    /// the certificate and `mtls` settings, so a stream terminates TLS only for domains in its own
+    /// namespace.
     fn is_outranked_by_domain(&self, name: &str, port: u16, found: &NamedStream) -> bool {
         let port_domain_rank = self
             .domains

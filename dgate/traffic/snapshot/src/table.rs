@@ -27,7 +27,8 @@ pub(super) struct Table {
     /// The outer layers for these errors.
     pub(super) outer: stack::OuterLayers,
     pub(super) consumers: Option<Arc<ConsumerVersion>>,
-    /// Set once the application obtains a `Route`. Shared with the compiler, which then stops retiring upstreams.
+    /// Set once the application obtains a `Route`. Shared with the compiler, which then stops
+    /// retiring upstreams.
     pub(super) has_exported_routes: Arc<AtomicBool>,
     /// The lowercase names of the headers that routes match on, collected on first use.
     pub(super) tested_headers: OnceLock<BTreeSet<String>>,
@@ -55,7 +56,8 @@ impl Lookup<'_> {
         })
     }
 
-    /// Returns whether the request announced by this preflight may meet the conditions, assuming the same port and client.
+    /// Returns whether the request announced by this preflight may meet the conditions, assuming
+    /// the same port and client.
     fn may_meet(&self, conditions: Option<&Conditions>, certain: bool) -> bool {
         conditions.is_none_or(|conditions| {
             conditions.audience.includes(self.client)
@@ -66,7 +68,8 @@ impl Lookup<'_> {
         })
     }
 
-    /// Returns whether an upstream may interpret the host differently, such as reading `a.test..` or `a.test;x` as `a.test`.
+    /// Returns whether an upstream may interpret the host differently, such as reading `a.test..`
+    /// or `a.test;x` as `a.test`.
     #[inline]
     pub(super) fn has_ambiguous_host(&self) -> bool {
         if self.host.is_empty() {

@@ -1,6 +1,8 @@
 //! Converts service and route fields into upstream settings.
 //!
-//! The builder is assembled in stages. Request explanations need only `forwarding_builder`, the Admin API's sandbox uses `client_builder` to connect, and `compile/services.rs` adds stateful features such as health checks.
+//! The builder is assembled in stages. Request explanations need only `forwarding_builder`, the
+//! Admin API's sandbox uses `client_builder` to connect, and `compile/services.rs` adds stateful
+//! features such as health checks.
 
 use dgate_core::Upstream;
 use dgate_core::upstream::UpstreamBuilder;
@@ -46,7 +48,8 @@ pub(crate) fn forwarding_builder(service: &Service) -> UpstreamBuilder {
     builder
 }
 
-/// Extends `forwarding_builder` with the endpoints, protocol and timeouts. The caller adds TLS, which needs secrets.
+/// Extends `forwarding_builder` with the endpoints, protocol and timeouts. The caller adds TLS,
+/// which needs secrets.
 pub fn client_builder(service: &Service) -> UpstreamBuilder {
     let mut builder = forwarding_builder(service)
         .timeouts(&service.timeouts)
@@ -66,7 +69,8 @@ pub fn client_builder(service: &Service) -> UpstreamBuilder {
     builder
 }
 
-/// Applies a route's settings to a service's upstream. `prefixes` contains the prefixes that `strip_path` removes.
+/// Applies a route's settings to a service's upstream. `prefixes` contains the prefixes that
+/// `strip_path` removes.
 pub fn for_route(service: &Upstream, route: &Route, prefixes: &Arc<[Box<str>]>) -> Upstream {
     // Routes without overrides share the service's stack.
     let mut upstream = service.clone();

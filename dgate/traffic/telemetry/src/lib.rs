@@ -8,8 +8,8 @@
 //!   binary writes them directly, because a general-purpose subscriber takes almost as long per
 //!   record as the gateway takes per request.
 //! - `ring` keeps the newest lines for the Admin API.
-//! - `metrics` is the recorder behind the `metrics` facade. All versions of a route, endpoint or module share their
-//!   handles, and the recorder removes a series when its last handle has gone.
+//! - `metrics` is the recorder behind the `metrics` facade. All versions of a route, endpoint or
+//!   module share their handles, and the recorder removes a series when its last handle has gone.
 //! - `otlp` exports spans, metrics and log records from bounded queues, using the upstream client.
 //!   The OpenTelemetry SDK would record everything twice, and tonic would add a second HTTP client.
 

@@ -1,4 +1,5 @@
-//! Redacts [secrets](dgate_core::internal::secrets) from log events, using the event's namespace and target to select which secrets apply.
+//! Redacts [secrets](dgate_core::internal::secrets) from log events, using the event's namespace
+//! and target to select which secrets apply.
 
 use dgate_core::internal::secrets::{self, Scope};
 use std::borrow::Cow;
@@ -58,7 +59,8 @@ impl EventRedactor {
         if let Some(namespace) = &self.namespace {
             return Scope::Namespace(namespace);
         }
-        // A team must not be able to censor the audit log by choosing a secret that matches its text.
+        // A team must not be able to censor the audit log by choosing a secret that matches its
+        // text.
         let is_gateway_event =
             self.target.starts_with("dgate::") && !self.target.starts_with("dgate::plugin");
         if is_gateway_event {

@@ -1,11 +1,14 @@
-//! The method, path and query type of each Admin API endpoint. The gateway attaches handlers to these definitions, and the CLI builds requests from them.
+//! The method, path and query type of each Admin API endpoint. The gateway attaches handlers to
+//! these definitions, and the CLI builds requests from them.
 //!
 //! ```text
 //! /// Summary
 //! NAME = METHOD "path", Query;
 //! ```
 //!
-//! The name becomes the OpenAPI `operationId`. A path that starts with `{kind}` is documented once per resource kind, with the kind's name in place of the word "resource". Entries without a summary are undocumented.
+//! The name becomes the OpenAPI `operationId`. A path that starts with `{kind}` is documented once
+//! per resource kind, with the kind's name in place of the word "resource". Entries without a
+//! summary are undocumented.
 
 use crate::messages::*;
 use http::Method;
@@ -16,7 +19,8 @@ pub struct Endpoint<Q> {
     pub name: &'static str,
     pub summary: &'static str,
     pub method: Method,
-    /// The path template, with parameters in braces. `{key}` expands to all segments of a resource key.
+    /// The path template, with parameters in braces. `{key}` expands to all segments of a resource
+    /// key.
     pub path: &'static str,
     query: PhantomData<Q>,
 }

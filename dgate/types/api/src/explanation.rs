@@ -1,4 +1,5 @@
-//! The response of `POST /api/v1/explain`, which describes how the gateway would handle a request. Field comments appear in the OpenAPI document.
+//! The response of `POST /api/v1/explain`, which describes how the gateway would handle a request.
+//! Field comments appear in the OpenAPI document.
 
 use dgate_core::{Error, ErrorKind, Response};
 use http::{HeaderName, HeaderValue};
@@ -29,7 +30,8 @@ pub struct Explanation {
     pub rollout: Option<ExplainedRollout>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route: Option<ExplainedRoute>,
-    /// Other routes that match or nearly match, closest first. Limited to 20 in total and 5 per reason.
+    /// Other routes that match or nearly match, closest first. Limited to 20 in total and 5 per
+    /// reason.
     pub other_routes: Vec<OtherRoute>,
     /// The number of routes omitted from `other_routes`.
     pub other_routes_omitted: usize,
@@ -46,8 +48,8 @@ pub struct Explanation {
     pub notes: Vec<String>,
 }
 
-/// What handles the request: a service (`proxy`); a plugin, module or application code (`handler`); `cors`
-/// (`preflight`); or the gateway itself.
+/// What handles the request: a service (`proxy`); a plugin, module or application code (`handler`);
+/// `cors` (`preflight`); or the gateway itself.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -131,7 +133,8 @@ pub struct ExplainedRollout {
 #[schemars(inline)]
 pub struct ExplainedRoute {
     pub name: String,
-    /// The object that this route was generated from, according to its `source:` tag, such as `HTTPRoute shop/orders`.
+    /// The object that this route was generated from, according to its `source:` tag, such as
+    /// `HTTPRoute shop/orders`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
     /// The path pattern that matches.
@@ -160,7 +163,8 @@ pub struct ExplainedRoute {
 pub struct OtherRoute {
     pub namespace: String,
     pub name: String,
-    /// The object that this route was generated from, according to its `source:` tag, such as `HTTPRoute shop/orders`.
+    /// The object that this route was generated from, according to its `source:` tag, such as
+    /// `HTTPRoute shop/orders`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
     /// The route's path pattern that comes closest to matching the request.
@@ -221,10 +225,12 @@ pub struct ExplainedService {
     /// The service's slow start duration, such as `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_start: Option<String>,
-    /// The service's active health check, such as `GET /health every 5s` or `gRPC for shop.Orders every 5s`.
+    /// The service's active health check, such as `GET /health every 5s` or
+    /// `gRPC for shop.Orders every 5s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active_check: Option<String>,
-    /// The state of the circuit breaker, if its scope is `service`: `closed`, `half_open` or `open`.
+    /// The state of the circuit breaker, if its scope is `service`: `closed`, `half_open` or
+    /// `open`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub breaker: Option<String>,
     /// The service that gets the request while the circuit is open.
@@ -254,7 +260,8 @@ pub struct ExplainedEndpoint {
     /// The percentage of its full weight that the endpoint has reached during slow start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_start_percent: Option<u8>,
-    /// The endpoint's health: `healthy`, `unhealthy`, `ejected`, `unreachable` or `unresolved`. Absent if unknown.
+    /// The endpoint's health: `healthy`, `unhealthy`, `ejected`, `unreachable` or `unresolved`.
+    /// Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<String>,
     /// Why active health checks marked the endpoint unhealthy.
@@ -271,8 +278,8 @@ pub struct ExplainedEndpoint {
     pub host: Option<String>,
 }
 
-/// The effective timeouts for the route and its service, including defaults. Each is a duration such as `5s`, or
-/// `none`.
+/// The effective timeouts for the route and its service, including defaults. Each is a duration
+/// such as `5s`, or `none`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct ExplainedTimeouts {

@@ -25,8 +25,10 @@ pub use flag::parse_flag;
 /// The path prefix of all endpoints except health checks, metrics and the OpenAPI document.
 pub const API: &str = "/api/v1";
 
-/// The header for warnings that the response body cannot carry. For a possibly outdated backup, the value is the reason. For a deletion, it is `KIND KEY: DETAIL`, percent-encoded.
+/// The header for warnings that the response body cannot carry. For a possibly outdated backup, the
+/// value is the reason. For a deletion, it is `KIND KEY: DETAIL`, percent-encoded.
 pub const WARNING_HEADER: &str = "x-dgate-warning";
 
-/// The header that marks a successful write as temporary, because the gateway has no storage. Its value is `true`.
+/// The header that marks a successful write as temporary, because the gateway has no storage. Its
+/// value is `true`.
 pub const TEMPORARY_HEADER: &str = "x-dgate-temporary";

@@ -1,4 +1,5 @@
-//! Builds request lines from Admin API endpoint definitions, such as `GET_REVISION.line_with_path(&["7"])` or `APPLY.line_with_query(&query)`.
+//! Builds request lines from Admin API endpoint definitions, such as
+//! `GET_REVISION.line_with_path(&["7"])` or `APPLY.line_with_query(&query)`.
 
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -7,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::Endpoint;
 
-/// Encodes all but the unreserved characters (RFC 3986, 2.3), so that a value cannot escape its path segment.
+/// Encodes all but the unreserved characters (RFC 3986, 2.3), so that a value cannot escape its
+/// path segment.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')

@@ -5,8 +5,8 @@ use tokio::task::{JoinError, JoinHandle};
 
 type Output = Box<dyn Any + Send>;
 
-/// Like tokio's `spawn_blocking`, but all callers share one type of task. tokio compiles its whole task machinery for
-/// each closure, which slows down the build.
+/// Like tokio's `spawn_blocking`, but all callers share one type of task. tokio compiles its whole
+/// task machinery for each closure, which slows down the build.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> + Send {

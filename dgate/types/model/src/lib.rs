@@ -4,8 +4,8 @@
 //! `dgate-core` and `dgate-pattern`. It reads configuration files, but never opens sockets or
 //! storage.
 //!
-//! - `input` parses YAML, JSON and TOML to one tree with positions, and validates that tree. serde would stop at the
-//!   first error, and lose the positions once variables are substituted.
+//! - `input` parses YAML, JSON and TOML to one tree with positions, and validates that tree. serde
+//!   would stop at the first error, and lose the positions once variables are substituted.
 //! - `resource` defines the resource kinds, and `config` defines the configuration file. JSON
 //!   Schemas generated from these types drive the validator, the Admin API, plugin configuration
 //!   and the manual's field tables. `config/schema` derives the published schemas, adding the
@@ -14,7 +14,8 @@
 //! - `config/joined` merges the files and overlays given on the command line, and then substitutes
 //!   variables. Lines are numbered across all files, so a position also identifies the file.
 //!   Documents remain JSON strings to save memory.
-//! - `problem`, `rollout_stats` and `tls` are types that crates exchange without depending on each other.
+//! - `problem`, `rollout_stats` and `tls` are types that crates exchange without depending on each
+//!   other.
 
 #![allow(
     missing_docs,

@@ -1,4 +1,5 @@
-//! Errors and warnings from compiling resources into a snapshot. The ledger converts errors into rejections, and returns warnings with the result of a change.
+//! Errors and warnings from compiling resources into a snapshot. The ledger converts errors into
+//! rejections, and returns warnings with the result of a change.
 
 use crate::input::Within;
 use crate::resource::Key;
@@ -63,7 +64,8 @@ pub struct AccessFinding {
     pub warning: Warning,
     /// [`Self::AUTH_BYPASS`] or [`Self::OPENED`].
     pub code: &'static str,
-    /// The protected route, plugin or module that is bypassed. A route in another namespace is written as `NAMESPACE/NAME`.
+    /// The protected route, plugin or module that is bypassed. A route in another namespace is
+    /// written as `NAMESPACE/NAME`.
     pub around: String,
     /// The method of an example request that bypasses access control. `None` for a stream.
     pub method: Option<String>,
@@ -72,12 +74,14 @@ pub struct AccessFinding {
 }
 
 impl AccessFinding {
-    /// An authentication bypass: a public route reaches the same destination as a protected one. Reported for as long as it exists.
+    /// An authentication bypass: a public route reaches the same destination as a protected one.
+    /// Reported for as long as it exists.
     pub const AUTH_BYPASS: &'static str = "side_door";
     /// A change made a protected route public. Reported only for that change.
     pub const OPENED: &'static str = "opened";
 
-    /// Returns the protected route's namespace if it differs from the public route's. Viewing the finding requires access to both.
+    /// Returns the protected route's namespace if it differs from the public route's. Viewing the
+    /// finding requires access to both.
     pub fn other_namespace(&self) -> Option<&str> {
         self.around.split_once('/').map(|(namespace, _)| namespace)
     }

@@ -1,8 +1,13 @@
-//! The *site* that `dgate serve --domain` creates (a domain, a service and a route), and its legacy namespace alias.
+//! The *site* that `dgate serve --domain` creates (a domain, a service and a route), and its legacy
+//! namespace alias.
 //!
-//! A new site is stored in the `default` namespace. Release 3.0.0 used `app`, and existing scripts still refer to that name. `app` is therefore an alias for `default` as long as the site is in `default` and `app` is missing or empty. The Admin API and the configuration loader resolve the alias before deserializing a resource, so other code never sees it.
+//! A new site is stored in the `default` namespace. Release 3.0.0 used `app`, and existing scripts
+//! still refer to that name. `app` is therefore an alias for `default` as long as the site is in
+//! `default` and `app` is missing or empty. The Admin API and the configuration loader resolve the
+//! alias before deserializing a resource, so other code never sees it.
 //!
-//! Resources written through the alias are tagged. Other resources in `default` can never be replaced or deleted through it.
+//! Resources written through the alias are tagged. Other resources in `default` can never be
+//! replaced or deleted through it.
 
 use crate::config::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind, Spec, State};
@@ -57,7 +62,9 @@ pub fn has_alias(state: &State) -> bool {
         && !state.all().any(|(key, _)| is_inside(key))
 }
 
-/// Returns whether the `app` namespace exists but has not yet been used to refer to the site. In that case the alias only applies to resources that refer to the site, and others are stored in `app` itself.
+/// Returns whether the `app` namespace exists but has not yet been used to refer to the site. In
+/// that case the alias only applies to resources that refer to the site, and others are stored in
+/// `app` itself.
 pub fn is_undecided(state: &State) -> bool {
     state.get(&Key::namespace(NAME)).is_some()
         && !state
@@ -70,7 +77,8 @@ pub fn is_site(kind: Kind, name: &str) -> bool {
     name == NAME && KINDS.contains(&kind)
 }
 
-/// Returns whether this resource exists in `default` but is neither part of the site nor written through the alias.
+/// Returns whether this resource exists in `default` but is neither part of the site nor written
+/// through the alias.
 pub fn is_unrelated(state: &State, kind: Kind, name: &str) -> bool {
     let stored = state.get(&Key::new(kind, DEFAULT, name));
     !is_site(kind, name) && stored.is_some_and(|stored| !has_alias_tag(&stored.spec))
@@ -88,7 +96,8 @@ fn has_alias_tag(spec: &Spec) -> bool {
     spec.tags().iter().any(|tag| tag == ALIAS_TAG)
 }
 
-/// Returns the resources to delete to remove the site from `default`. The service is retained if other routes may use it.
+/// Returns the resources to delete to remove the site from `default`. The service is retained if
+/// other routes may use it.
 pub fn removable(state: &State) -> Vec<Key> {
     let mut kinds = vec![Kind::Domain, Kind::Route];
     let mut routes = state.of_kind_in(Kind::Route, DEFAULT);
@@ -111,7 +120,8 @@ pub enum Origin {
     File,
 }
 
-/// Rewrites the `app` alias in a bundle to `default`. A bundle that uses `app` as a real namespace is returned unchanged.
+/// Rewrites the `app` alias in a bundle to `default`. A bundle that uses `app` as a real namespace
+/// is returned unchanged.
 ///
 /// # Errors
 /// Returns a diagnostic for each resource that would replace an [unrelated](is_unrelated) one.
@@ -159,7 +169,8 @@ pub fn resolve_bundle<'a>(
     Ok(Cow::Owned(resolved))
 }
 
-/// Returns whether a bundle requires the site to be created first, because it uses the `app` namespace or service and neither the bundle nor the state defines it.
+/// Returns whether a bundle requires the site to be created first, because it uses the `app`
+/// namespace or service and neither the bundle nor the state defines it.
 pub fn needs_site(state: &State, bundle: &Node) -> bool {
     if has_alias(state) || state.get(&Key::namespace(NAME)).is_some() {
         return false;
@@ -191,7 +202,8 @@ pub fn complete_replacement(state: &State, kind: Kind, name: &str, item: &mut No
     }
 }
 
-/// Adds the alias tag to a merge patch of a site resource, so that an empty `app` namespace remains an alias.
+/// Adds the alias tag to a merge patch of a site resource, so that an empty `app` namespace remains
+/// an alias.
 pub fn complete_site_patch(state: &State, kind: Kind, patch: &mut Node) {
     if let Some(stored) = in_default(state, kind)
         && is_undecided(state)
@@ -211,7 +223,8 @@ pub fn keep_default_tags(state: &State, item: &mut Node) {
     record_alias_use(state, item);
 }
 
-/// Copies the plugins of `default` into a submitted `app` namespace unless it overrides them, because they also protect other routes.
+/// Copies the plugins of `default` into a submitted `app` namespace unless it overrides them,
+/// because they also protect other routes.
 pub fn keep_default_plugins(state: &State, item: &mut Node) {
     let Some(stored) = state.get(&Key::namespace(DEFAULT)) else {
         return;
@@ -236,7 +249,8 @@ fn record_alias_use(state: &State, item: &mut Node) {
     }
 }
 
-/// Preserves the fields that a site resource needs in `default` but did not need in a dedicated namespace: the site tag, and the route's hosts and priority.
+/// Preserves the fields that a site resource needs in `default` but did not need in a dedicated
+/// namespace: the site tag, and the route's hosts and priority.
 fn keep_site_fields(state: &State, kind: Kind, item: &mut Node) {
     let Some(stored) = in_default(state, kind) else {
         return;
@@ -258,7 +272,9 @@ pub fn uses_service(item: &Node) -> bool {
     names_alias(item, "service")
 }
 
-/// Returns whether a bundle uses `app` as a real namespace: either its domains only cover other hosts, or it contains routes and nothing refers to the site. Namespace plugins count as a reference, because they may provide the site's authentication.
+/// Returns whether a bundle uses `app` as a real namespace: either its domains only cover other
+/// hosts, or it contains routes and nothing refers to the site. Namespace plugins count as a
+/// reference, because they may provide the site's authentication.
 fn has_own_namespace(state: &State, bundle: &Node) -> bool {
     let declared = declared_alias(bundle);
     let is_undecided = is_undecided(state);
@@ -317,7 +333,8 @@ fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
     !patterns.is_empty() && !patterns.into_iter().any(is_site_host)
 }
 
-/// Merges the plugins of the `app` namespace into `default`. Without plugins, the declaration is dropped and `default` is unchanged.
+/// Merges the plugins of the `app` namespace into `default`. Without plugins, the declaration is
+/// dropped and `default` is unchanged.
 fn resolve_namespaces(state: &State, items: &mut Vec<Node>) {
     let Some(at) = items.iter().position(|item| names_alias(item, "name")) else {
         return;

@@ -66,7 +66,8 @@ fn segments(path: &str) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The reference implementation: decodes the segments, and then removes dot segments as in RFC 3986 §5.2.4.
+/// The reference implementation: decodes the segments, and then removes dot segments as in RFC 3986
+/// §5.2.4.
 fn resolved(path: &str) -> Vec<Vec<u8>> {
     let all = segments(path);
     let mut kept = Vec::new();
@@ -126,7 +127,8 @@ fn check_url(text: &str) {
     let Ok(target) = text.parse::<Target>() else {
         return;
     };
-    // Skip hosts with text outside the IPv6 brackets, which are accepted with a warning for compatibility.
+    // Skip hosts with text outside the IPv6 brackets, which are accepted with a warning for
+    // compatibility.
     let is_odd = |(before, after): (&str, &str)| {
         !before.starts_with('[')
             || before[1..].contains('[')

@@ -98,7 +98,8 @@ impl DomainPattern {
 // For inner crates only.
 #[doc(hidden)]
 impl DomainPattern {
-    /// Returns whether the pattern is a valid certificate name: `example.com`, `*.example.com` or an IP address.
+    /// Returns whether the pattern is a valid certificate name: `example.com`, `*.example.com` or
+    /// an IP address.
     pub fn is_certificate_name(&self) -> bool {
         let name = self.text.strip_prefix("*.").unwrap_or(&self.text);
         let is_label = |label: &str| {

@@ -1,4 +1,5 @@
-//! Enumerates the ways in which upstream servers may interpret a path. If DGate and an upstream disagreed, a request could bypass a route's access control.
+//! Enumerates the ways in which upstream servers may interpret a path. If DGate and an upstream
+//! disagreed, a request could bypass a route's access control.
 //!
 //! | request path | some servers read | |
 //! | --- | --- | --- |
@@ -8,7 +9,8 @@
 //! | `/%40admin/x` | `/@admin/x` | [`RESERVED`] |
 //! | `/x/..;/admin`, `/x//../admin` | `/admin` | [`is_ambiguous`] |
 //!
-//! These functions are only used for paths that are not [plain](super::path::is_plain), which are rare.
+//! These functions are only used for paths that are not [plain](super::path::is_plain), which are
+//! rare.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use std::borrow::Cow;
@@ -26,7 +28,8 @@ pub(crate) const DECODED_TWICE: u8 = 8;
 /// Percent-encoded reserved characters are equivalent to their literal forms.
 pub const RESERVED: u8 = 16;
 
-/// The characters for [`RESERVED`]: the `pchar` characters (RFC 3986 §3.3) that normalization does not decode, except `;`.
+/// The characters for [`RESERVED`]: the `pchar` characters (RFC 3986 §3.3) that normalization does
+/// not decode, except `;`.
 const DELIMITERS: &str = "!$&'()*+,=:@";
 
 /// A possible interpretation of a path.
@@ -97,8 +100,9 @@ pub fn interpret(path: &str, flags: u8) -> Interpretation {
     }
 }
 
-/// Whether servers interpret the dot segments of a path differently. This concerns `..` after a double slash, which
-/// removes either the empty segment or the one before it, and `..;`, which is either a name or `..`.
+/// Whether servers interpret the dot segments of a path differently. This concerns `..` after a
+/// double slash, which removes either the empty segment or the one before it, and `..;`, which is
+/// either a name or `..`.
 pub fn is_ambiguous(path: &str) -> bool {
     // `%2e%2e` is six bytes long.
     let is_dots_with_semicolon = |segment: &str| {
@@ -136,7 +140,8 @@ pub fn climbs_above_root(path: &str) -> bool {
     false
 }
 
-/// Normalizes a path whose dot segments are ordinary names, as in S3 keys. Leading dot segments are removed, because no name starts with them.
+/// Normalizes a path whose dot segments are ordinary names, as in S3 keys. Leading dot segments are
+/// removed, because no name starts with them.
 pub fn normalize_keeping_dots(path: &str) -> String {
     let mut segments = path.split('/').filter(|segment| !segment.is_empty());
     let mut out = String::with_capacity(path.len());
@@ -151,7 +156,8 @@ pub fn normalize_keeping_dots(path: &str) -> String {
     out
 }
 
-/// Normalizes the first segments of a path, and merges repeated slashes between them. The rest is unchanged.
+/// Normalizes the first segments of a path, and merges repeated slashes between them. The rest is
+/// unchanged.
 pub fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
     let mut out = String::new();
     let mut remaining = path;
@@ -168,7 +174,8 @@ pub fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
     Cow::Owned(out + remaining)
 }
 
-/// Implements the `normalize_path` setting as nginx does: decodes the path, removes repeated slashes and dot segments, and encodes it again. This is idempotent.
+/// Implements the `normalize_path` setting as nginx does: decodes the path, removes repeated
+/// slashes and dot segments, and encodes it again. This is idempotent.
 pub fn normalize_fully(path: &str) -> String {
     const ENCODED: &AsciiSet = &CONTROLS
         .add(b' ')

@@ -1,7 +1,8 @@
 //! Normalizes request paths for matching, and decodes parameters.
 //!
-//! The router uses only the normalized path, and the upstream gets the original one, so these functions do not change
-//! their input. `interpretation` handles paths that servers interpret differently.
+//! The router uses only the normalized path, and the upstream gets the original one, so these
+//! functions do not change their input. `interpretation` handles paths that servers interpret
+//! differently.
 //!
 //! | request path | [`normalize`] | reason |
 //! | --- | --- | --- |
@@ -39,11 +40,12 @@ const ALWAYS_PLAIN: [bool; 256] = {
 
 /// Normalizes a path for matching (RFC 3986 §6.2.2).
 ///
-/// Unreserved characters are decoded, hex digits of other escapes become upper case, dot segments are removed, and
-/// invalid bytes (`ü`, `{`, a space) are encoded. `%2F`, empty segments and invalid escapes (`%zz`) are kept.
+/// Unreserved characters are decoded, hex digits of other escapes become upper case, dot segments
+/// are removed, and invalid bytes (`ü`, `{`, a space) are encoded. `%2F`, empty segments and
+/// invalid escapes (`%zz`) are kept.
 ///
-/// A normalized path does not change when it is normalized again. The empty path becomes `/`. The `*` of `OPTIONS *` is
-/// kept and matches no route.
+/// A normalized path does not change when it is normalized again. The empty path becomes `/`. The
+/// `*` of `OPTIONS *` is kept and matches no route.
 pub fn normalize(path: &str) -> Cow<'_, str> {
     let mut previous = b'/';
     let mut plain = true;
@@ -60,7 +62,8 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
     Cow::Owned(rewrite(path))
 }
 
-/// Whether all servers interpret a path in the same way: it is normalized, and contains neither escapes nor `;`.
+/// Whether all servers interpret a path in the same way: it is normalized, and contains neither
+/// escapes nor `;`.
 #[inline]
 pub fn is_plain(path: &str) -> bool {
     let ends_plain =
@@ -83,7 +86,8 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
     }
 }
 
-/// Maps `part`, a slice of the normalized path `normal`, back to the original path `sent`, which must not contain dot segments.
+/// Maps `part`, a slice of the normalized path `normal`, back to the original path `sent`, which
+/// must not contain dot segments.
 pub fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s str> {
     let start = part.as_ptr().addr().checked_sub(normal.as_ptr().addr())?;
     let mut sent_offset = 0;
@@ -109,8 +113,8 @@ pub fn decode_query(text: &str) -> Cow<'_, str> {
 /// Appends the normalized form of a string without `/`. The caller handles dot segments.
 pub(super) fn push_normalized(out: &mut String, text: &str) {
     let bytes = text.as_bytes();
-    // Number of hex digits that would complete an earlier, invalid `%`. Decoding `%32` in `%%32e` would create `%2e`,
-    // which the upstream would read as a dot that DGate has not checked.
+    // Number of hex digits that would complete an earlier, invalid `%`. Decoding `%32` in `%%32e`
+    // would create `%2e`, which the upstream would read as a dot that DGate has not checked.
     let mut missing_digits = 0;
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
@@ -173,8 +177,8 @@ fn strip_dot(text: &str) -> Option<&str> {
         .or_else(|| text.strip_prefix("%2E"))
 }
 
-/// Whether a path with escapes or dots is already normalized, so that `/a%20b` needs no allocation. The result may be
-/// `false` for unusual paths (`%%32`) that are normalized.
+/// Whether a path with escapes or dots is already normalized, so that `/a%20b` needs no allocation.
+/// The result may be `false` for unusual paths (`%%32`) that are normalized.
 fn is_normalized(path: &str) -> bool {
     let bytes = path.as_bytes();
     let has_normal_bytes =

@@ -1,6 +1,8 @@
-//! Regular expressions in route paths. As in nginx, they match the decoded path with repeated slashes merged. `%2F` and `%25` stay encoded, so a slash always separates segments.
+//! Regular expressions in route paths. As in nginx, they match the decoded path with repeated
+//! slashes merged. `%2F` and `%25` stay encoded, so a slash always separates segments.
 //!
-//! Matching is byte-based, so `\d` and `\w` are ASCII. `.` also matches a line break, so that `%0A` cannot bypass `~^/admin/.*$`.
+//! Matching is byte-based, so `\d` and `\w` are ASCII. `.` also matches a line break, so that `%0A`
+//! cannot bypass `~^/admin/.*$`.
 
 use std::borrow::Cow;
 
@@ -13,7 +15,8 @@ use super::path::decode_escape;
 #[derive(Debug, Clone)]
 pub struct PathRegex {
     regex: Regex,
-    /// The indexes of the capture groups that are parameters. If this is empty, the whole input is the parameter.
+    /// The indexes of the capture groups that are parameters. If this is empty, the whole input is
+    /// the parameter.
     groups: Vec<usize>,
 }
 
@@ -26,7 +29,8 @@ impl PartialEq for PathRegex {
 impl Eq for PathRegex {}
 
 impl PathRegex {
-    /// Compiles a regex that may match anywhere in a path. Named groups become parameters. `column` is the regex's position in the pattern, for errors.
+    /// Compiles a regex that may match anywhere in a path. Named groups become parameters. `column`
+    /// is the regex's position in the pattern, for errors.
     pub(super) fn unanchored(text: &str, column: usize) -> Result<Self, PatternError> {
         let regex = compile(&source(text, column)?, column)?;
         let names = regex.capture_names().enumerate();
@@ -34,7 +38,8 @@ impl PathRegex {
         Ok(Self { regex, groups })
     }
 
-    /// Compiles a regex for a whole segment or the rest of a path. Parameters lie between the literals, and each may be constrained by a regex from [`source`].
+    /// Compiles a regex for a whole segment or the rest of a path. Parameters lie between the
+    /// literals, and each may be constrained by a regex from [`source`].
     pub(super) fn anchored(
         literals: &[String],
         parameters: &[Option<String>],
@@ -92,7 +97,8 @@ impl PathRegex {
         self.regex.is_match(&subject.bytes)
     }
 
-    /// Returns the parameter values, still percent-encoded. A group that did not participate in the match yields an empty string.
+    /// Returns the parameter values, still percent-encoded. A group that did not participate in the
+    /// match yields an empty string.
     pub fn capture<'p>(&self, subject: &RegexInput<'p>) -> Option<impl Iterator<Item = &'p str>> {
         let captures = self.regex.captures(&subject.bytes)?;
         let path_offset = |at: usize| subject.offsets.get(at).copied().unwrap_or(at);
@@ -110,7 +116,8 @@ impl PathRegex {
 pub struct RegexInput<'p> {
     path: &'p str,
     pub bytes: Cow<'p, [u8]>,
-    /// Maps each decoded byte, and the end, to its offset in `path`. Empty if decoding changed nothing.
+    /// Maps each decoded byte, and the end, to its offset in `path`. Empty if decoding changed
+    /// nothing.
     offsets: Vec<usize>,
 }
 
@@ -201,7 +208,8 @@ pub fn has_regex(pattern: &str) -> bool {
     pattern.starts_with('~') || parameters.any(|inner| inner.contains(':'))
 }
 
-/// Finds the brace that closes the one at the start of `text`. In `{name:regex}`, the regex may contain slashes and nested braces.
+/// Finds the brace that closes the one at the start of `text`. In `{name:regex}`, the regex may
+/// contain slashes and nested braces.
 pub(super) fn closing_brace(text: &str) -> Option<usize> {
     let colon = text.find([':', '}', '/'])?;
     if !text[colon..].starts_with(':') {

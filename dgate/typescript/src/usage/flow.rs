@@ -1,6 +1,8 @@
-//! A data flow analysis that tracks a hook's context parameter through assignments and calls to named functions.
+//! A data flow analysis that tracks a hook's context parameter through assignments and calls to
+//! named functions.
 //!
-//! Tracking stops when the context is stored in an object or passed to a method. Variables that receive it that way are reported as unknown objects.
+//! Tracking stops when the context is stored in an object or passed to a method. Variables that
+//! receive it that way are reported as unknown objects.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,7 +17,8 @@ pub(super) enum FlowNode {
     /// The source of all contexts.
     Gateway,
     Variable(Id),
-    /// An argument of a named function, identified by the function's binding and the argument's index.
+    /// An argument of a named function, identified by the function's binding and the argument's
+    /// index.
     Argument(Id, usize),
 }
 
@@ -105,7 +108,8 @@ impl Flow {
         }
     }
 
-    /// Marks an expression as a hook. In `withLogging(handler)`, the wrapped function is treated as the hook.
+    /// Marks an expression as a hook. In `withLogging(handler)`, the wrapped function is treated as
+    /// the hook.
     pub(super) fn add_hook(&mut self, value: &Expr, index: usize) {
         match value.unwrap_parens() {
             Expr::Ident(name) => self.add_named_hook(name, index),

@@ -1,7 +1,8 @@
 //! Reports how a module uses certain names, from one pass over its syntax tree.
 //!
-//! The gateway lists the names in a [`Query`], and decides from the [`Usage`] which optional features a module gets.
-//! `visitor` records each use, and `flow` finds the variables that hold the context of a hook.
+//! The gateway lists the names in a [`Query`], and decides from the [`Usage`] which optional
+//! features a module gets. `visitor` records each use, and `flow` finds the variables that hold the
+//! context of a hook.
 
 mod flow;
 mod syntax;
@@ -27,7 +28,8 @@ pub struct Query {
 pub struct Usage {
     /// The distinct uses of the requested names.
     pub uses: BTreeSet<Use>,
-    /// The parameters of named functions to which the module passes a context. They include imported functions.
+    /// The parameters of named functions to which the module passes a context. They include
+    /// imported functions.
     pub context_arguments: BTreeSet<Parameter>,
     /// The string literals in the arguments of `Symbol.for`.
     pub symbols: BTreeSet<String>,

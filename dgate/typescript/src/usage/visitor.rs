@@ -1,4 +1,5 @@
-//! The syntax tree visitor for the usage analysis. Each node records the action on its operands before visiting them. A name without a recorded action counts as [`Action::Read`].
+//! The syntax tree visitor for the usage analysis. Each node records the action on its operands
+//! before visiting them. A name without a recorded action counts as [`Action::Read`].
 
 use std::collections::{HashMap, HashSet};
 

@@ -101,8 +101,8 @@ fn omits_type_only_and_unused_imports() {
         let module = typescript(&format!(
             "{source}\nexport const requestHandler = () => 'ok';"
         ));
-        // With some settings, `tsc` keeps the import of the module for `import { type T }` because of its side effects.
-        // This compiler removes it.
+        // With some settings, `tsc` keeps the import of the module for `import { type T }` because
+        // of its side effects. This compiler removes it.
         assert_eq!(
             imports(&module),
             Vec::<String>::new(),

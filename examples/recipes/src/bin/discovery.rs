@@ -42,7 +42,8 @@ async fn main() -> Result<(), BoxError> {
     Ok(gateway.shutdown().await?)
 }
 
-/// Reads URLs and weights. After an error, such as a half-written file, the previous list stays active.
+/// Reads URLs and weights. After an error, such as a half-written file, the previous list stays
+/// active.
 async fn read_backends() -> Result<BTreeMap<String, u32>, BoxError> {
     let json = tokio::fs::read("backends.json").await?;
     Ok(serde_json::from_slice(&json)?)

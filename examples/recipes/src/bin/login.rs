@@ -18,7 +18,8 @@ use std::time::Duration;
 
 #[derive(Clone)]
 struct Accounts {
-    /// The password of the only user, `ann`. Replace it with your user database and its password hashes.
+    /// The password of the only user, `ann`. Replace it with your user database and its password
+    /// hashes.
     password: String,
     /// Usernames by session ID.
     sessions: Cache<String, HeaderValue>,

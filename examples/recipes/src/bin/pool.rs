@@ -1,6 +1,7 @@
 //! A custom `dgate` binary with a plugin that counts requests in Redis over a connection pool.
 //!
-//! Add `plugins: [{ name: quota, config: { requests: 3 } }]` to the route in `dgate.yaml`, and start Redis.
+//! Add `plugins: [{ name: quota, config: { requests: 3 } }]` to the route in `dgate.yaml`, and
+//! start Redis.
 //!
 //! ```text
 //! cd examples/recipes
@@ -64,7 +65,8 @@ impl Plugin for Quota {
 impl Quota {
     async fn count(&self) -> Result<u64, BoxError> {
         let mut slot = self.pool.get().await?;
-        // The hook is cancelled if the client disconnects, so the connection is returned to the pool only after a complete reply.
+        // The hook is cancelled if the client disconnects, so the connection is returned to the
+        // pool only after a complete reply.
         let mut connection = Option::take(&mut *slot).ok_or("no connection")?;
         let command = format!("INCR {}\r\n", self.key);
         let mut reply = String::new();

@@ -1,4 +1,5 @@
-//! Uses DGate components directly in an axum application. A plugin rate-limits each client, and unmatched paths are proxied to an upstream.
+//! Uses DGate components directly in an axum application. A plugin rate-limits each client, and
+//! unmatched paths are proxied to an upstream.
 //!
 //! ```text
 //! cd examples/recipes && cargo run --bin router

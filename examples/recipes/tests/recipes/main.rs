@@ -115,7 +115,8 @@ async fn application_handlers_and_upstreams_share_a_listener() {
     );
 }
 
-/// Prepares the `pool` example with a mock Redis server that counts commands and accepts only one connection.
+/// Prepares the `pool` example with a mock Redis server that counts commands and accepts only one
+/// connection.
 fn with_quota(requests: Value) -> TestDir {
     let redis = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = redis.local_addr().unwrap().to_string();

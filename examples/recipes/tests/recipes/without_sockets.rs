@@ -1,4 +1,5 @@
-//! Tests a gateway without sockets. A `DGate` is a tower service, and a layer stands in for the upstreams.
+//! Tests a gateway without sockets. A `DGate` is a tower service, and a layer stands in for the
+//! upstreams.
 
 use dgate::{Body, BoxError, DGate, Request};
 use std::convert::Infallible;

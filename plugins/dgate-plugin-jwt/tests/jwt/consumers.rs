@@ -223,7 +223,8 @@ async fn rejects_strings_that_are_not_tokens() {
         }
         rejection_reason(send_token(&stack, text).await);
     }
-    // The last base64url character has unused bits. They must be zero, so each signature has only one encoding.
+    // The last base64url character has unused bits. They must be zero, so each signature has only
+    // one encoding.
     let last = signature.as_bytes()[signature.len() - 1];
     let spare = (last + 1) as char;
     let token = format!("{message}.{}{spare}", &signature[..signature.len() - 1]);

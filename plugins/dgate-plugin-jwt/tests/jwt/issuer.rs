@@ -1,4 +1,5 @@
-//! Tests `jwt` with the key set of an issuer on a real listener: which keys are accepted, and when they are fetched.
+//! Tests `jwt` with the key set of an issuer on a real listener: which keys are accepted, and when
+//! they are fetched.
 
 use crate::support::{Signer, b64, mac, plugin, rejection_reason, send_token, stack, valid_claims};
 use axum::extract::State;

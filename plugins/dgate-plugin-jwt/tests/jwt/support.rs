@@ -201,7 +201,8 @@ pub(crate) fn stack(jwt: Jwt) -> Pipeline {
         .service(end)
 }
 
-/// Sends a request with these values of `Authorization`. Returns the headers that the service received.
+/// Sends a request with these values of `Authorization`. Returns the headers that the service
+/// received.
 pub(crate) async fn send(stack: &Pipeline, authorization: &[&str]) -> Result<HeaderMap, Error> {
     let mut request = http::Request::get("/").body(Body::empty()).unwrap();
     for value in authorization {

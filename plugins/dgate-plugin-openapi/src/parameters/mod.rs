@@ -182,7 +182,8 @@ impl Parameter {
 
     fn check(&self, field: &Field<'_>, schemas: &Schemas) -> Result<(), String> {
         if field.is_empty() {
-            // An exploded object without declared properties is indistinguishable from a missing one.
+            // An exploded object without declared properties is indistinguishable from a missing
+            // one.
             let may_be_empty = || {
                 self.style == Style::Spread
                     && schemas

@@ -47,7 +47,8 @@ struct HeightMeter<'a> {
 }
 
 impl HeightMeter<'_> {
-    /// Returns a definition's height, or `None` if it is circular or would exceed the limit at `depth`.
+    /// Returns a definition's height, or `None` if it is circular or would exceed the limit at
+    /// `depth`.
     fn definition(&mut self, index: usize, depth: usize) -> Option<usize> {
         if self.heights[index].is_none() && !self.definitions[index].is_null() && depth < MAX_HEIGHT
         {

@@ -1,6 +1,7 @@
 //! Translates patterns for a regex engine that runs in linear time and has no lookaround.
 //!
-//! Pydantic and Zod start their patterns for decimals and email addresses with lookaheads. Each leading lookahead is converted to a separate pattern: `^(?!a)b` must match `^b` but not `^a`.
+//! Pydantic and Zod start their patterns for decimals and email addresses with lookaheads. Each
+//! leading lookahead is converted to a separate pattern: `^(?!a)b` must match `^b` but not `^a`.
 
 use dgate_core::json_schema;
 use serde_json::{Value, json};

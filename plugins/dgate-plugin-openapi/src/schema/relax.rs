@@ -31,7 +31,8 @@ pub(super) fn relax_all(definitions: &mut [Value]) {
     }
 }
 
-/// Relaxes a schema and returns whether it is inexact. `is_inexact` reports whether a referenced definition is inexact.
+/// Relaxes a schema and returns whether it is inexact. `is_inexact` reports whether a referenced
+/// definition is inexact.
 fn relax(schema: &mut Value, is_inexact: &mut dyn FnMut(usize) -> bool) -> bool {
     let Value::Object(fields) = schema else {
         return false;

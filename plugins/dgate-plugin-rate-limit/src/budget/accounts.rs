@@ -1,4 +1,6 @@
-//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit changes, and can be fractional or exceed the limit.
+//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the
+//! amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit
+//! changes, and can be fractional or exceed the limit.
 
 use crate::gcra::{KEYS_PER_SHARD, SHARDS};
 use parking_lot::{Mutex, MutexGuard};
@@ -211,7 +213,8 @@ impl Accounts {
             .any(|shard| shard.lock().sizes.contains_key(&pool))
     }
 
-    /// Merges another node's update. Returns whether the total must be journaled because both nodes charged the account concurrently.
+    /// Merges another node's update. Returns whether the total must be journaled because both nodes
+    /// charged the account concurrently.
     pub(super) fn merge(&self, update: BalanceUpdate, now: f64) -> bool {
         let mut shard = self.shard(update.key);
         let account = shard.open(update.key, update.pool, now);
@@ -219,7 +222,8 @@ impl Accounts {
         let other = update.balance;
         let newest = if other.at > own.at { other } else { own };
         let remote_spent = other.spent_at(newest.at);
-        // Only nodes that charge the account sum the deltas, and they publish the total. Updates restored from a backup arrive in any order, so a balance may already include them.
+        // Only nodes that charge the account sum the deltas, and they publish the total. Updates
+        // restored from a backup arrive in any order, so a balance may already include them.
         let added = if account.is_charged_here {
             // After a network partition, part of the reported amount may have already decayed.
             update.added.min(remote_spent)
@@ -253,7 +257,8 @@ impl Accounts {
         has_any
     }
 
-    /// Collects all balances in `whole_shard` and up to `max_changes` changes from other shards. Also returns whether changes remain.
+    /// Collects all balances in `whole_shard` and up to `max_changes` changes from other shards.
+    /// Also returns whether changes remain.
     pub(super) fn collect_updates(
         &self,
         whole_shard: usize,

@@ -1,4 +1,5 @@
-//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from` override, and checks usage against it.
+//! Computes the limit that applies to a request, from `limit` or the consumer's `limit_from`
+//! override, and checks usage against it.
 
 use crate::config::{Count, MAX_AMOUNT, RateLimitConfig};
 use crate::gcra::Verdict;
@@ -54,7 +55,8 @@ impl Allowance {
             // Only enough to absorb rounding errors.
             needed = burst * 1e-9;
         } else if config.count == Count::Cost {
-            // The budget refills continuously, so a zero threshold would allow requests immediately after it is exhausted.
+            // The budget refills continuously, so a zero threshold would allow requests immediately
+            // after it is exhausted.
             needed = (burst / 1000.0).min(1.0);
         } else {
             burst = burst.round().max(1.0) - f64::from(config.reserve);
@@ -81,7 +83,8 @@ impl Allowance {
         self.burst - self.needed
     }
 
-    /// Evaluates a request that costs `price` against an account that has already `spent` an amount.
+    /// Evaluates a request that costs `price` against an account that has already `spent` an
+    /// amount.
     pub(super) fn verdict(self, spent: f64, price: f64) -> Verdict {
         if self.is_zero() {
             let wait = self.period_left.unwrap_or(self.window);

@@ -1,4 +1,5 @@
-//! Reserves quota for a request that a later plugin may still reject. A [`Hold`] immediately lowers the remaining allowance on this node, and is later either charged or released.
+//! Reserves quota for a request that a later plugin may still reject. A [`Hold`] immediately lowers
+//! the remaining allowance on this node, and is later either charged or released.
 
 use super::Budget;
 use super::accounts::AccountRef;
@@ -16,7 +17,8 @@ use std::sync::Arc;
 
 type Outcome = Result<Response, BoxError>;
 
-/// The number of open holds per account, for all budgets of a node. Its locks make admission exact across workers.
+/// The number of open holds per account, for all budgets of a node. Its locks make admission exact
+/// across workers.
 #[derive(Debug)]
 pub(super) struct OpenHolds(Box<[Mutex<BTreeMap<u128, u32>>]>);
 
@@ -30,7 +32,8 @@ impl OpenHolds {
     }
 }
 
-/// An exchange variable that lists the accounts in which the request was already counted, and by which plugin entries.
+/// An exchange variable that lists the accounts in which the request was already counted, and by
+/// which plugin entries.
 #[derive(Clone, Default)]
 struct CountedAccounts(Vec<CountedAccount>);
 
@@ -48,7 +51,8 @@ impl CountedAccount {
 }
 
 impl CountedAccounts {
-    /// Entries that share an account count a request once. A window also counts each call that a module repeats.
+    /// Entries that share an account count a request once. A window also counts each call that a
+    /// module repeats.
     fn covers(&self, key: u128, budget: &Arc<Budget>) -> bool {
         let is_quota = budget.config.period.is_some();
         self.0.iter().any(|counted| {
@@ -118,7 +122,8 @@ impl Hold {
             if open_holds == 0 {
                 return (allowance.verdict((spent - 1.0).max(0.0), 1.0), None);
             }
-            // The concurrent calls may be rejected, so this one needs a hold too. Only one is charged.
+            // The concurrent calls may be rejected, so this one needs a hold too. Only one is
+            // charged.
             spent = (spent - open_holds as f64).max(0.0);
         }
         let verdict = allowance.verdict(spent, 1.0);
@@ -144,7 +149,8 @@ impl Hold {
         (verdict, Some(hold))
     }
 
-    /// Takes a cluster-wide token, or releases the hold if none is available. Returns `None` if the cluster has stopped.
+    /// Takes a cluster-wide token, or releases the hold if none is available. Returns `None` if the
+    /// cluster has stopped.
     pub(super) async fn take_lease(&mut self, leases: Arc<Leases>, key: u128) -> Option<Verdict> {
         let verdict = match leases.take(|_| key) {
             Decision::Now(verdict) => verdict,
@@ -158,7 +164,8 @@ impl Hold {
         Some(verdict)
     }
 
-    /// Awaits the response. The request is charged as soon as it is forwarded, so that other nodes see slow requests promptly.
+    /// Awaits the response. The request is charged as soon as it is forwarded, so that other nodes
+    /// see slow requests promptly.
     pub(super) async fn settle(mut self, mut response: BoxFuture<Outcome>) -> Outcome {
         if !self.is_quota() && !self.is_long_consumer_window() {
             self.close(true);
@@ -192,7 +199,8 @@ impl Hold {
         match Rejection::from_outcome(outcome, &self.ctx) {
             None => true,
             Some(Rejection::Limit) => false,
-            // A window may be meant to throttle brute-force attacks, so it counts all other failures.
+            // A window may be meant to throttle brute-force attacks, so it counts all other
+            // failures.
             Some(_) if !self.is_quota() => true,
             Some(Rejection::Authentication) => {
                 accounts.consumer(&self.ctx).is_none() && !accounts.is_shared_by_clients()

@@ -1,4 +1,6 @@
-//! Maps hashed account keys back to recently seen clients that are not in the configuration, such as IP addresses and identity provider users. The map is kept in this node's memory for the [Admin API view](super::view).
+//! Maps hashed account keys back to recently seen clients that are not in the configuration, such
+//! as IP addresses and identity provider users. The map is kept in this node's memory for the
+//! [Admin API view](super::view).
 
 use super::allowance::Allowance;
 use crate::gcra::SHARDS;

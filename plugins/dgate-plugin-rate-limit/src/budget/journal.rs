@@ -1,6 +1,9 @@
-//! Persists and replicates budget [accounts](super::accounts) as plugin records. Writes happen in the background, and a partitioned node reports its usage once it reconnects.
+//! Persists and replicates budget [accounts](super::accounts) as plugin records. Writes happen in
+//! the background, and a partitioned node reports its usage once it reconnects.
 //!
-//! Each node writes a ring of pages, one per shard. A page contains the changes since the previous page and a full snapshot of one shard, so every change is included in a snapshot before its page is overwritten. A page that is too large for one record is split into parts.
+//! Each node writes a ring of pages, one per shard. A page contains the changes since the previous
+//! page and a full snapshot of one shard, so every change is included in a snapshot before its page
+//! is overwritten. A page that is too large for one record is split into parts.
 
 use super::accounts::{AccountRef, Accounts, BalanceUpdate};
 use crate::gcra::{KEYS_PER_SHARD, SHARDS};
@@ -29,14 +32,16 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of balance updates per record.
 const MAX_UPDATES: usize = 4096;
 
-/// Leaves room for a shard with one pool, so a page of [`JournalKind::Budgets`] never has several parts.
+/// Leaves room for a shard with one pool, so a page of [`JournalKind::Budgets`] never has several
+/// parts.
 const MAX_CHANGES: usize = MAX_UPDATES - KEYS_PER_SHARD;
 
 /// The range for the lifetime of a page, in seconds.
 const MIN_TTL: f64 = 60.0;
 const MAX_TTL: f64 = 10.0 * 366.0 * 86_400.0;
 
-/// Request limits have a separate journal, so that they neither evict nor delay the accounts of budgets.
+/// Request limits have a separate journal, so that they neither evict nor delay the accounts of
+/// budgets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum JournalKind {
     /// All budgets, in one pool. Nodes before release 3.3 read only these records.
@@ -50,7 +55,8 @@ impl JournalKind {
     fn ring_size(self) -> u64 {
         match self {
             Self::Budgets => SHARDS as u64,
-            // The parts of a page are not written atomically, so they must not replace the only copy of their shard.
+            // The parts of a page are not written atomically, so they must not replace the only
+            // copy of their shard.
             Self::FixedWindows => SHARDS as u64 + 1,
         }
     }
@@ -249,13 +255,15 @@ impl Journal {
                 self.note_change();
             }
         }
-        // A restored page overwrote one of this process's pages at an unknown point in the ring, so rewrite all balances.
+        // A restored page overwrote one of this process's pages at an unknown point in the ring, so
+        // rewrite all balances.
         if page.node == self.node().unwrap_or_default() && self.accounts.mark_all_dirty() {
             self.note_change();
         }
     }
 
-    /// Whether the page's ring slot was already reused, which means that a restore must have written it.
+    /// Whether the page's ring slot was already reused, which means that a restore must have
+    /// written it.
     fn is_from_earlier_round(&self, page: &Page) -> bool {
         let positions = self.positions.lock();
         let last = positions.get(&page.node).map_or(0, |last| last.number);
@@ -349,7 +357,8 @@ fn write_until_dropped(journal: &Weak<Journal>) {
     }
 }
 
-/// Retries the `failed` page or writes a new one. Returns the delay before the next write, or `None` if everything is saved.
+/// Retries the `failed` page or writes a new one. Returns the delay before the next write, or
+/// `None` if everything is saved.
 fn write_next(journal: &Journal, failed: &mut Option<PendingPage>) -> Option<Duration> {
     let changes = journal.unsaved.load(SeqCst);
     if changes == 0 {

@@ -1,4 +1,5 @@
-//! A thread-local cache of recent clients' account keys. The keys are SHA-256 hashes, which would otherwise dominate the cost of a budget check.
+//! A thread-local cache of recent clients' account keys. The keys are SHA-256 hashes, which would
+//! otherwise dominate the cost of a budget check.
 
 use std::cell::RefCell;
 

@@ -1,7 +1,9 @@
-//! Locates, reads and charges a budget's per-key usage accounts. Time windows store their accounts in the [`AccountStore`], and calendar quotas in a [`Meter`].
+//! Locates, reads and charges a budget's per-key usage accounts. Time windows store their accounts
+//! in the [`AccountStore`], and calendar quotas in a [`Meter`].
 //!
-//! Amounts are never subtracted, because nodes and backups merge them by their maximum. A reset instead increments a
-//! counter that is part of the consumer's key, which opens a new account and leaves the recorded usage alone.
+//! Amounts are never subtracted, because nodes and backups merge them by their maximum. A reset
+//! instead increments a counter that is part of the consumer's key, which opens a new account and
+//! leaves the recorded usage alone.
 
 use super::accounts::{AccountRef, is_same_rate};
 use super::allowance::Allowance;
@@ -22,7 +24,8 @@ use std::sync::Arc;
 /// Distinguishes the key of a reset counter from the key of its account.
 const RESET_COUNTER: u128 = 1 << 127;
 
-/// How many similar plugin entries a fixed window can move past in its list and still keep its counts.
+/// How many similar plugin entries a fixed window can move past in its list and still keep its
+/// counts.
 const MAX_MOVE: usize = 3;
 
 /// What an account retains from before a configuration change.
@@ -45,7 +48,8 @@ pub(super) struct AccountLocator {
 
 #[derive(Debug)]
 pub(super) struct BudgetAccounts {
-    /// Identifies the accounts. It is part of their stored keys, so it must not change between releases.
+    /// Identifies the accounts. It is part of their stored keys, so it must not change between
+    /// releases.
     pub(super) name: String,
     /// The names that a fixed window would have at nearby positions in its list.
     other_names: Vec<String>,
@@ -219,8 +223,8 @@ impl BudgetAccounts {
 
     /// Computes what a window's account carries over after its limit or list position changed.
     ///
-    /// After a limit was lowered, spending above the new burst keeps refilling at the old rate, so a
-    /// consumer waits about one window at most. Subtracting it would not survive a merge.
+    /// After a limit was lowered, spending above the new burst keeps refilling at the old rate, so
+    /// a consumer waits about one window at most. Subtracting it would not survive a merge.
     pub(super) fn carryover(
         &self,
         locator: AccountLocator,
@@ -235,7 +239,8 @@ impl BudgetAccounts {
         let rate = self.store.rate(account.key);
         let was_reset = account.key != locator.original.key;
         let is_settled = match rate {
-            // At a later position, the entry may find an outdated account that it left there before.
+            // At a later position, the entry may find an outdated account that it left there
+            // before.
             Some(rate) => is_same_rate(rate, account.rate) && (self.ordinal == 0 || was_reset),
             None => was_reset,
         };
@@ -388,7 +393,8 @@ fn key_after_resets(original: u128, resets: f64) -> u128 {
     original ^ (u128::from(resets as u64) << 64)
 }
 
-/// Builds [`BudgetAccounts::name`], without a position. Entries with the same name share their accounts.
+/// Builds [`BudgetAccounts::name`], without a position. Entries with the same name share their
+/// accounts.
 fn stored_name(config: &RateLimitConfig, setup: &Setup) -> String {
     let place = match &config.zone {
         Some(zone) if config.is_fixed_window() => crate::zones::place(zone, config),

@@ -1,6 +1,9 @@
-//! Budgets are limits that track usage in per-key accounts instead of token buckets. They are used for `period`, `count: tokens`, `count: cost`, `limit_from` and long per-consumer windows.
+//! Budgets are limits that track usage in per-key accounts instead of token buckets. They are used
+//! for `period`, `count: tokens`, `count: cost`, `limit_from` and long per-consumer windows.
 //!
-//! A budget does not own its accounts. They are keyed by the plugin's location or zone, `count`, `by`, and `window` or `period`. They therefore survive all other configuration changes, and are shared by both versions of a rollout.
+//! A budget does not own its accounts. They are keyed by the plugin's location or zone, `count`,
+//! `by`, and `window` or `period`. They therefore survive all other configuration changes, and are
+//! shared by both versions of a rollout.
 
 mod accounts;
 mod allowance;
@@ -41,7 +44,8 @@ pub(crate) struct Budget {
     id: u64,
     holders: Arc<RecentHolders>,
     holds: Arc<OpenHolds>,
-    /// The service that the plugin is attached to, if any. Only calls to that service are charged, even if a module calls others.
+    /// The service that the plugin is attached to, if any. Only calls to that service are charged,
+    /// even if a module calls others.
     service: Option<String>,
     /// Set for a window of requests with `scope: cluster`.
     tiers: Option<TierLeases>,

@@ -161,7 +161,8 @@ impl BudgetService {
         }
     }
 
-    /// The error for a request above the limit. With `enforce: false`, the request is only reported.
+    /// The error for a request above the limit. With `enforce: false`, the request is only
+    /// reported.
     fn rejection(&self, allowance: Allowance, verdict: Verdict, ctx: &Exchange) -> Option<Error> {
         if verdict.allowed() {
             return None;

@@ -1,4 +1,5 @@
-//! Selects the storage backend for a budget's usage: Redis if `counters` is configured and the scope is `cluster`, and otherwise the replicated journal.
+//! Selects the storage backend for a budget's usage: Redis if `counters` is configured and the
+//! scope is `cluster`, and otherwise the replicated journal.
 
 use super::accounts::AccountRef;
 use super::journal::{Journal, JournalKind, Journals};
@@ -35,7 +36,8 @@ impl AccountStore {
         self.journal.node()
     }
 
-    /// Converts between journal keys and this store's keys. Without a cluster, both scopes share a journal key, but a Redis account needs a distinct key so that a request is charged to both.
+    /// Converts between journal keys and this store's keys. Without a cluster, both scopes share a
+    /// journal key, but a Redis account needs a distinct key so that a request is charged to both.
     pub(super) fn convert_key(&self, key: u128) -> u128 {
         if self.quota.store().is_some() {
             !key

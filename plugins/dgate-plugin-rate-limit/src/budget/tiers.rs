@@ -1,6 +1,8 @@
-//! Token leases for request budgets with a `window` and `scope: cluster`, one set per tier (distinct limit value).
+//! Token leases for request budgets with a `window` and `scope: cluster`, one set per tier
+//! (distinct limit value).
 //!
-//! Account replication lags, during which every node could admit a whole burst. Requests therefore also take [leases](crate::lease), as they do for fixed limits.
+//! Account replication lags, during which every node could admit a whole burst. Requests therefore
+//! also take [leases](crate::lease), as they do for fixed limits.
 
 use super::allowance::Allowance;
 use crate::config::RateLimitConfig;

@@ -1,4 +1,5 @@
-//! Exposes a budget's balances to the Admin API. Accounts are located in the same way as for requests, but are never charged.
+//! Exposes a budget's balances to the Admin API. Accounts are located in the same way as for
+//! requests, but are never charged.
 
 use super::Budget;
 use super::allowance::Allowance;

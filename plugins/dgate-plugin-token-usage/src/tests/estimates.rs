@@ -11,7 +11,8 @@ fn post(path: &str, body: impl ToString) -> Request {
         .unwrap()
 }
 
-/// Returns the usage logged for a client that disconnects after the first event. The provider waits `delay` before each event.
+/// Returns the usage logged for a client that disconnects after the first event. The provider waits
+/// `delay` before each event.
 async fn usage_after_disconnect(events: Vec<String>, delay: Duration) -> ([u64; 3], bool) {
     let slow = provider_fn(move |req: Request| {
         let events = stream::iter(events.clone())

@@ -168,7 +168,8 @@ async fn any_bytes_pass_unchanged_and_cost_the_prompt() {
     }
 }
 
-/// The tokens and the cost of a message. A token of `m` costs 1, or 2 as a cache write, and one of `large` costs 10.
+/// The tokens and the cost of a message. A token of `m` costs 1, or 2 as a cache write, and one of
+/// `large` costs 10.
 async fn message_with(usage: Value) -> ([u64; 3], f64) {
     let prices = json!({"m": {"input": 1e6, "cache_write": 2e6, "output": 1e6}, "large": {"input": 1e7, "output": 1e7}});
     let stack = json_provider(json!({"model": "m", "usage": usage}))

@@ -283,7 +283,8 @@ impl Account {
                         "<HostedZone><Id>/hostedzone/{id}</Id><Name>{name}.</Name><Config><PrivateZone>{is_private}</PrivateZone></Config></HostedZone>"
                     )
                 };
-                // The list starts with a private zone of the requested name, and includes unrelated zones.
+                // The list starts with a private zone of the requested name, and includes unrelated
+                // zones.
                 let mut list = zone("private", &query["dnsname"], true);
                 for (id, name) in self.zones.iter().enumerate() {
                     list += &zone(&id.to_string(), name, false);

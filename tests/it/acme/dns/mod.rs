@@ -99,7 +99,8 @@ fn variables(provider: &str, url: &str, token: &str) -> Value {
     }
 }
 
-/// Starts a provider's mock API. It copies new TXT values to Pebble's name server through the management API at `names`.
+/// Starts a provider's mock API. It copies new TXT values to Pebble's name server through the
+/// management API at `names`.
 fn serve_api(
     provider: &'static str,
     account: Arc<Mutex<Account>>,

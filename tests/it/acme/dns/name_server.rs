@@ -1,4 +1,5 @@
-//! A DNS server that serves a mock account's TXT records. Unlike Pebble's name server, it supports NS records, wildcards and propagation delay.
+//! A DNS server that serves a mock account's TXT records. Unlike Pebble's name server, it supports
+//! NS records, wildcards and propagation delay.
 
 use super::apis::Account;
 use crate::core::endpoints::dns::{encoded, record};

@@ -1,5 +1,5 @@
-//! Tests of authentication in the Admin API: which requests need it, passwords and keys. The other subjects have their
-//! own files.
+//! Tests of authentication in the Admin API: which requests need it, passwords and keys. The other
+//! subjects have their own files.
 
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -150,7 +150,8 @@ async fn accepts_keys_in_their_header_and_as_bearer_tokens() {
         assert_problem(&refused, 401, "unauthorized");
         assert!(refused.header("www-authenticate").is_some());
     }
-    // Browsers do not send keys automatically, so requests of web pages and other hosts are allowed.
+    // Browsers do not send keys automatically, so requests of web pages and other hosts are
+    // allowed.
     let page = [("X-DGate-Key", KEY), ("Origin", "http://console.test")];
     assert_eq!(open.get(&page).await.status, 200);
 }

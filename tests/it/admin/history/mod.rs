@@ -1,4 +1,5 @@
-//! Tests of the history: undo, the conditions of rollbacks, filters, the stream and the commands for them.
+//! Tests of the history: undo, the conditions of rollbacks, filters, the stream and the commands
+//! for them.
 
 mod streams;
 

@@ -1,4 +1,5 @@
-//! Owners, `updated_by`, `unchanged_since` and the details of dry runs, over the Admin API of the real binary.
+//! Owners, `updated_by`, `unchanged_since` and the details of dry runs, over the Admin API of the
+//! real binary.
 
 mod changes;
 

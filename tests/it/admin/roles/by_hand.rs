@@ -1,4 +1,5 @@
-//! Tests of manual changes to owned resources. `ops` makes the changes, and the `shop` team's pipeline `web` is the owner.
+//! Tests of manual changes to owned resources. `ops` makes the changes, and the `shop` team's
+//! pipeline `web` is the owner.
 
 use super::*;
 use crate::client::{assert_exit_code, assert_succeeds, client, json_output};

@@ -78,7 +78,8 @@ impl Teams {
         Self(Process::start(config(keys())))
     }
 
-    /// Calls the Admin API as `who`. `request` is a method and a path, which is relative to `/api/v1/` unless it starts with a slash. A `null` body is omitted.
+    /// Calls the Admin API as `who`. `request` is a method and a path, which is relative to
+    /// `/api/v1/` unless it starts with a slash. A `null` body is omitted.
     async fn call_as(&self, who: &str, request: &str, body: Value) -> Reply {
         let (method, path) = request.split_once(' ').unwrap();
         let base = if path.starts_with('/') {

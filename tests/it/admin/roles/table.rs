@@ -1,4 +1,5 @@
-//! Tests role-based access control on every endpoint. A new endpoint fails until [`case`] defines its behaviour for a team.
+//! Tests role-based access control on every endpoint. A new endpoint fails until [`case`] defines
+//! its behaviour for a team.
 
 use super::{Teams, module, rollout};
 use dgate::resource::Kind;
@@ -14,7 +15,8 @@ enum Expected {
     Nothing,
 }
 
-/// The endpoints that the OpenAPI document leaves out. A unit test of the table keeps this list complete.
+/// The endpoints that the OpenAPI document leaves out. A unit test of the table keeps this list
+/// complete.
 const UNDOCUMENTED: [(&str, &str, &str); 3] = [
     ("plugin_endpoints", "GET", "/api/v1/plugin/cache/purge"),
     ("plugin_endpoints", "POST", "/api/v1/plugin/cache/purge"),

@@ -185,7 +185,8 @@ async fn a_team_opens_no_files_and_sockets_of_the_machine() {
         .await;
 }
 
-/// Dry runs that would quote the secret, each after the module `shop/app` has got it and imports `lib`.
+/// Dry runs that would quote the secret, each after the module `shop/app` has got it and imports
+/// `lib`.
 fn attempts() -> Vec<(&'static str, Value)> {
     let throws = "throw new Error([...process.env.KEY].reverse().join(''));";
     let named =

@@ -1,4 +1,5 @@
-//! Tests of status conditions: outages that no request has hit yet, and where conditions are reported.
+//! Tests of status conditions: outages that no request has hit yet, and where conditions are
+//! reported.
 
 use super::*;
 use dgate::condition::{Condition, ConditionRegistry};

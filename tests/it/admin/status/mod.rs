@@ -1,4 +1,6 @@
-//! Tests of `GET /api/v1/status` and `dgate status`. Each test starts its own process, because statistics are process-wide. The cluster, full-disk and ACME tests check their own parts of the status.
+//! Tests of `GET /api/v1/status` and `dgate status`. Each test starts its own process, because
+//! statistics are process-wide. The cluster, full-disk and ACME tests check their own parts of the
+//! status.
 
 mod conditions;
 mod figures;
@@ -21,7 +23,8 @@ async fn admin(process: &Process, method: &str, path: &str, body: Option<Value>)
     serde_json::from_slice(&reply.body).unwrap_or_default()
 }
 
-/// Polls until the response contains `wanted` at `pointer`, because a client may receive its response before the request is counted.
+/// Polls until the response contains `wanted` at `pointer`, because a client may receive its
+/// response before the request is counted.
 async fn wait_for_value(
     process: &Process,
     path: &str,

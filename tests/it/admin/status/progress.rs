@@ -1,5 +1,6 @@
-//! The progress of long commands, on a pseudo-terminal of `script` from util-linux. A command takes long because its
-//! gateway is stopped, or holds back a response, until the test has seen the progress.
+//! The progress of long commands, on a pseudo-terminal of `script` from util-linux. A command takes
+//! long because its gateway is stopped, or holds back a response, until the test has seen the
+//! progress.
 
 use super::{admin, status_by_path_upstream};
 use crate::client::client;
@@ -68,7 +69,8 @@ impl Terminal {
         poll_until(DEADLINE, part, async || self.text().contains(part)).await;
     }
 
-    /// Waits for a progress line that shows one second or more. A busy machine can skip any given second.
+    /// Waits for a progress line that shows one second or more. A busy machine can skip any given
+    /// second.
     async fn shows_progress(&self, action: &str, detail: &str) {
         poll_until(DEADLINE, action, async || {
             let text = self.text();

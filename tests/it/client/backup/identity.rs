@@ -288,7 +288,8 @@ async fn rejects_an_invalid_identity_without_repeating_it() {
     }
 }
 
-/// Earlier releases parse the plain text with `serde_json`, and reject all members that are not lists of resources.
+/// Earlier releases parse the plain text with `serde_json`, and reject all members that are not
+/// lists of resources.
 #[tokio::test]
 async fn earlier_releases_find_only_a_bundle_in_a_backup() {
     let old = Process::start(json!({}));

@@ -1,4 +1,5 @@
-//! Tests of `export --with-secrets`, restoring a backup with `apply`, exports, and `storage rotate-key`.
+//! Tests of `export --with-secrets`, restoring a backup with `apply`, exports, and
+//! `storage rotate-key`.
 
 mod credentials;
 mod identity;
@@ -130,7 +131,8 @@ async fn backup_restores_everything_into_an_empty_gateway() {
     // This also compares the sensitive fields.
     let again = assert_succeeds(&other, &[&["apply", "-f", "b.dgate"][..], &with].concat());
     assert_eq!(again, "nothing to change, revision 1\n");
-    // Documents are restored even if the schema of their collection has changed since they were written.
+    // Documents are restored even if the schema of their collection has changed since they were
+    // written.
     let schema = json!({"collections": [{"name": "links", "schema": {"type": "string"}}]});
     apply(&from, schema).await;
     assert_succeeds(&dir, &["export", "--with-secrets", "b.dgate"]);

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// What must be the same after a restore: a case, a path of the Admin API, and a pointer into its response.
+/// What must be the same after a restore: a case, a path of the Admin API, and a pointer into its
+/// response.
 const SAME: [(&str, &str, &str); 5] = [
     (
         "an expiry stays with its document",

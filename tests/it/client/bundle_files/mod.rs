@@ -44,7 +44,8 @@ fn stored(dir: &TestDir, kind: &str, key: &str) -> Value {
     json_output(dir, &["get", kind, key])
 }
 
-/// Asserts that `check`, `diff` and `apply` reject the files with errors that contain every given fragment.
+/// Asserts that `check`, `diff` and `apply` reject the files with errors that contain every given
+/// fragment.
 #[track_caller]
 fn assert_all_reject(dir: &TestDir, args: &[&str], expected: &[&str]) {
     for command in [&["check"][..], &["diff", "-f"], &["apply", "-f"]] {

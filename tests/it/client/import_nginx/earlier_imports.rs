@@ -1,4 +1,5 @@
-//! Files that earlier releases have imported have settings that imitate nginx exactly. These keep working.
+//! Files that earlier releases have imported have settings that imitate nginx exactly. These keep
+//! working.
 
 use super::Imported;
 use crate::tables::assert_diagnostics;

@@ -6,8 +6,9 @@ use dgate_tests::client::send_raw;
 use dgate_tests::process::TestDir;
 use dgate_tests::upstream::{ClosedPort, TestUpstream};
 
-/// A case has `METHOD target`, and the status followed by the body. The upstream responds with the target that it gets,
-/// after the client's host if it gets that too. Its status is the last segment of the path, or else 200.
+/// A case has `METHOD target`, and the status followed by the body. The upstream responds with the
+/// target that it gets, after the client's host if it gets that too. Its status is the last segment
+/// of the path, or else 200.
 async fn assert_bodies(site: &str, cases: &[(&str, &str)]) {
     let upstream = TestUpstream::with(|req| async move {
         let last = req.path().rsplit('/').next().unwrap();

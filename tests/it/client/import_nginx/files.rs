@@ -1,4 +1,5 @@
-//! Tests of imported static files in front of an upstream, and of responses that nginx generates itself.
+//! Tests of imported static files in front of an upstream, and of responses that nginx generates
+//! itself.
 
 use super::Imported;
 use super::serving::assert_outcomes;

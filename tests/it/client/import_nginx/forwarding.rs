@@ -8,7 +8,8 @@ use dgate_tests::upstream::TestUpstream;
 const MAP: &str =
     "map $http_x_forwarded_proto $proto { default $http_x_forwarded_proto; '' $scheme; }";
 
-/// Sends `headers` to a gateway with the translation, and compares the headers that the upstream gets.
+/// Sends `headers` to a gateway with the translation, and compares the headers that the upstream
+/// gets.
 async fn assert_forwarded(site: &str, headers: &str, expected: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     let imported = Imported::from_text(&site.replace("UPSTREAM", &upstream.addr().to_string()));

@@ -1,4 +1,5 @@
-//! Tests of the imported file's readability: each setting and note appears once, and source strings are preserved.
+//! Tests of the imported file's readability: each setting and note appears once, and source strings
+//! are preserved.
 
 use super::Imported;
 use super::serving::assert_outcomes;

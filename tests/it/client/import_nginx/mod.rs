@@ -1,4 +1,5 @@
-//! Tests of `dgate import` for nginx: parsing, translation, and the behaviour of the resulting gateway.
+//! Tests of `dgate import` for nginx: parsing, translation, and the behaviour of the resulting
+//! gateway.
 
 mod conditions;
 mod earlier_imports;

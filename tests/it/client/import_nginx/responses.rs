@@ -5,7 +5,8 @@ use dgate_tests::client::send_raw;
 use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
-/// A case has `METHOD target` with an optional header after it, and the status followed by the values of `names`.
+/// A case has `METHOD target` with an optional header after it, and the status followed by the
+/// values of `names`.
 async fn assert_headers(site: &str, names: &[&str], cases: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     let site = site.replace("UPSTREAM", &upstream.addr().to_string());

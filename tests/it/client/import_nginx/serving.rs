@@ -5,8 +5,9 @@ use dgate_tests::client::send_raw;
 use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
-/// A case has a request as `METHOD host/target`, with an optional header after it. Its outcome is the target that the
-/// upstream gets, or else the status with the `Location` or the body of a success.
+/// A case has a request as `METHOD host/target`, with an optional header after it. Its outcome is
+/// the target that the upstream gets, or else the status with the `Location` or the body of a
+/// success.
 pub(super) async fn assert_outcomes(dir: TestDir, site: &str, cases: &[(&str, &str)]) {
     let upstream = TestUpstream::echo();
     dir.write(

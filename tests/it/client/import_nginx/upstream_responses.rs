@@ -5,8 +5,8 @@ use dgate_tests::client::send_raw;
 use dgate_tests::process::TestDir;
 use dgate_tests::upstream::TestUpstream;
 
-/// The upstream sends each `X-Send-NAME` of the request as `NAME`, with the status in `X-Status`. It sends the text in
-/// `X-Body` in frames of one byte.
+/// The upstream sends each `X-Send-NAME` of the request as `NAME`, with the status in `X-Status`.
+/// It sends the text in `X-Body` in frames of one byte.
 fn header_driven_upstream() -> TestUpstream {
     const NAMES: &str =
         "location refresh set-cookie content-type cache-control server x-frame-options x-old etag";
@@ -31,7 +31,8 @@ fn header_driven_upstream() -> TestUpstream {
     })
 }
 
-/// A case has the target with the request's headers after it, and the values of `names`. All are separated by ` | `.
+/// A case has the target with the request's headers after it, and the values of `names`. All are
+/// separated by ` | `.
 async fn assert_responses(site: &str, names: &[&str], cases: &[(&str, &str)]) {
     let upstream = header_driven_upstream();
     let address = upstream.addr().to_string();

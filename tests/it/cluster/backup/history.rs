@@ -1,4 +1,5 @@
-//! Several users make random changes to every kind of stored data. The Admin API must report the same state after a restore.
+//! Several users make random changes to every kind of stored data. The Admin API must report the
+//! same state after a restore.
 
 use super::*;
 use data_encoding::{BASE64, HEXLOWER};

@@ -1,4 +1,5 @@
-//! Checks the inventory of stored data against real storage directories, before and after a restore, and against the sources.
+//! Checks the inventory of stored data against real storage directories, before and after a
+//! restore, and against the sources.
 
 use super::*;
 use dgate::store::{SledStore, Store};
@@ -7,7 +8,8 @@ use std::collections::BTreeMap;
 
 const RECORDS: &str = "plugins.dgate.internal";
 
-/// The fields that are encrypted with the key of their storage. The state hash compares their content.
+/// The fields that are encrypted with the key of their storage. The state hash compares their
+/// content.
 const SEALED: [&str; 2] = ["sealed", "digest_key"];
 
 /// One stored value: a whole record, or one of its fields.

@@ -1,4 +1,5 @@
-//! Backs up a cluster under random writes of every kind. Each restore must have a state that the cluster had.
+//! Backs up a cluster under random writes of every kind. Each restore must have a state that the
+//! cluster had.
 
 use super::*;
 use dgate_tests::fixtures::mock_route;

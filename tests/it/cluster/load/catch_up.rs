@@ -13,7 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 const KB: usize = 1 << 10;
 
-/// A throttled link to a node. The limits apply per connection, so that short connections always succeed.
+/// A throttled link to a node. The limits apply per connection, so that short connections always
+/// succeed.
 #[derive(Default)]
 struct ThrottledLink {
     /// A connection stalls after this many bytes.
@@ -95,7 +96,8 @@ async fn log_size(node: &Process) -> usize {
     size.map_or(usize::MAX, |size| size.parse().unwrap())
 }
 
-/// A leader with 2 MiB of documents and a log of 256 KiB, and a learner whose snapshot transfer stalls halfway.
+/// A leader with 2 MiB of documents and a log of 256 KiB, and a learner whose snapshot transfer
+/// stalls halfway.
 async fn halfway() -> (Process, Process, Arc<ThrottledLink>) {
     let settings = json!({"bootstrap": true, "max_log": "256KiB"});
     let leader = node(1, &free_address(), settings);

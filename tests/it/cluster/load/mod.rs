@@ -1,4 +1,5 @@
-//! Three processes under load. Two clients on each node compete for one document, and one more sends traffic.
+//! Three processes under load. Two clients on each node compete for one document, and one more
+//! sends traffic.
 
 mod catch_up;
 
@@ -104,7 +105,8 @@ impl Drop for StopOnDrop<'_> {
 }
 
 impl Load {
-    /// Starts the nodes, runs `faults` under load, and checks the history. `place` creates the directory for a node id.
+    /// Starts the nodes, runs `faults` under load, and checks the history. `place` creates the
+    /// directory for a node id.
     pub(super) fn run(
         namespaces: [Namespace; 3],
         place: impl Fn(usize) -> TestDir,
@@ -268,7 +270,8 @@ impl Load {
         Some(version)
     }
 
-    /// Reads the document, and writes it twice. The second write can reach a node that has just lost its majority.
+    /// Reads the document, and writes it twice. The second write can reach a node that has just
+    /// lost its majority.
     fn update(&self, node: &Node) {
         if let Some(version) = self.read(node)
             && self.write(node, version) == Outcome::Written

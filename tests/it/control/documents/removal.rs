@@ -1,4 +1,5 @@
-//! Tests of deleting many documents: small batches, and the same results however far their removal is.
+//! Tests of deleting many documents: small batches, and the same results however far their removal
+//! is.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -14,7 +15,8 @@ use dgate_tests::client::{DEADLINE, poll_until};
 
 use super::*;
 
-/// Records how much data one batch deletes at most, and can have no room for the batches of the removal.
+/// Records how much data one batch deletes at most, and can have no room for the batches of the
+/// removal.
 #[derive(Default)]
 struct Watched {
     store: MemoryStore,

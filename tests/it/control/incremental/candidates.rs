@@ -5,7 +5,8 @@ use dgate_ledger::{Entry, RolloutCommand};
 use dgate_tests::fixtures::route;
 
 impl IncrementalBuild {
-    /// Returns whether the changes give a candidate that serves requests. Otherwise nothing has changed.
+    /// Returns whether the changes give a candidate that serves requests. Otherwise nothing has
+    /// changed.
     fn start_rollout(&mut self, change: ChangeSet) -> bool {
         let settings = json!({"namespace": change.ops[0].key().namespace, "steps": ["100%"]});
         let command = RolloutCommand::Start(serde_json::from_value(settings).unwrap());
@@ -40,7 +41,8 @@ fn candidate_route(snapshot: &Snapshot, host: &str, path: &str) -> Option<Arc<Ro
     }
 }
 
-/// What clients and administrators see of the candidates. A route that is not shared counts for the guard.
+/// What clients and administrators see of the candidates. A route that is not shared counts for the
+/// guard.
 pub(super) fn behaviour(snapshot: &Snapshot) -> Vec<String> {
     let mut seen = vec![format!("failed: {:?}", snapshot.candidate_errors.keys())];
     for split in snapshot.splits() {

@@ -1,4 +1,5 @@
-//! Tests that incremental compilation produces the same routing, consumers, warnings and errors as a full compilation, and that it reuses unaffected routes.
+//! Tests that incremental compilation produces the same routing, consumers, warnings and errors as
+//! a full compilation, and that it reuses unaffected routes.
 
 mod candidates;
 
@@ -184,7 +185,8 @@ fn behaviour(snapshot: &Snapshot) -> Vec<String> {
     seen
 }
 
-/// A change of one resource. There are few names and values, so that references and conflicts are frequent.
+/// A change of one resource. There are few names and values, so that references and conflicts are
+/// frequent.
 fn random_change(random: &mut Rng) -> ChangeSet {
     let mut pick = |values: Value| {
         let values = values.as_array().unwrap();
@@ -311,7 +313,8 @@ async fn changed_and_deleted_routes_stop_matching() {
     };
     let at = |name, path| route(name, path, json!({}));
     let steps = [
-        // A path that changes back and forth is free again, and does not conflict with its own route.
+        // A path that changes back and forth is free again, and does not conflict with its own
+        // route.
         (at("one", "/a"), true, Some("one")),
         (at("one", "/b"), true, None),
         (at("one", "/a"), true, Some("one")),

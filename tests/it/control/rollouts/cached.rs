@@ -1,4 +1,5 @@
-//! The guard on a route whose live version has all pages in its cache. The candidate starts with none.
+//! The guard on a route whose live version has all pages in its cache. The candidate starts with
+//! none.
 
 use super::*;
 use dgate_tests::gateway::proxy_to;

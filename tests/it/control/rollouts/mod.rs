@@ -1,5 +1,6 @@
-//! Rollouts with the real binary. The route `all` responds with `live`, and its candidate with `next`. Users are numbers
-//! in the header `x-user`. The latency guard is off unless it is the subject, because the machine may be busy.
+//! Rollouts with the real binary. The route `all` responds with `live`, and its candidate with
+//! `next`. Users are numbers in the header `x-user`. The latency guard is off unless it is the
+//! subject, because the machine may be busy.
 
 mod api;
 mod cached;
@@ -83,7 +84,8 @@ impl Site {
         self.read("revision").await["revision"].as_u64().unwrap()
     }
 
-    /// Requests a rollout of `next` that stays at 50% of the users. `fields` overrides the defaults.
+    /// Requests a rollout of `next` that stays at 50% of the users. `fields` overrides the
+    /// defaults.
     async fn post(&self, fields: Value) -> Reply {
         let usual = json!({"changes": mock_bundle(200, "next"), "steps": ["50%"], "interval": "1h",
             "sticky": "header:x-user", "guard": {"min_requests": 20, "latency_p99": "none"}});

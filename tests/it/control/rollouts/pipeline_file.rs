@@ -1,4 +1,5 @@
-//! Rollouts of the configuration file. A reload or a restart must not give their versions to everyone.
+//! Rollouts of the configuration file. A reload or a restart must not give their versions to
+//! everyone.
 
 use super::pipeline::words;
 use super::restart::membership;

@@ -1,4 +1,5 @@
-//! Tests of manual approval and time limits in a pipeline: `hold`, `next`, `promote` and the deadline.
+//! Tests of manual approval and time limits in a pipeline: `hold`, `next`, `promote` and the
+//! deadline.
 
 use super::pipeline::{Job, repository, words};
 use super::*;

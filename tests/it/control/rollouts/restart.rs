@@ -29,7 +29,8 @@ async fn continues_in_the_same_step_after_a_crash() {
     assert!(site.start(json!({})).await > id);
 }
 
-/// The settings of a cluster node. The timeouts are long, so that a busy machine causes no election.
+/// The settings of a cluster node. The timeouts are long, so that a busy machine causes no
+/// election.
 pub(super) fn membership(address: &str, more: &Value) -> Value {
     let usual = json!({"listen": address, "secret": "a secret of the test cluster",
         "heartbeat": "400ms", "election_timeout": ["3s", "4s"]});
@@ -55,7 +56,8 @@ pub(super) async fn leader(site: &Site) -> Option<usize> {
 /// Three voters that serve `live` and replace a lost leader quickly, and the index of their leader.
 async fn cluster() -> (Vec<Site>, usize) {
     let quick = json!({"heartbeat": "100ms", "election_timeout": ["500ms", "1s"]});
-    // The ports stay reserved, so that the remaining nodes do not reach another test at the address of a killed one.
+    // The ports stay reserved, so that the remaining nodes do not reach another test at the address
+    // of a killed one.
     let ports = [(); 3].map(|()| std::mem::ManuallyDrop::new(ReservedPort::any()));
     let seeds = with_fields(json!({"seeds": [ports[0].addr().to_string()]}), &quick);
     let nodes = vec![

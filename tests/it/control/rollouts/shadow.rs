@@ -1,4 +1,5 @@
-//! The step `shadow`: which requests are copied, what a copy looks like, and what the guard learns from it.
+//! The step `shadow`: which requests are copied, what a copy looks like, and what the guard learns
+//! from it.
 
 use super::*;
 use dgate::Body;
@@ -64,7 +65,8 @@ impl Site {
         self.diff_with(id, "/routes/0/compared", count).await["routes"][0].take()
     }
 
-    /// Returns the raw bytes of a body whose end is released after the second that makes a body slow.
+    /// Returns the raw bytes of a body whose end is released after the second that makes a body
+    /// slow.
     async fn get_slowly(&self, path: &str, release: &watch::Sender<bool>) -> Vec<u8> {
         let mut conn = Conn::open(self.0.addr()).await;
         conn.send(format!(

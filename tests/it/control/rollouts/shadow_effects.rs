@@ -1,4 +1,5 @@
-//! Copies have no effect on the live version, although both versions share what the rollout does not change.
+//! Copies have no effect on the live version, although both versions share what the rollout does
+//! not change.
 
 use super::shadow::{MARK, copies, plain, proxy, says};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests that a rollout's live and candidate versions share the limits that protect an upstream. Previews select the candidate.
+//! Tests that a rollout's live and candidate versions share the limits that protect an upstream.
+//! Previews select the candidate.
 
 use super::nodes::{cluster, post_with_retry};
 use super::*;
@@ -41,7 +42,8 @@ async fn a_changed_rate_limit_goes_on_with_the_count_of_the_live_one() {
     let on_route = |config: Value| proxy(&upstream, rates(&[config]), json!({}));
     let on_service = |config: Value| proxy(&upstream, json!({}), rates(&[config]));
     let ten = || json!({"limit": 10});
-    // The live version, the candidate, and what it admits after 4 requests before the start and 2 live ones after it.
+    // The live version, the candidate, and what it admits after 4 requests before the start and 2
+    // live ones after it.
     let cases = [
         (on_route(ten()), on_route(json!({"limit": 20})), 14),
         (on_service(ten()), on_service(json!({"limit": 20})), 14),

@@ -1,4 +1,5 @@
-//! The guard with uneven traffic: small routes, single clients, uploads, gRPC, 4xx responses and outages.
+//! The guard with uneven traffic: small routes, single clients, uploads, gRPC, 4xx responses and
+//! outages.
 
 use super::*;
 use bytes::Bytes;
@@ -36,7 +37,8 @@ impl Site {
         futures_util::future::join_all(users.map(one)).await;
     }
 
-    /// Sends requests of new users to these paths until the rollout has a value at a JSON Pointer, or stops running.
+    /// Sends requests of new users to these paths until the rollout has a value at a JSON Pointer,
+    /// or stops running.
     async fn drive_to(&self, id: u64, paths: &[&str], pointer: &str, value: &str) -> Value {
         let mut first = 0;
         poll_until(DEADLINE, value, async || {
@@ -320,7 +322,8 @@ async fn a_slow_start_is_forgiven() {
     let guard = json!({"min_requests": SLOW + 40, "latency_p99": "300%"});
     let fields = json!({"changes": served_by(&next.url()), "interval": "4s", "guard": guard, "preview": preview()});
     let id = site.start(fields).await;
-    // The warm-up cannot begin before the live version has requests, so all slow ones are over before it ends.
+    // The warm-up cannot begin before the live version has requests, so all slow ones are over
+    // before it ends.
     let one = async |user: usize| {
         site.get("/", &[PREVIEW, ("x-user", &user.to_string())])
             .await
@@ -339,7 +342,8 @@ async fn lasting_slowness_is_rolled_back() {
     let live = slow_for(0);
     let next = slow_for(usize::MAX);
     site.apply(served_by(&live.url())).await;
-    // A busy machine slows the live version too. That only delays the verdict, because the rollout cannot complete.
+    // A busy machine slows the live version too. That only delays the verdict, because the rollout
+    // cannot complete.
     let guard = json!({"min_requests": 40, "latency_p99": "20%"});
     let fields = json!({"changes": served_by(&next.url()), "steps": ["50%", "hold"], "interval": "10s", "guard": guard});
     let id = site.start(fields).await;

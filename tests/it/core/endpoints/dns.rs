@@ -190,7 +190,8 @@ impl Dns {
         own.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The configuration of a gateway that uses this server. One worker has one pool of connections.
+    /// The configuration of a gateway that uses this server. One worker has one pool of
+    /// connections.
     pub(super) fn config(&self) -> serde_json::Value {
         serde_json::json!({"proxy": {"resolvers": [self.addr.to_string()], "workers": 1}})
     }

@@ -1,4 +1,5 @@
-//! Active checks with the health service of gRPC. `tests/python` has the same with a real server, and with TLS.
+//! Active checks with the health service of gRPC. `tests/python` has the same with a real server,
+//! and with TLS.
 
 use super::*;
 use bytes::Bytes;
@@ -151,7 +152,8 @@ fn gateway_for(urls: &[String], active: Value) -> TestGateway {
     TestGateway::configured(proxy_to_service(checked(urls, active)), json!({}))
 }
 
-/// Checks each server's health. An empty string expects a healthy server, and any other string is part of the expected failure reason.
+/// Checks each server's health. An empty string expects a healthy server, and any other string is
+/// part of the expected failure reason.
 async fn assert_verdicts(active: Value, cases: &[(Script, Script, &str)]) {
     let mut servers = Vec::new();
     for (on_get, on_call, _) in cases {

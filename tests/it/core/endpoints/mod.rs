@@ -22,7 +22,8 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// An upstream that responds with its name in `X-Server`, and with a status that the test can change.
+/// An upstream that responds with its name in `X-Server`, and with a status that the test can
+/// change.
 struct Server {
     upstream: TestUpstream,
     status: Arc<AtomicU16>,

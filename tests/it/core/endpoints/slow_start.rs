@@ -1,4 +1,5 @@
-//! `load_balancer.slow_start`. The time is an hour, so an endpoint in its slow start has a tenth of its weight.
+//! `load_balancer.slow_start`. The time is an hour, so an endpoint in its slow start has a tenth of
+//! its weight.
 
 use dgate_tests::fixtures::proxy_to_service;
 
@@ -29,7 +30,8 @@ async fn a_new_endpoint_gets_a_small_share_with_each_policy() {
         };
         let gateway = TestGateway::start(proxy_to_service(with(&all[..2])));
         change(&gateway, with(&all)).await;
-        // About 7 are expected, and 50 without a slow start. `peak_ewma` may prefer the new endpoint, which then gets 10.
+        // About 7 are expected, and 50 without a slow start. `peak_ewma` may prefer the new
+        // endpoint, which then gets 10.
         let new = counts(gateway.addr(), 150).await.remove("c").unwrap_or(0);
         assert!(new < 33, "{policy}: {new}");
         assert_eq!(starting(&gateway).await, [false, false, true], "{policy}");

@@ -5,7 +5,8 @@ use dgate_tests::fixtures::proxy_to_service;
 use super::dns::{A, Dns, SRV, Srv, Zone};
 use super::*;
 
-/// Tests that read the states of endpoints need a name of their own, because the gateways of a process share those.
+/// Tests that read the states of endpoints need a name of their own, because the gateways of a
+/// process share those.
 const URL: &str = "http://_web._tcp.shop.test";
 const NODE: &str = "node.test";
 

@@ -1,4 +1,5 @@
-//! Tests of gRPC and gRPC-Web. Each test drives both the client and the server of a call, frame by frame.
+//! Tests of gRPC and gRPC-Web. Each test drives both the client and the server of a call, frame by
+//! frame.
 
 mod errors;
 mod streams;
@@ -296,7 +297,8 @@ impl Reply {
         assert_eq!(self.frame().await, Some((0, payload.as_ref().to_vec())));
     }
 
-    /// Asserts that no messages remain, and returns the trailers from the head, the HTTP trailers or the gRPC-Web trailer frame.
+    /// Asserts that no messages remain, and returns the trailers from the head, the HTTP trailers
+    /// or the gRPC-Web trailer frame.
     async fn end(&mut self) -> HeaderMap {
         assert_eq!(self.head.status, 200);
         let frame = self.frame().await;

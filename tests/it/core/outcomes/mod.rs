@@ -1,4 +1,5 @@
-//! A table of upstream attempt outcomes. For each protocol, each case checks how retries, circuit breakers, health checks, rollouts, metrics and logs react.
+//! A table of upstream attempt outcomes. For each protocol, each case checks how retries, circuit
+//! breakers, health checks, rollouts, metrics and logs react.
 
 mod peers;
 
@@ -53,7 +54,8 @@ const CASES: &[Case] = &[
     (ALL,  Hangs,                 Stalls, Setting::Timeout,     "other 408"),
     (HTTP, GivesUp,               Stalls, Setting::None,        "other 408"),
     (HTTP, GivesUpWith(500, 13),  Stalls, Setting::None,        "other 500"),
-    // A streaming gRPC client keeps its side open, so an idle upload does not put the client at fault.
+    // A streaming gRPC client keeps its side open, so an idle upload does not put the client at
+    // fault.
     (GRPC, GivesUp,               Stalls, Setting::None,        "retry guard other 502"),
     (GRPC, GivesUpAsHttp(500),    Stalls, Setting::None,        "guard other 500"),
     (GRPC, GivesUpWith(504, 4),   Stalls, Setting::None,        "retry guard other 504"),
@@ -79,7 +81,8 @@ enum Setting {
     Sticky,
 }
 
-/// Builds a service and a route for each mechanism, so that the mechanisms do not hide requests from each other.
+/// Builds a service and a route for each mechanism, so that the mechanisms do not hide requests
+/// from each other.
 fn resources(url: &str, setting: Setting) -> Value {
     let mut breaker = json!({"consecutive_failures": 1, "min_requests": 1, "open_for": "1h", "max_open_for": "1h"});
     if setting == Setting::SlowCall {

@@ -1,4 +1,5 @@
-//! Tests that a custom plugin is classified by its declarations, like a built-in one, and not by its name.
+//! Tests that a custom plugin is classified by its declarations, like a built-in one, and not by
+//! its name.
 
 use super::with_plugin;
 use crate::tables::{assert_responses, send};

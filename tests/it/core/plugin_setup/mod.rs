@@ -1,4 +1,5 @@
-//! Plugins that reach the gateway through `Setup`: references, records, Admin endpoints and metrics.
+//! Plugins that reach the gateway through `Setup`: references, records, Admin endpoints and
+//! metrics.
 
 // The plugin of the example, which can use only the public API here.
 #[path = "../../../../examples/blocklist/src/blocklist.rs"]
@@ -19,7 +20,8 @@ fn bare_route(name: &str, plugins: Vec<Value>) -> Value {
     route(name, json!({"plugins": plugins}))
 }
 
-/// A route at `/NAME` with these plugins and `mock`, which responds with `hello` before any request handler.
+/// A route at `/NAME` with these plugins and `mock`, which responds with `hello` before any request
+/// handler.
 fn hello_route(name: &str, mut plugins: Vec<Value>) -> Value {
     plugins.push(json!({"name": "mock", "config": {"body": "hello"}}));
     bare_route(name, plugins)

@@ -101,7 +101,8 @@ async fn hash_keeps_keys_on_their_endpoint_if_another_is_removed() {
     let four = balanced(&origins, by_user());
     let three = balanced(&origins[..3], by_user());
     let endpoint_for = async |upstream: &Upstream, user: usize| {
-        // A method that is sent only once. Its headers are not kept for a retry, but the balancer still reads them.
+        // A method that is sent only once. Its headers are not kept for a retry, but the balancer
+        // still reads them.
         let mut req = request(Method::POST, "/", "x");
         let user = user.to_string().parse().unwrap();
         req.headers_mut().insert("x-user", user);

@@ -304,7 +304,8 @@ async fn probes_of_a_service_are_not_retried() {
     }
 }
 
-/// A breaker around a service whose paths name its behaviour: `/fail`, `/hang`, `/stream`, `/break`, `/break-late`, or a status.
+/// A breaker around a service whose paths name its behaviour: `/fail`, `/hang`, `/stream`,
+/// `/break`, `/break-late`, or a status.
 fn around_scripted_service(change: Value) -> dgate_core::Pipeline {
     let service = tower::service_fn(async |req: Request| {
         let mut response = Response::new(Body::empty());
@@ -353,7 +354,8 @@ async fn long_test_requests_do_not_keep_a_recovered_service_closed_off() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert!(is_open(&stack).await, "{path}");
         tokio::time::sleep(Duration::from_millis(600)).await;
-        // Streams prove the recovery, so that even requests without an end are not limited any more.
+        // Streams prove the recovery, so that even requests without an end are not limited any
+        // more.
         let further = if path == "/stream" { 10 } else { 0 };
         let _waiting: Vec<_> = (0..further)
             .map(|_| tokio::spawn(stack.clone().oneshot(get("/hang"))))

@@ -1,4 +1,5 @@
-//! Tests with defective upstreams. Each defect has its error, and never looks like the normal end of a response.
+//! Tests with defective upstreams. Each defect has its error, and never looks like the normal end
+//! of a response.
 
 use std::net::SocketAddr;
 
@@ -239,8 +240,8 @@ async fn reader() -> (SocketAddr, mpsc::UnboundedReceiver<Option<bool>>) {
     (addr, told)
 }
 
-/// The error of an upload that fails with `last` after the upstream got the first chunk, and whether it looked complete
-/// to the upstream.
+/// The error of an upload that fails with `last` after the upstream got the first chunk, and
+/// whether it looked complete to the upstream.
 async fn broken_off(
     protocol: Protocol,
     limit: u64,

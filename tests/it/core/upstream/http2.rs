@@ -1,4 +1,5 @@
-//! Tests of HTTP/2 connections to upstreams: requests that share connections, and repeated requests.
+//! Tests of HTTP/2 connections to upstreams: requests that share connections, and repeated
+//! requests.
 
 use std::convert::Infallible;
 use std::io;
@@ -44,8 +45,8 @@ async fn unread_responses_do_not_block_others() {
     assert_eq!(origin.connections(), 1);
 }
 
-/// An upstream that accepts this number of streams per connection and reports each connection. The response to
-/// `/living` never ends, and `/silent` gets none.
+/// An upstream that accepts this number of streams per connection and reports each connection. The
+/// response to `/living` never ends, and `/silent` gets none.
 async fn taking(streams: u32) -> (String, mpsc::UnboundedReceiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -314,7 +315,8 @@ async fn uploads_continue_while_the_response_is_unread() {
     within("the end of the connection", told.recv()).await;
 }
 
-/// An upstream that handles one request per connection, announces that it accepts no more, and closes.
+/// An upstream that handles one request per connection, announces that it accepts no more, and
+/// closes.
 fn closing_after_each() -> RawUpstream {
     RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;

@@ -7,15 +7,16 @@ use dgate_core::layer::RetryConfig;
 
 use super::*;
 
-/// Responds once per connection, and closes it after the second request has arrived. Waits for `first` requests before
-/// it responds.
+/// Responds once per connection, and closes it after the second request has arrived. Waits for
+/// `first` requests before it responds.
 fn closing_under_the_second(first: usize) -> RawUpstream {
     let answered = Arc::new(AtomicUsize::new(0));
     RawUpstream::start(move |mut conn| {
         let answered = answered.clone();
         async move {
             conn.read_head().await?;
-            // The waiting clients get their first responses together, so each of them keeps a connection.
+            // The waiting clients get their first responses together, so each of them keeps a
+            // connection.
             answered.fetch_add(1, SeqCst);
             while answered.load(SeqCst) < first {
                 tokio::time::sleep(Duration::from_millis(1)).await;

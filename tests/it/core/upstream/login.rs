@@ -1,11 +1,13 @@
-//! Tests of upstream connections with their own authentication, such as NTLM. Each belongs to one client.
+//! Tests of upstream connections with their own authentication, such as NTLM. Each belongs to one
+//! client.
 
 use dgate_tests::client::Conn;
 use dgate_tests::gateway::{TestGateway, proxy_to};
 
 use super::*;
 
-/// Authenticates connections in three steps with these headers and this status, and responds with the user.
+/// Authenticates connections in three steps with these headers and this status, and responds with
+/// the user.
 fn authenticating(status: u16, challenge: &'static str, credentials: &'static str) -> RawUpstream {
     RawUpstream::start(move |mut conn| async move {
         let mut greeted = false;

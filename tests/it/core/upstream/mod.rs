@@ -1,5 +1,6 @@
-//! Tests of the upstream client of `dgate-core` through its public API, with real sockets and without a gateway:
-//! connections and their reuse, streaming, HTTP/2, upgrades and weights. The other subjects have their own files.
+//! Tests of the upstream client of `dgate-core` through its public API, with real sockets and
+//! without a gateway: connections and their reuse, streaming, HTTP/2, upgrades and weights. The
+//! other subjects have their own files.
 
 mod balancing;
 mod breaker;
@@ -37,7 +38,8 @@ use http_body_util::{BodyExt, StreamBody};
 use tokio::sync::mpsc;
 use tower::ServiceExt;
 
-/// Long enough for data on loopback to arrive, and short enough to wait for something that must not happen.
+/// Long enough for data on loopback to arrive, and short enough to wait for something that must not
+/// happen.
 const SHORT: Duration = Duration::from_millis(60);
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 

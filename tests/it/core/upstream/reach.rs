@@ -1,4 +1,5 @@
-//! Tests of endpoints that are unreachable or busy. Other endpoints replace them without any configuration.
+//! Tests of endpoints that are unreachable or busy. Other endpoints replace them without any
+//! configuration.
 
 use dgate_core::Exchange;
 use dgate_core::layer::RetryConfig;
@@ -26,7 +27,8 @@ fn url(port: &ClosedPort) -> String {
     format!("http://{}", port.addr())
 }
 
-/// Sends this number of requests, none of which may fail. Returns the number of additional attempts.
+/// Sends this number of requests, none of which may fail. Returns the number of additional
+/// attempts.
 async fn repeated(upstream: &Upstream, count: usize) -> u32 {
     let mut repeated = 0;
     for n in 0..count {

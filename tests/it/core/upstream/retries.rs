@@ -362,7 +362,8 @@ async fn unsent_posts_are_complete_at_the_next_endpoint() {
         .retry(retry(serde_json::json!({})))
         .build()
         .unwrap();
-    // One request for each endpoint. Afterwards, the first endpoint closes its idle connection and accepts no other.
+    // One request for each endpoint. Afterwards, the first endpoint closes its idle connection and
+    // accepts no other.
     for _ in 0..2 {
         let response = call_upstream(&upstream, request(Method::POST, "/", Body::empty())).await;
         text(response.unwrap()).await;
@@ -388,8 +389,8 @@ async fn unsent_posts_are_complete_at_the_next_endpoint() {
     }
 }
 
-/// A response body that ends late for the sender, which continues to read the request in the meantime, as an HTTP/2
-/// connection on another thread may do.
+/// A response body that ends late for the sender, which continues to read the request in the
+/// meantime, as an HTTP/2 connection on another thread may do.
 struct ReadsOn(Body);
 
 impl http_body::Body for ReadsOn {

@@ -120,7 +120,8 @@ async fn rejects_certificates_of_other_authorities() {
     }
 }
 
-/// A self-signed certificate for `localhost` that is marked as an authority, like those of `openssl req -x509`.
+/// A self-signed certificate for `localhost` that is marked as an authority, like those of
+/// `openssl req -x509`.
 pub(super) fn self_signed(change: impl Fn(&mut CertificateParams)) -> (Certificate, KeyPair) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();

@@ -65,7 +65,8 @@ fn sequence(content: &[u8]) -> Vec<u8> {
     [&head, content].concat()
 }
 
-/// A certificate of X.509 version 1, which has no version field and no extensions. Its own signature is void.
+/// A certificate of X.509 version 1, which has no version field and no extensions. Its own
+/// signature is void.
 fn version_1(key: &KeyPair) -> Vec<u8> {
     let modern = CertificateParams::default().self_signed(key).unwrap();
     let (fields, signature) = element(element(modern.der()).0);

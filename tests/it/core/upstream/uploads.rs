@@ -1,4 +1,5 @@
-//! Tests of timeouts during uploads. An active upload is not interrupted, and a stalled one is an error of the client.
+//! Tests of timeouts during uploads. An active upload is not interrupted, and a stalled one is an
+//! error of the client.
 
 use std::time::Instant;
 
@@ -8,8 +9,9 @@ use serde_json::json;
 
 use super::*;
 
-/// A paused clock that only the test advances. By default, tokio advances a paused clock whenever the runtime is idle,
-/// for example while it waits for an upstream in another thread, but not while a blocking task runs.
+/// A paused clock that only the test advances. By default, tokio advances a paused clock whenever
+/// the runtime is idle, for example while it waits for an upstream in another thread, but not while
+/// a blocking task runs.
 pub(super) struct Clock(#[allow(dead_code, reason = "ends the task when it is dropped")] Hold);
 
 type Hold = std::sync::mpsc::Sender<()>;

@@ -1,9 +1,9 @@
-//! Chaos test: a gateway under load while its upstreams fail in various ways and its configuration changes
-//! continuously. No request may hang, get a response to another request, or treat an incomplete response as complete,
-//! and no resources may be left over at the end.
+//! Chaos test: a gateway under load while its upstreams fail in various ways and its configuration
+//! changes continuously. No request may hang, get a response to another request, or treat an
+//! incomplete response as complete, and no resources may be left over at the end.
 //!
-//! It usually takes a few seconds. `DGATE_CHAOS_SECONDS=600 cargo nextest run -p dgate-tests chaos --no-capture` runs
-//! it for longer, checks the memory too, and prints its counts.
+//! It usually takes a few seconds. `DGATE_CHAOS_SECONDS=600 cargo nextest run -p dgate-tests chaos
+//! --no-capture` runs it for longer, checks the memory too, and prints its counts.
 
 mod client;
 mod upstream;
@@ -153,7 +153,8 @@ async fn change(run: Arc<Run>, admin: SocketAddr, urls: Vec<String>, pause: Dura
     changes
 }
 
-/// Changes the behaviour of one upstream after the other. The first one always works, so that requests can succeed.
+/// Changes the behaviour of one upstream after the other. The first one always works, so that
+/// requests can succeed.
 async fn inject_faults(run: Arc<Run>, upstreams: Vec<Arc<FaultyUpstream>>, pause: Duration) -> u64 {
     let mut rng = SplitMix64(4);
     let mut switches = 0;
@@ -240,7 +241,8 @@ async fn no_request_hangs_or_gets_a_wrong_response() {
         );
     }
 
-    // After all upstreams have recovered, all requests must succeed and no concurrency permits may be held.
+    // After all upstreams have recovered, all requests must succeed and no concurrency permits may
+    // be held.
     let mut in_a_row = 0;
     poll_until(3 * DEADLINE, "twenty good answers in a row", async || {
         let response = get(addr, "/module/g/10/1").await;

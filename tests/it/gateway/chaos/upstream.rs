@@ -1,6 +1,6 @@
-//! An upstream with changing behaviour. Normally, it responds to `GET /g/LENGTH/SEED` with a body that is unique to the
-//! seed, and to `POST /p/SEED` with the length and the seed of the received body. Otherwise, it simulates typical
-//! failures.
+//! An upstream with changing behaviour. Normally, it responds to `GET /g/LENGTH/SEED` with a body
+//! that is unique to the seed, and to `POST /p/SEED` with the length and the seed of the received
+//! body. Otherwise, it simulates typical failures.
 
 use super::{SplitMix64, pattern};
 use dgate_tests::process::ReservedPort;
@@ -64,7 +64,8 @@ impl FaultyUpstream {
         format!("http://{}", self.port.addr())
     }
 
-    /// Chooses normal behaviour in half of the cases, so that circuits close again, and a failure in the others.
+    /// Chooses normal behaviour in half of the cases, so that circuits close again, and a failure
+    /// in the others.
     pub(super) async fn randomize(&self, rng: &mut SplitMix64) {
         let bad = FAULTS[rng.below(FAULTS.len() as u64) as usize];
         self.set(if rng.below(2) == 0 {

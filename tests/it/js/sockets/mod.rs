@@ -1,4 +1,5 @@
-//! WebSockets in modules. The clients and servers here block, which is harmless because a gateway has its own threads.
+//! WebSockets in modules. The clients and servers here block, which is harmless because a gateway
+//! has its own threads.
 
 mod endings;
 mod limits;
@@ -22,7 +23,8 @@ const KEY: &str = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZ
 
 const ECHO: &str = "server.onmessage = (event) => server.send(event.data);";
 
-/// A Worker that runs this code for each socket. Other requests get `events`, which has the `close` events.
+/// A Worker that runs this code for each socket. Other requests get `events`, which has the `close`
+/// events.
 fn worker(code: &str) -> String {
     format!(
         "const events = [];

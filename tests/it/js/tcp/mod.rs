@@ -1,5 +1,5 @@
-//! TCP sockets in modules, against small servers. These block, which is harmless because each connection has a thread.
-//! `tests/node/databases.test.js` has the real drivers and databases.
+//! TCP sockets in modules, against small servers. These block, which is harmless because each
+//! connection has a thread. `tests/node/databases.test.js` has the real drivers and databases.
 
 mod commands;
 mod limits;

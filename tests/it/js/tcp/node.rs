@@ -134,7 +134,8 @@ async fn a_module_without_sockets_can_look_up_a_name() {
 
 #[tokio::test]
 async fn a_write_times_out_only_after_it_stops_making_progress() {
-    // The server stops reading, and reports that on a second connection. The module fires the socket's timer itself.
+    // The server stops reading, and reports that on a second connection. The module fires the
+    // socket's timer itself.
     let (progress, reports) = std::sync::mpsc::channel();
     let reports = std::sync::Mutex::new(reports);
     let sink = Server::start(move |mut stream| {

@@ -9,7 +9,8 @@ use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use http::Response;
 use serde_json::{Value, json};
 
-/// A mock model provider that reports the usage given in the `tokens` request header. Each token costs 0.000001.
+/// A mock model provider that reports the usage given in the `tokens` request header. Each token
+/// costs 0.000001.
 pub(crate) fn provider() -> TestUpstream {
     TestUpstream::with(|req: RecordedRequest| {
         let tokens: u64 = req.header("tokens").map_or(0, |text| text.parse().unwrap());

@@ -23,7 +23,8 @@ fn plans_in_a_zone() -> Value {
     plugin
 }
 
-/// The namespaces `red` and `blue`. Each has two routes, and the consumers Ann, Bob with 50, and Eve with 0.
+/// The namespaces `red` and `blue`. Each has two routes, and the consumers Ann, Bob with 50, and
+/// Eve with 0.
 struct Teams {
     process: Process,
     _provider: TestUpstream,

@@ -27,7 +27,8 @@ pub(super) fn query_of(url: &str) -> Query {
     .collect()
 }
 
-/// The provider's configurable behaviour. Fields in `discovery`, `claims` and `tokens` override the defaults, and `null` removes a field.
+/// The provider's configurable behaviour. Fields in `discovery`, `claims` and `tokens` override the
+/// defaults, and `null` removes a field.
 #[derive(Default)]
 pub(super) struct Behaviour {
     pub(super) discovery: Value,

@@ -1,4 +1,5 @@
-//! Tests of `openapi`: operations, bodies, mocks, publication, and ordering relative to other plugins.
+//! Tests of `openapi`: operations, bodies, mocks, publication, and ordering relative to other
+//! plugins.
 
 mod parameters;
 mod schemas;

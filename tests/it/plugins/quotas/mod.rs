@@ -125,7 +125,8 @@ pub(crate) fn window_before_node_limit() -> Value {
     with_plugins(json!(["key-auth", shared, per_node, "mock"]))
 }
 
-/// With [`window_before_node_limit`], checks that the token of a rejected request reaches the other node.
+/// With [`window_before_node_limit`], checks that the token of a rejected request reaches the other
+/// node.
 pub(crate) async fn expect_returned_token(rejecting: &Process, other: &Process) {
     for node in [rejecting, other] {
         expect_remaining(node.admin_addr(), 2.0).await;

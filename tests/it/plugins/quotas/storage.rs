@@ -103,7 +103,8 @@ async fn compaction_replaces_old_segments_and_keeps_the_total() {
     expect_usage(admin, "", 2).await;
     poll_until(DEADLINE, "one segment", async || {
         let mut remaining = segments().await;
-        // A delayed writer compacts before the second request, which leaves a segment with only the first row.
+        // A delayed writer compacts before the second request, which leaves a segment with only the
+        // first row.
         remaining.retain(|segment| segment["data"] != first["data"]);
         remaining.len() == 1
     })

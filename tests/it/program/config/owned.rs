@@ -1,5 +1,5 @@
-//! Tests that the configuration file controls only what it has declared. Each edit also changes a tag of the namespace
-//! `mark`, which shows that the file was applied.
+//! Tests that the configuration file controls only what it has declared. Each edit also changes a
+//! tag of the namespace `mark`, which shows that the file was applied.
 
 use dgate_tests::client::{self, DEADLINE, Reply, poll_until};
 use dgate_tests::process::{Process, TestDir};

@@ -1,4 +1,5 @@
-//! Tests of what a service manager sees: the messages on `NOTIFY_SOCKET`, and the result of `dgate reload`.
+//! Tests of what a service manager sees: the messages on `NOTIFY_SOCKET`, and the result of
+//! `dgate reload`.
 
 #![cfg(target_os = "linux")]
 

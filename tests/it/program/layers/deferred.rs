@@ -1,4 +1,5 @@
-//! `ModuleLayer`, `plugin::layer` and global plugins defer their handlers, and never bypass authentication silently.
+//! `ModuleLayer`, `plugin::layer` and global plugins defer their handlers, and never bypass
+//! authentication silently.
 
 #![allow(
     deprecated,

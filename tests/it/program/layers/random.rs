@@ -1,6 +1,7 @@
 //! Random stacks run in the order in which they are written.
 //!
-//! Each layer appends its position to a header: to `x-in` on the request, and to `x-out` on the response.
+//! Each layer appends its position to a header: to `x-in` on the request, and to `x-out` on the
+//! response.
 
 use super::*;
 use dgate::hook::{
@@ -231,7 +232,8 @@ async fn the_call_order_is_the_written_order() {
         let mut random = fastrand::Rng::with_seed(seed);
         let depth = random.usize(1..=MAX_DEPTH);
         let kinds = Vec::from_iter((0..depth).map(|_| random.choice(KINDS).unwrap()));
-        // A module keeps a typed error in the exchange, which a rebuilt request does not share with outer layers.
+        // A module keeps a typed error in the exchange, which a rebuilt request does not share with
+        // outer layers.
         let fails = random.bool() && !kinds.iter().any(|kind| matches!(kind, Rebuild));
         let mut stack = echo(fails);
         for (position, kind) in kinds.iter().enumerate().rev() {

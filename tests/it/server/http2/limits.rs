@@ -1,4 +1,5 @@
-//! Tests of the limits of HTTP/2 connections, with raw frames: usual traffic stays below them, and floods do not.
+//! Tests of the limits of HTTP/2 connections, with raw frames: usual traffic stays below them, and
+//! floods do not.
 
 use dgate_tests::client::{Conn, DEADLINE, poll_until};
 use dgate_tests::gateway::proxy_to;
@@ -139,13 +140,15 @@ async fn late_data_of_rejected_uploads_does_not_end_the_connection() {
     let gateway = Process::start(json!({}));
     let (mut conn, _) = connect(&gateway).await;
     let streams: Vec<u32> = (1..3000).step_by(2).collect();
-    // The gateway remembers a reset for ten seconds. On a busy machine, one round trip per stream takes longer.
+    // The gateway remembers a reset for ten seconds. On a busy machine, one round trip per stream
+    // takes longer.
     for batch in streams.chunks(20) {
         let heads = batch
             .iter()
             .flat_map(|&stream| frame(HEADERS, END_HEADERS, stream, POST));
         conn.send(heads.collect::<Vec<_>>()).await;
-        // The first streams stay open for their bodies. Further ones are reset, so that the connection keeps room.
+        // The first streams stay open for their bodies. Further ones are reset, so that the
+        // connection keeps room.
         next(&mut conn, DATA, *batch.last().unwrap()).await;
     }
     let late = streams
@@ -155,7 +158,8 @@ async fn late_data_of_rejected_uploads_does_not_end_the_connection() {
     assert_eq!(status(&mut conn, 3001).await, NOT_FOUND);
 }
 
-/// A gateway with one worker in front of an HTTP/2 upstream that answers each head with these frames.
+/// A gateway with one worker in front of an HTTP/2 upstream that answers each head with these
+/// frames.
 fn answered_with(frames: fn(u32) -> Vec<u8>) -> (RawUpstream, Process) {
     let upstream = RawUpstream::start(move |mut conn| async move {
         conn.read_exact(24).await?;

@@ -19,7 +19,8 @@ fn gateway(url: String) -> Process {
     )
 }
 
-/// A client with the large windows of a browser. It reads nothing from its socket until the sender is dropped.
+/// A client with the large windows of a browser. It reads nothing from its socket until the sender
+/// is dropped.
 async fn stalled_client(gateway: &Process) -> (SendRequest<Bytes>, oneshot::Sender<()>) {
     let tcp = TcpStream::connect(gateway.addr()).await.unwrap();
     tcp.set_nodelay(true).unwrap();
@@ -92,7 +93,8 @@ async fn unread_downloads_hold_little_memory_and_resume() {
         upstream.requests().len() > STREAMS
     })
     .await;
-    // The worker serves another client meanwhile, which also gives the downloads time to fill their buffers.
+    // The worker serves another client meanwhile, which also gives the downloads time to fill their
+    // buffers.
     visit(&gateway, 3).await;
     let each = gateway.status_kib("RssAnon").saturating_sub(before) / STREAMS as u64;
     assert!(each < 250, "{each} KiB per download");

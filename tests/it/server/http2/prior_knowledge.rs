@@ -398,7 +398,8 @@ async fn separate_cookie_lines_count_as_one_header() {
 
 #[tokio::test]
 async fn forwards_the_request_of_a_client_that_closes_at_once() {
-    // `TestUpstream` would not record a request that the gateway has cancelled by the time it is read.
+    // `TestUpstream` would not record a request that the gateway has cancelled by the time it is
+    // read.
     let upstream = RawUpstream::silent();
     let gateway = to(upstream.url(), "http1");
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {

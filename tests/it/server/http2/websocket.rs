@@ -320,7 +320,8 @@ async fn a_socket_that_nobody_reads_stalls_no_other_stream() {
         .unwrap();
 }
 
-/// A handler that accepts a socket under the conditions of axum's `WebSocketUpgrade`, and greets. It reads nothing.
+/// A handler that accepts a socket under the conditions of axum's `WebSocketUpgrade`, and greets.
+/// It reads nothing.
 async fn greeting(req: dgate::Request) -> (StatusCode, [(&'static str, String); 2]) {
     assert_eq!(
         (req.method(), req.version()),

@@ -1,4 +1,5 @@
-//! Pseudo-headers, names and trailers that make a request malformed, in each form that QPACK has for them.
+//! Pseudo-headers, names and trailers that make a request malformed, in each form that QPACK has
+//! for them.
 
 use super::*;
 

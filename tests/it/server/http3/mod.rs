@@ -1,4 +1,5 @@
-//! Requests over HTTP/3. Valid ones use the client of h3, and the others are written to QUIC streams byte by byte.
+//! Requests over HTTP/3. Valid ones use the client of h3, and the others are written to QUIC
+//! streams byte by byte.
 
 mod bad_input;
 mod ends;
@@ -242,7 +243,8 @@ async fn closed(quic: &quinn::Connection) -> Code {
     }
 }
 
-/// An upstream that responds with `start` and then waits. The receiver reports each request and each close.
+/// An upstream that responds with `start` and then waits. The receiver reports each request and
+/// each close.
 fn stalling_upstream(
     start: String,
 ) -> (

@@ -3,7 +3,8 @@
 use super::*;
 use futures_util::FutureExt;
 
-/// An upstream whose response to `GET` never ends, to `PUT` breaks off, and to other methods is complete.
+/// An upstream whose response to `GET` never ends, to `PUT` breaks off, and to other methods is
+/// complete.
 fn by_method() -> RawUpstream {
     RawUpstream::start(|mut conn| async move {
         loop {

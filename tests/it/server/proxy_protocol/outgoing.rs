@@ -1,4 +1,5 @@
-//! Tests of PROXY protocol headers sent to upstreams. The test clients also use the PROXY protocol to set their IP addresses.
+//! Tests of PROXY protocol headers sent to upstreams. The test clients also use the PROXY protocol
+//! to set their IP addresses.
 
 use super::{GET, connect_and_send, line, v2};
 use dgate::upstream::{ProxyProtocol, Upstream};

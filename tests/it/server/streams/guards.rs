@@ -16,7 +16,8 @@ fn domain(authority: &Authority, pattern: &str) -> Value {
     json!({ "patterns": [pattern], "cert": issued.cert, "key": issued.key })
 }
 
-/// Sets a domain for `*.db.test` with a new certificate, which accepts the clients of these authorities.
+/// Sets a domain for `*.db.test` with a new certificate, which accepts the clients of these
+/// authorities.
 async fn set_mtls(gateway: &Gateway, authority: &Authority, ca_cert: String) {
     let mut domain = domain(authority, "*.db.test");
     domain["mtls"] = json!({ "ca_cert": ca_cert });

@@ -1,4 +1,5 @@
-//! A certificate authority for tests, and clients that trust it and record the server's certificate.
+//! A certificate authority for tests, and clients that trust it and record the server's
+//! certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ impl Authority {
         Self(CertifiedIssuer::signed_by(params, key, &self.0).unwrap())
     }
 
-    /// The configuration of a client that trusts this authority, and presents a certificate from the first of `issuers`.
+    /// The configuration of a client that trusts this authority, and presents a certificate from
+    /// the first of `issuers`.
     pub(crate) fn config_with_chain(&self, issuers: &[&Self]) -> Arc<ClientConfig> {
         let own = issuers[0].client("known");
         let mut chain = vec![own.der];
@@ -143,7 +145,8 @@ impl Authority {
         }
     }
 
-    /// The configuration of a client that trusts this authority, with an optional client certificate.
+    /// The configuration of a client that trusts this authority, with an optional client
+    /// certificate.
     pub(crate) fn config(&self, shows: Option<&IssuedCert>) -> Arc<ClientConfig> {
         let config = self.client_builder(DEFAULT_VERSIONS);
         let config = match shows {

@@ -1,5 +1,5 @@
-//! Tests of TLS for domains: certificates by name, the effect of new revisions on connections and sessions, client
-//! certificates, and redirects to https.
+//! Tests of TLS for domains: certificates by name, the effect of new revisions on connections and
+//! sessions, client certificates, and redirects to https.
 
 pub(crate) mod client;
 mod ports;
@@ -233,7 +233,8 @@ async fn only_a_required_client_certificate_satisfies_require_auth() {
     }
 }
 
-/// Whether a client gets a response from `a.test`. It may learn of a rejection only after its handshake.
+/// Whether a client gets a response from `a.test`. It may learn of a rejection only after its
+/// handshake.
 async fn is_served(edge: &TlsGateway, config: &Arc<ClientConfig>) -> bool {
     match Client::open(edge.tls, config, "a.test").await {
         Ok(mut client) => client.get("a.test").await.is_ok(),
@@ -292,7 +293,8 @@ async fn connections_for_another_name_are_misdirected() {
         one
     };
     let optional = json!({"ca_cert": clients.pem(), "required": false});
-    // Without its own certificate, the domain uses the default one, and still requests a client certificate.
+    // Without its own certificate, the domain uses the default one, and still requests a client
+    // certificate.
     let bare = json!({"name": "bare", "patterns": ["bare.test"], "mtls": mtls});
     let domains = json!([
         mutual("one", &mtls),
@@ -344,7 +346,8 @@ async fn connections_for_another_name_are_misdirected() {
         );
     }
 
-    // Connections stay valid after a certificate was renewed, but not after the authorities have changed.
+    // Connections stay valid after a certificate was renewed, but not after the authorities have
+    // changed.
     let mut renewed = domains.clone();
     renewed[0] = mutual("one", &mtls);
     edge.apply(renewed).await;

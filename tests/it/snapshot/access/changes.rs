@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// The warnings for the step from one configuration to another. Their examples work, and a repetition has none.
+/// The warnings for the step from one configuration to another. Their examples work, and a
+/// repetition has none.
 pub(super) async fn step(fixture: &AccessFixture, before: Value, after: Value) -> Vec<String> {
     fixture.set(before).await;
     let told = fixture.set(after.clone()).await;

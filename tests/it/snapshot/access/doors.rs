@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Asserts that a change and the access report show exactly one bypass, and that its example request works. Returns its message.
+/// Asserts that a change and the access report show exactly one bypass, and that its example
+/// request works. Returns its message.
 pub(super) async fn assert_single_bypass(
     fixture: &AccessFixture,
     bundle: Value,

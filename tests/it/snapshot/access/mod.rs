@@ -1,4 +1,5 @@
-//! Tests of the access audit. Each finding is verified with a real, unauthenticated request from 127.0.0.1.
+//! Tests of the access audit. Each finding is verified with a real, unauthenticated request from
+//! 127.0.0.1.
 
 mod changes;
 mod doors;

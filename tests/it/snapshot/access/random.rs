@@ -1,4 +1,5 @@
-//! Changes one route at a time in random configurations, and compares the access audit with real requests. `ACCESS_SEEDS=100` runs more seeds.
+//! Changes one route at a time in random configurations, and compares the access audit with real
+//! requests. `ACCESS_SEEDS=100` runs more seeds.
 
 use super::*;
 use fastrand::Rng;

@@ -1,4 +1,5 @@
-//! The audit of regular expressions, conditions, blocks, base paths and scripts, and what it cannot analyze.
+//! The audit of regular expressions, conditions, blocks, base paths and scripts, and what it cannot
+//! analyze.
 
 use super::changes::step;
 use super::doors::assert_single_bypass;

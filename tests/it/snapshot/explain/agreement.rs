@@ -1,4 +1,5 @@
-//! Compares explanations with real requests, for random configurations. `EXPLAIN_SEEDS=1000` runs more of them.
+//! Compares explanations with real requests, for random configurations. `EXPLAIN_SEEDS=1000` runs
+//! more of them.
 
 use super::explain;
 use dgate_tests::client::{Reply, send_head};

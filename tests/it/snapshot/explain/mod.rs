@@ -1,4 +1,5 @@
-//! Tests of `POST /api/v1/explain` and `dgate explain`. This file covers the endpoint's input, access control and lack of side effects.
+//! Tests of `POST /api/v1/explain` and `dgate explain`. This file covers the endpoint's input,
+//! access control and lack of side effects.
 
 mod agreement;
 mod cli;

@@ -192,7 +192,8 @@ async fn limits_are_those_that_apply_to_the_request() {
 async fn endpoints_have_their_current_state() {
     let closed = ClosedPort::new();
     let mut bundle = proxy_to(format!("http://{}", closed.addr()));
-    // The states of all gateways in this process have one table, so the service needs a name of its own.
+    // The states of all gateways in this process have one table, so the service needs a name of its
+    // own.
     bundle["services"][0]["name"] = "explained".into();
     bundle["routes"][0]["service"] = "explained".into();
     bundle["services"][0]["circuit_breaker"] =

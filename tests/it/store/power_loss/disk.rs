@@ -1,7 +1,9 @@
-//! Simulates a drive with a volatile cache. [`Recorder`] records a process's file operations, and [`Disk`] replays them
-//! to build the files that a power failure could leave. Time is the offset in the recording.
+//! Simulates a drive with a volatile cache. [`Recorder`] records a process's file operations, and
+//! [`Disk`] replays them to build the files that a power failure could leave. Time is the offset in
+//! the recording.
 //!
-//! Any unsynced write or page may be lost. File names become durable in order, when a directory is synced.
+//! Any unsynced write or page may be lost. File names become durable in order, when a directory is
+//! synced.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -110,7 +112,8 @@ pub(crate) enum Operation {
     SyncDirectory { started: usize },
 }
 
-/// Selects the times of evenly spaced syncs, which have the most to lose. `DGATE_POWER_CUTS` overrides their number.
+/// Selects the times of evenly spaced syncs, which have the most to lose. `DGATE_POWER_CUTS`
+/// overrides their number.
 pub(crate) fn cut_times(events: &[Event], from: usize, count: usize) -> Vec<usize> {
     let count: usize =
         std::env::var("DGATE_POWER_CUTS").map_or(count, |count| count.parse().unwrap());
@@ -193,7 +196,8 @@ pub(crate) struct Disk<'a> {
     files: Vec<CachedFile<'a>>,
     by_inode: HashMap<usize, usize>,
     names: Names,
-    /// The earlier versions of `names` that a power failure could restore, by the time of their replacement.
+    /// The earlier versions of `names` that a power failure could restore, by the time of their
+    /// replacement.
     earlier_names: BTreeMap<usize, Names>,
 }
 

@@ -1,5 +1,6 @@
-//! The store after simulated power failures. Each disk image must open, and contain whole batches up to at least the
-//! last acknowledged one. The test opens a sample of the images, and checks the order of all writes.
+//! The store after simulated power failures. Each disk image must open, and contain whole batches
+//! up to at least the last acknowledged one. The test opens a sample of the images, and checks the
+//! order of all writes.
 
 pub(crate) mod disk;
 

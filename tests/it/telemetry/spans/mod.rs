@@ -1,4 +1,5 @@
-//! Tests of the spans that a gateway gives to its exporter, and of the trace context that upstreams get.
+//! Tests of the spans that a gateway gives to its exporter, and of the trace context that upstreams
+//! get.
 
 mod failures;
 mod sampling;
@@ -205,7 +206,8 @@ async fn each_retry_has_its_own_span() {
     assert_attributes(attempts[0], json!({"error.type": "503"}));
     let second = json!({"error.type": "404", "http.request.resend_count": 1});
     assert_attributes(attempts[1], second);
-    // A 4xx status is not a server error, and a new trace must not refer to a parent that is never exported.
+    // A 4xx status is not a server error, and a new trace must not refer to a parent that is never
+    // exported.
     assert_eq!((&root.error, root.parent), (&None, None));
 }
 

@@ -1,6 +1,8 @@
-//! Type-checks the Rust code blocks of the documentation. Nothing calls them, so they add no code to the test binary.
+//! Type-checks the Rust code blocks of the documentation. Nothing calls them, so they add no code
+//! to the test binary.
 //!
-//! A block without `main` can use the names in this file, and the variables that `build.rs` declares.
+//! A block without `main` can use the names in this file, and the variables that `build.rs`
+//! declares.
 
 #![allow(
     unused,

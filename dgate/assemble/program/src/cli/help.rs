@@ -97,7 +97,8 @@ fn ordered_list(program: &Command) -> Command {
         .subcommands(commands)
 }
 
-/// Returns the group heading for the command on a rendered help line, or `None` for a continuation line.
+/// Returns the group heading for the command on a rendered help line, or `None` for a continuation
+/// line.
 fn heading_of(line: &str) -> Option<&'static str> {
     let name = line.strip_prefix("  ")?.split(' ').next()?;
     let (heading, _) = GROUPS.iter().find(|(_, names)| names.contains(&name))?;

@@ -1,4 +1,5 @@
-//! Parses the `dgate` command line and dispatches its subcommands. Data goes to stdout, and everything else to stderr.
+//! Parses the `dgate` command line and dispatches its subcommands. Data goes to stdout, and
+//! everything else to stderr.
 
 mod check;
 #[cfg(feature = "js")]
@@ -33,8 +34,8 @@ pub use dgate_cli::INVALID;
 
 /// A function-native API gateway.
 ///
-/// Without a configuration, `dgate serve` runs the proxy on 127.0.0.1:8080 and the Admin API on 127.0.0.1:9080.
-/// `dgate serve --demo` adds example routes.
+/// Without a configuration, `dgate serve` runs the proxy on 127.0.0.1:8080 and the Admin API on
+/// 127.0.0.1:9080. `dgate serve --demo` adds example routes.
 ///
 /// If a request fails, `dgate explain URL` shows where it goes, and `dgate logs` shows the cause.
 #[derive(Parser)]
@@ -48,15 +49,17 @@ struct Cli {
 enum Command {
     /// Run the gateway
     ///
-    /// To serve an application over HTTPS: dgate serve --domain app.example.com --upstream 127.0.0.1:3000
+    /// To serve an application over HTTPS: dgate serve --domain app.example.com --upstream
+    /// 127.0.0.1:3000
     ///
     /// This creates a route named app. `dgate get plugin oidc` shows how to add a login to it.
     ///
-    /// The configuration file is the first of: --config, $DGATE_CONFIG, ./dgate.{yaml,yml,json,toml},
-    /// /etc/dgate/dgate.yaml. Variables such as DGATE_PROXY__LISTEN=0.0.0.0:80 override its fields.
+    /// The configuration file is the first of: --config, $DGATE_CONFIG,
+    /// ./dgate.{yaml,yml,json,toml}, /etc/dgate/dgate.yaml. Variables such as
+    /// DGATE_PROXY__LISTEN=0.0.0.0:80 override its fields.
     ///
-    /// SIGHUP hot reloads the file. SIGTERM starts a graceful shutdown, which waits for in-flight requests
-    /// (proxy.shutdown_timeout).
+    /// SIGHUP hot reloads the file. SIGTERM starts a graceful shutdown, which waits for in-flight
+    /// requests (proxy.shutdown_timeout).
     Serve(Serve),
     /// Reload a running gateway's configuration file and wait for the result
     ///
@@ -64,17 +67,19 @@ enum Command {
     Reload(reload::Reload),
     /// Check configuration files, bundles and modules without a running gateway
     ///
-    /// Prints every error as `file:line:column: message`. The exit code is 78 if there are errors, and otherwise 0.
+    /// Prints every error as `file:line:column: message`. The exit code is 78 if there are errors,
+    /// and otherwise 0.
     Check(check::Check),
     /// Show who can reach each route and stream, and find authentication bypasses
     ///
-    /// Without arguments, this audits the running gateway. To audit files offline: dgate access dgate.yaml --exit-code
+    /// Without arguments, this audits the running gateway. To audit files offline: dgate access
+    /// dgate.yaml --exit-code
     Access(client::Access),
     /// Convert an nginx, Kong, OpenAPI, or DGate 1 or 2 configuration
     ///
-    /// Given a file, this prints a configuration: dgate import nginx.conf > dgate.yaml. Given the URL of a running
-    /// DGate 1 or 2, it prints a bundle for `dgate apply`, using only GET requests. Anything not converted is listed on
-    /// stderr, starting with access restrictions.
+    /// Given a file, this prints a configuration: dgate import nginx.conf > dgate.yaml. Given the
+    /// URL of a running DGate 1 or 2, it prints a bundle for `dgate apply`, using only GET
+    /// requests. Anything not converted is listed on stderr, starting with access restrictions.
     Import(dgate_import::Import),
     /// Print the JSON Schema for bundles or the configuration file, for editors
     ///
@@ -89,15 +94,18 @@ enum Command {
     },
     /// Serve a folder of modules with hot reload
     ///
-    /// Each *.ts, *.js, *.tsx and *.jsx file is a module, except tests and *.d.ts. If the folder has a dgate.yaml (or .yml, .json,
-    /// .toml), it is the configuration. Otherwise every module with a requestHandler or fetch gets the route
-    /// /<module>/**. Modules that import other files or npm packages are bundled with esbuild.
+    /// Each *.ts, *.js, *.tsx and *.jsx file is a module, except tests and *.d.ts. If the folder
+    /// has a dgate.yaml (or .yml, .json, .toml), it is the configuration. Otherwise every module
+    /// with a requestHandler or fetch gets the route /<module>/**. Modules that import other files
+    /// or npm packages are bundled with esbuild.
     ///
-    /// In a folder with wrangler.toml (or .json, .jsonc) and no dgate.yaml, it serves that Cloudflare Worker at /.
+    /// In a folder with wrangler.toml (or .json, .jsonc) and no dgate.yaml, it serves that
+    /// Cloudflare Worker at /.
     ///
     /// A module sees the whole path, so a Hono application in app.ts needs basePath("/app").
     ///
-    /// If an edit contains an error, the previous version keeps serving. Module errors are included in responses.
+    /// If an edit contains an error, the previous version keeps serving. Module errors are included
+    /// in responses.
     #[cfg(feature = "js")]
     Dev(dev::Dev),
     #[command(flatten)]
@@ -110,8 +118,8 @@ enum Command {
     },
     /// Check that a running gateway is ready; exit code 0 or 1
     ///
-    /// Without --admin, this connects to admin.status_listen or admin.listen from the configuration that `dgate serve`
-    /// would use.
+    /// Without --admin, this connects to admin.status_listen or admin.listen from the configuration
+    /// that `dgate serve` would use.
     Healthcheck(healthcheck::Healthcheck),
     /// Print a shell completion script
     ///
@@ -133,14 +141,16 @@ enum Command {
 struct Serve {
     #[command(flatten)]
     file: ConfigFile,
-    /// Add example routes and modules in the namespace `demo`, and an echo upstream in this process; nothing is stored
+    /// Add example routes and modules in the namespace `demo`, and an echo upstream in this
+    /// process; nothing is stored
     #[arg(long)]
     demo: bool,
-    /// Serve this hostname over HTTPS on port 443, and redirect port 80 to it. This obtains a Let's Encrypt certificate
-    /// and accepts their terms. Use NAME:PORT for another port. Can be repeated
+    /// Serve this hostname over HTTPS on port 443, and redirect port 80 to it. This obtains a Let's
+    /// Encrypt certificate and accepts their terms. Use NAME:PORT for another port. Can be repeated
     ///
-    /// Names such as localhost, app.localhost and app.test get a local certificate, which `dgate certificate show NAME` prints.
-    /// The domain, its service and its route are stored with the name app.
+    /// Names such as localhost, app.localhost and app.test get a local certificate, which
+    /// `dgate certificate show NAME` prints. The domain, its service and its route are stored with
+    /// the name app.
     #[arg(
         long,
         value_name = "NAME",
@@ -152,7 +162,8 @@ struct Serve {
     /// Application to proxy --domain requests to: a URL, HOST:PORT, or a port on this machine
     #[arg(long, value_name = "URL", requires = "domain", conflicts_with = "demo")]
     upstream: Option<String>,
-    /// Reject the requests for a new --domain site with 403 until `dgate restore` replaces it. A stored site is not affected
+    /// Reject the requests for a new --domain site with 403 until `dgate restore` replaces it. A
+    /// stored site is not affected
     #[arg(long, requires = "domain")]
     await_restore: bool,
 }
@@ -274,7 +285,8 @@ fn run_with(builder: Builder) -> ExitCode {
     }
 }
 
-/// Reports a startup error. Returns exit code 78 for an invalid configuration, and 1 for other errors.
+/// Reports a startup error. Returns exit code 78 for an invalid configuration, and 1 for other
+/// errors.
 fn report_start_error(error: &StartError) -> ExitCode {
     report_start_error_as(LogFormat::Text, error)
 }
@@ -338,7 +350,8 @@ fn report_start_error_as(format: LogFormat, error: &StartError) -> ExitCode {
     }
 }
 
-/// Reports that the configuration file is actually a bundle or a DGate 1 or 2 file. No hint is added, because `message` already includes one.
+/// Reports that the configuration file is actually a bundle or a DGate 1 or 2 file. No hint is
+/// added, because `message` already includes one.
 fn report_wrong_file_type(format: LogFormat, message: &str) -> ExitCode {
     if is_structured(format) {
         logging::fatal(format, message, None);
@@ -352,7 +365,8 @@ fn is_structured(format: LogFormat) -> bool {
     matches!(format, LogFormat::Json | LogFormat::Ecs)
 }
 
-/// Writes a warning in the log's format before logging is initialized, because the warning may explain a startup failure.
+/// Writes a warning in the log's format before logging is initialized, because the warning may
+/// explain a startup failure.
 fn warn(format: LogFormat, message: &str) {
     let now = OffsetDateTime::now_utc()
         .format(&Rfc3339)

@@ -1,4 +1,5 @@
-//! `dgate cluster recover`: turns a stopped node into a single-node cluster, after warning about possible data loss.
+//! `dgate cluster recover`: turns a stopped node into a single-node cluster, after warning about
+//! possible data loss.
 
 use crate::cli::report_start_error;
 use crate::start::open_storage;
@@ -11,7 +12,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long to wait for the storage lock. This only needs to cover a gateway that is already stopping.
+/// How long to wait for the storage lock. This only needs to cover a gateway that is already
+/// stopping.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 const UNCHANGED: &str = "nothing was changed";

@@ -1,4 +1,5 @@
-//! `dgate reload`: reloads the configuration file of a running gateway, and fails if the gateway rejects it.
+//! `dgate reload`: reloads the configuration file of a running gateway, and fails if the gateway
+//! rejects it.
 
 use super::print_error;
 use crate::start::reload_socket::request_reload;

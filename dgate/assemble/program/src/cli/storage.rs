@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long to wait for the storage lock. This only needs to cover a gateway that is already stopping.
+/// How long to wait for the storage lock. This only needs to cover a gateway that is already
+/// stopping.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 const MIB: f64 = (1 << 20) as f64;
@@ -24,16 +25,17 @@ const SELECT_CONFIG_HINT: &str = "use -c FILE to select the configuration of the
 pub(super) enum Storage {
     /// Add a new key for encrypting sensitive fields
     ///
-    /// You can run this while the gateway is running. At its next startup, the gateway re-encrypts everything with the
-    /// new key. The old keys remain in the key file.
+    /// You can run this while the gateway is running. At its next startup, the gateway re-encrypts
+    /// everything with the new key. The old keys remain in the key file.
     ///
-    /// --finish removes the old keys, without adding a new one. Stop the gateway first. Fields that still use an old
-    /// key are encrypted again.
+    /// --finish removes the old keys, without adding a new one. Stop the gateway first. Fields that
+    /// still use an old key are encrypted again.
     RotateKey(RotateKey),
     /// Reclaim unused disk space, for example after a large deletion
     ///
-    /// Stop the gateway first; in a cluster, compact one node at a time. The disk needs enough free space for a copy of
-    /// the live data. You can interrupt the command at any time without losing data.
+    /// Stop the gateway first; in a cluster, compact one node at a time. The disk needs enough free
+    /// space for a copy of the live data. You can interrupt the command at any time without losing
+    /// data.
     Compact(ConfigFile),
 }
 
@@ -163,8 +165,8 @@ fn finish(mut storage: StorageConfig, base: &Path, path: &Path) -> ExitCode {
         });
     }
     storage.lock_timeout = LOCK_TIMEOUT.into();
-    // Loading the state encrypts it with the new key, and fails if a value cannot be decrypted. In that case, no key is
-    // removed.
+    // Loading the state encrypts it with the new key, and fails if a value cannot be decrypted. In
+    // that case, no key is removed.
     let closed = open_storage(Some(&storage), base).and_then(|ledger| {
         if ledger.needs_old_keys() {
             let why = "the disk is full or read-only, so values still need the old key";

@@ -1,4 +1,5 @@
-//! Tips for common command-line mistakes, such as using another tool's options. They replace clap's suggestions, which are based only on similar spelling.
+//! Tips for common command-line mistakes, such as using another tool's options. They replace clap's
+//! suggestions, which are based only on similar spelling.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};

@@ -54,7 +54,8 @@ pub struct Builder {
     /// Streams defined in code that have not yet been added to the declared resources.
     pub(super) streams: Vec<CustomStream>,
     registry: Registry,
-    /// Whether any plugin is created by an application-supplied factory, which may need the application's runtime to make progress.
+    /// Whether any plugin is created by an application-supplied factory, which may need the
+    /// application's runtime to make progress.
     has_factories: bool,
     pub(super) config: Option<Config>,
     resources: Option<Node>,
@@ -262,7 +263,8 @@ impl Builder {
         Ok(self.has_listeners().then_some(ports))
     }
 
-    /// Whether the configuration determines the listeners. An application that only calls `build` may open its own.
+    /// Whether the configuration determines the listeners. An application that only calls `build`
+    /// may open its own.
     fn has_listeners(&self) -> bool {
         self.is_started_by_run || self.source.is_some()
     }
@@ -283,7 +285,8 @@ impl Builder {
         self.listeners.iter().map(parse).collect()
     }
 
-    /// The ports on which the gateway will serve HTTP and HTTPS. `None` if the system chooses one of them.
+    /// The ports on which the gateway will serve HTTP and HTTPS. `None` if the system chooses one
+    /// of them.
     fn http_ports(&self, config: &Config) -> Option<Vec<u16>> {
         let mut own = self.custom_listeners().ok()?;
         own.retain(|listen| !listen.is_for_streams);
@@ -349,7 +352,8 @@ impl Builder {
         self
     }
 
-    /// Registers a native plugin. Resources can then use it by name. It replaces a built-in plugin of the same name.
+    /// Registers a native plugin. Resources can then use it by name. It replaces a built-in plugin
+    /// of the same name.
     pub fn plugin<P: Plugin>(mut self) -> Self {
         self.registry.add::<P>();
         self
@@ -374,16 +378,18 @@ impl Builder {
         self
     }
 
-    /// Reads the configuration and its resources from a file. The extension selects YAML, JSON or TOML.
+    /// Reads the configuration and its resources from a file. The extension selects YAML, JSON or
+    /// TOML.
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         self.file = Some(ConfigFile::Named(path.as_ref().to_owned()));
         self
     }
 
-    /// Reads the configuration and its resources from a YAML string, such as the result of `include_str!`.
+    /// Reads the configuration and its resources from a YAML string, such as the result of
+    /// `include_str!`.
     ///
-    /// `variables` supplies the values for `${NAME}`; the process environment is not read. Relative paths start at the
-    /// working directory. Errors are reported when the gateway is built.
+    /// `variables` supplies the values for `${NAME}`; the process environment is not read. Relative
+    /// paths start at the working directory. Errors are reported when the gateway is built.
     pub fn config_yaml(mut self, yaml: impl Into<String>, variables: &[(&str, &str)]) -> Self {
         self.file = Some(ConfigFile::Embedded {
             yaml: yaml.into(),
@@ -395,10 +401,11 @@ impl Builder {
         self
     }
 
-    /// Makes [`Self::serve`] and `run` shut down gracefully when `signal` completes: every listener closes, and requests
-    /// in flight get `proxy.shutdown_timeout` to finish.
+    /// Makes [`Self::serve`] and `run` shut down gracefully when `signal` completes: every listener
+    /// closes, and requests in flight get `proxy.shutdown_timeout` to finish.
     ///
-    /// DGate then installs no signal handlers, so SIGTERM, SIGINT, SIGHUP and SIGCHLD are left to the application.
+    /// DGate then installs no signal handlers, so SIGTERM, SIGINT, SIGHUP and SIGCHLD are left to
+    /// the application.
     pub fn with_graceful_shutdown(
         mut self,
         signal: impl Future<Output = ()> + Send + 'static,
@@ -407,7 +414,8 @@ impl Builder {
         self
     }
 
-    /// Searches for the configuration file like `dgate serve`, unless the builder already has a configuration.
+    /// Searches for the configuration file like `dgate serve`, unless the builder already has a
+    /// configuration.
     pub fn find_config(mut self) -> Self {
         if self.config.is_none() {
             self.file.get_or_insert(ConfigFile::Searched);
@@ -458,7 +466,8 @@ impl Builder {
         all
     }
 
-    /// Returns a new builder with only the plugins and routes, which are the parts that affect validation.
+    /// Returns a new builder with only the plugins and routes, which are the parts that affect
+    /// validation.
     #[cfg(feature = "cli")]
     pub(crate) fn for_check(&self) -> Self {
         Self {
@@ -592,7 +601,8 @@ impl Builder {
             source: self.source.as_deref(),
             json_pointer: "/resources",
         });
-        // In a cluster, the file's resources are applied through the Raft log once this node has joined.
+        // In a cluster, the file's resources are applied through the Raft log once this node has
+        // joined.
         if config.cluster.is_none() {
             #[cfg(feature = "cli")]
             if let (Some(flags), Some(bundle)) = (&self.site, &resources)
@@ -603,7 +613,8 @@ impl Builder {
             apply_declared(&control, declared.as_ref())?;
         }
         if let Err(rejection) = control.serve_stored() {
-            // The global plugins may need a secret that has yet to arrive through the Raft log, from the file or from other nodes.
+            // The global plugins may need a secret that has yet to arrive through the Raft log,
+            // from the file or from other nodes.
             let may_arrive = expects_resources(&config, &control, declared.as_ref());
             if !may_arrive || !globals.plugins.iter().any(uses_secret) {
                 let errors = rejection.into_diagnostics();
@@ -676,7 +687,8 @@ impl Builder {
     }
 }
 
-/// Logs a warning for the application's developer, or prints it to stderr if no `tracing` subscriber is installed.
+/// Logs a warning for the application's developer, or prints it to stderr if no `tracing`
+/// subscriber is installed.
 fn warn_developer(message: &str, detail: &str) {
     if tracing::dispatcher::get_default(|log| log.is::<NoSubscriber>()) {
         eprintln!("dgate: warning: {detail}");
@@ -745,13 +757,16 @@ fn apply_declared(
     {
         return Err(error);
     }
-    // The file is valid on its own, so it conflicts with a resource created through the Admin API. Start without the file's changes, because the conflict cannot be fixed while the gateway is down.
+    // The file is valid on its own, so it conflicts with a resource created through the Admin API.
+    // Start without the file's changes, because the conflict cannot be fixed while the gateway is
+    // down.
     tracing::error!(target: LOG_TARGET, %error, "the configuration file conflicts with the stored state, which stays in effect");
     control.set_file_conflict(error.to_string());
     Ok(())
 }
 
-/// Whether resources will arrive through the cluster's Raft log, either from other nodes or from a valid file.
+/// Whether resources will arrive through the cluster's Raft log, either from other nodes or from a
+/// valid file.
 fn expects_resources(
     config: &Config,
     control: &Control,

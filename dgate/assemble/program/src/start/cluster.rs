@@ -1,4 +1,5 @@
-//! Starts the gateway's cluster node, and applies the configuration file's resources through the cluster.
+//! Starts the gateway's cluster node, and applies the configuration file's resources through the
+//! cluster.
 
 use super::builder::ConfigFile;
 use dgate_admin::Status;
@@ -42,10 +43,12 @@ pub(super) async fn start_cluster(
     Ok(Some(running))
 }
 
-/// The configuration loaded at startup, until a reload supersedes it. The lock is held while either version is applied, so that the older version cannot overwrite the newer one.
+/// The configuration loaded at startup, until a reload supersedes it. The lock is held while either
+/// version is applied, so that the older version cannot overwrite the newer one.
 pub(super) type PendingFile = Arc<Mutex<Option<Loaded>>>;
 
-/// Applies the configuration file's resources once this node has received the cluster state and a leader is elected. They are applied again if the node leaves its cluster to join an older one.
+/// Applies the configuration file's resources once this node has received the cluster state and a
+/// leader is elected. They are applied again if the node leaves its cluster to join an older one.
 pub(super) fn declare_in_cluster(
     node: &Node,
     gateway: Gateway,

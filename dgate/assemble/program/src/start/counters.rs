@@ -5,7 +5,8 @@ use dgate_model::StartError;
 use dgate_model::config::CountersConfig;
 use std::path::Path;
 
-/// Validates the settings and, if `quota` is given, connects it to Redis. `source` is the configuration file's path, for error messages.
+/// Validates the settings and, if `quota` is given, connects it to Redis. `source` is the
+/// configuration file's path, for error messages.
 #[cfg(feature = "redis")]
 pub(crate) fn set_up(
     config: &CountersConfig,

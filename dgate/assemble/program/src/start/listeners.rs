@@ -66,7 +66,8 @@ pub(crate) fn listeners(
     Ok(all)
 }
 
-/// Reads the certificate and key files set in `proxy.tls`. `source` is the configuration file's path, for error messages.
+/// Reads the certificate and key files set in `proxy.tls`. `source` is the configuration file's
+/// path, for error messages.
 pub(crate) fn default_certificate(
     config: &Config,
     base_dir: &Path,

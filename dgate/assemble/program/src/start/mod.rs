@@ -1,6 +1,9 @@
 //! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals.
 //!
-//! `shutdown.rs` defines the shutdown sequence for both `run` and `serve`. Storage is always opened from the configuration (`storage.rs`), even in embedding applications, because its directory, key, history and lock belong together and `dgate storage rotate-key` must locate them in the same way.
+//! `shutdown.rs` defines the shutdown sequence for both `run` and `serve`. Storage is always opened
+//! from the configuration (`storage.rs`), even in embedding applications, because its directory,
+//! key, history and lock belong together and `dgate storage rotate-key` must locate them in the
+//! same way.
 
 mod builder;
 #[cfg(feature = "cli")]
@@ -60,10 +63,12 @@ pub(crate) use storage::open as open_storage;
 use dgate_model::StartError;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-/// The typical main-thread stack size. Compiling modules needs more than the default for spawned threads.
+/// The typical main-thread stack size. Compiling modules needs more than the default for spawned
+/// threads.
 const STACK_SIZE: usize = 8 * 1024 * 1024;
 
-/// Runs blocking work on a detached thread, so that it cannot delay process exit. Panics propagate to the caller.
+/// Runs blocking work on a detached thread, so that it cannot delay process exit. Panics propagate
+/// to the caller.
 pub(crate) async fn in_thread<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,

@@ -1,6 +1,7 @@
 //! Reports the process state to the service manager (`sd_notify(3)`), for units with `Type=notify`.
 //!
-//! This module sends the datagrams itself, because the `sd-notify` crate does not support abstract sockets.
+//! This module sends the datagrams itself, because the `sd-notify` crate does not support abstract
+//! sockets.
 
 use sd_notify::NotifyState;
 use std::io;
@@ -20,7 +21,8 @@ pub(super) fn send_state(states: &[NotifyState<'_>]) {
     }
 }
 
-/// Reports `Reloading` while `reload` runs, and then `Ready`, even if the new configuration was rejected.
+/// Reports `Reloading` while `reload` runs, and then `Ready`, even if the new configuration was
+/// rejected.
 pub(super) fn while_reloading<T>(reload: impl FnOnce() -> T) -> T {
     let mut states = vec![NotifyState::Reloading];
     states.extend(NotifyState::monotonic_usec_now().ok());

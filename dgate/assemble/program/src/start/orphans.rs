@@ -1,4 +1,5 @@
-//! Reaps orphaned processes when the gateway runs as PID 1 in a container. Probes and `exec` leave orphans behind, and their zombies would eventually exhaust the process IDs.
+//! Reaps orphaned processes when the gateway runs as PID 1 in a container. Probes and `exec` leave
+//! orphans behind, and their zombies would eventually exhaust the process IDs.
 
 use dgate_acme::reap_child;
 use std::time::Duration;
@@ -7,7 +8,8 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Gives an embedding application time to collect the exit status of its own children first.
 const REAP_DELAY: Duration = Duration::from_millis(250);
 
-/// Spawns a task that reaps orphans until the runtime stops. Does nothing unless this process is PID 1.
+/// Spawns a task that reaps orphans until the runtime stops. Does nothing unless this process is
+/// PID 1.
 pub(super) fn reap() -> std::io::Result<()> {
     if std::process::id() != 1 {
         return Ok(());

@@ -1,8 +1,10 @@
-//! Initializes aws-lc's random number generator at startup, so that the first TLS handshake is not delayed. Initialization can take 50 ms unless aws-lc is built without CPU jitter entropy.
+//! Initializes aws-lc's random number generator at startup, so that the first TLS handshake is not
+//! delayed. Initialization can take 50 ms unless aws-lc is built without CPU jitter entropy.
 
 use std::thread::{Builder, JoinHandle};
 
-/// The thread that initializes the generator. Dropping this joins the thread, because aws-lc aborts if initialization runs while the process is exiting.
+/// The thread that initializes the generator. Dropping this joins the thread, because aws-lc aborts
+/// if initialization runs while the process is exiting.
 pub(super) struct WarmUp(Option<JoinHandle<()>>);
 
 impl WarmUp {

@@ -94,8 +94,8 @@ pub(crate) fn apply_loaded(
         source,
         json_pointer: "/resources",
     });
-    // Global plugins and `Via` are compiled into routes together with the declared resources, because each may need the
-    // other.
+    // Global plugins and `Via` are compiled into routes together with the declared resources,
+    // because each may need the other.
     let globals = Settings::globals(&loaded.config);
     let control = gateway.control();
     #[cfg(feature = "cluster")]
@@ -106,7 +106,8 @@ pub(crate) fn apply_loaded(
             .reload(config, &loaded.base_dir)
             .map_err(StartError::io("cluster"))?;
     }
-    // Trace export starts only after the resources are applied, but their warnings must already treat it as enabled.
+    // Trace export starts only after the resources are applied, but their warnings must already
+    // treat it as enabled.
     #[cfg(feature = "telemetry")]
     if let Some(telemetry) = &loaded.config.telemetry
         && telemetry.has_traces()

@@ -1,7 +1,9 @@
-//! The socket over which `dgate reload PID` starts a reload and gets its result, which SIGHUP cannot return.
+//! The socket over which `dgate reload PID` starts a reload and gets its result, which SIGHUP
+//! cannot return.
 //!
-//! It is an abstract Unix socket that is named after the process, so it needs no setting, no file and no Admin API. A
-//! connection is itself the request, so the gateway reads nothing. As with a signal, only root and the gateway's own user can trigger a reload.
+//! It is an abstract Unix socket that is named after the process, so it needs no setting, no file
+//! and no Admin API. A connection is itself the request, so the gateway reads nothing. As with a
+//! signal, only root and the gateway's own user can trigger a reload.
 
 use super::notify::abstract_address;
 use dgate_admin::ReloadOutcome;
@@ -21,17 +23,20 @@ const IO_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_OUTCOME_BYTES: u64 = 1 << 20;
 
 fn address(pid: u32) -> io::Result<net::SocketAddr> {
-    // Include the PID namespace, because containers that share a network namespace also share abstract socket names, and each has its own PID 1.
+    // Include the PID namespace, because containers that share a network namespace also share
+    // abstract socket names, and each has its own PID 1.
     let pid_namespace =
         std::fs::metadata("/proc/self/ns/pid").map_or(0, |namespace| namespace.ino());
     abstract_address(format!("dgate-reload-{pid_namespace}-{pid}").as_bytes())
 }
 
-/// The server side of the socket: the listener and the gateway's user ID, or `None` if binding failed.
+/// The server side of the socket: the listener and the gateway's user ID, or `None` if binding
+/// failed.
 pub(super) struct ReloadSocket(Option<(UnixListener, u32)>);
 
 impl ReloadSocket {
-    /// Opens the socket. Failure is not fatal, because another gateway in this process may already have bound the name.
+    /// Opens the socket. Failure is not fatal, because another gateway in this process may already
+    /// have bound the name.
     pub(super) fn open() -> Self {
         let open = || -> io::Result<_> {
             let listener = net::UnixListener::bind_addr(&address(std::process::id())?)?;

@@ -1,5 +1,5 @@
-//! Reloads the configuration file after SIGHUP, `dgate reload`, or a change of the file. It updates the gateway and the rest
-//! of the process, and reports the result.
+//! Reloads the configuration file after SIGHUP, `dgate reload`, or a change of the file. It updates
+//! the gateway and the rest of the process, and reports the result.
 
 use super::builder::ConfigFile;
 use super::certificates::AutoCertificates;
@@ -30,7 +30,8 @@ pub(super) struct Reloader<'a> {
     pub(super) startup_config: &'a Config,
     pub(super) gateway: &'a Gateway,
     pub(super) server: &'a Server,
-    /// The Admin API. `None` if it was configured in code, because the file must not override its authentication.
+    /// The Admin API. `None` if it was configured in code, because the file must not override its
+    /// authentication.
     pub(super) admin: Option<&'a Running>,
     pub(super) status: &'a Status,
     pub(super) auto_certificates: AutoCertificates,
@@ -46,10 +47,12 @@ pub(super) struct Reloader<'a> {
     pub(super) drain_delay: Option<Duration>,
 }
 
-/// Tolerance for the coarse clock behind file timestamps, which can make a write during a fast reload appear to predate it.
+/// Tolerance for the coarse clock behind file timestamps, which can make a write during a fast
+/// reload appear to predate it.
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 
-/// Starts watching the configuration's files if `reload: watch` is set. `began` is when loading started.
+/// Starts watching the configuration's files if `reload: watch` is set. `began` is when loading
+/// started.
 pub(super) fn start_watch(loaded: &Loaded, began: SystemTime) -> Option<Watch> {
     if loaded.config.reload != Reload::Watch {
         return None;
@@ -77,7 +80,8 @@ impl Reloader<'_> {
         };
         if let Some(watch) = &mut self.watch {
             watch.renew(self.source.as_deref(), &self.base_dir);
-            // While the file is missing, a search would find another one or none, and remove all resources.
+            // While the file is missing, a search would find another one or none, and remove all
+            // resources.
             file = file.pinned_to(self.source.clone());
         }
         let began = SystemTime::now();

@@ -1,6 +1,7 @@
 //! Derives the secret for HTTP/3 stateless reset keys, which must be stable across restarts.
 //!
-//! The ledger's key (`State::derive_key`) is unsuitable, because it is random without storage and is replaced when a node joins a cluster.
+//! The ledger's key (`State::derive_key`) is unsuitable, because it is random without storage and
+//! is replaced when a node joins a cluster.
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use dgate_model::config::{Config, Environment, StorageConfig};
@@ -39,12 +40,14 @@ fn from_storage(storage: &StorageConfig, base_dir: &Path) -> Option<ResetSecret>
         (_, Some(file)) => read_again(&base_dir.join(file))?,
         (_, None) => read_again(&folder.join(KEY_FILE))?,
     };
-    // The inode makes the secret unique to this gateway: only one process can open the folder, and a copy has a different inode.
+    // The inode makes the secret unique to this gateway: only one process can open the folder, and
+    // a copy has a different inode.
     let inode = folder.metadata().ok()?.ino();
     derive(&key, &format!("storage {inode}"))
 }
 
-/// Rereads a file that startup has already validated. Pipes are skipped, because a second read would block.
+/// Rereads a file that startup has already validated. Pipes are skipped, because a second read
+/// would block.
 fn read_again(path: &Path) -> Option<Vec<u8>> {
     if !path.is_file() {
         return None;

@@ -1,4 +1,5 @@
-//! Runs a gateway as `dgate serve` does: loads the configuration, starts everything in order, and handles signals.
+//! Runs a gateway as `dgate serve` does: loads the configuration, starts everything in order, and
+//! handles signals.
 
 use super::builder::ConfigFile;
 #[cfg(feature = "cluster")]
@@ -123,7 +124,8 @@ impl Builder {
             let file = self.file.clone().filter(ConfigFile::is_on_disk);
             let file = file.map(|file| ConfigFile::WithStreams(file.into(), streams.clone()));
             let load_began = SystemTime::now();
-            // Parse the file on a temporary thread. Otherwise, the allocator would retain the freed syntax tree's memory for this mostly idle thread.
+            // Parse the file on a temporary thread. Otherwise, the allocator would retain the freed
+            // syntax tree's memory for this mostly idle thread.
             let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
             let mut loaded = loaded.unwrap_or_else(|| self.default_config());
             super::streams::declare(&streams, &mut loaded.resources);
@@ -156,8 +158,9 @@ impl Builder {
         self
     }
 
-    /// Makes [`Self::run`] serve an application over HTTPS, as `dgate serve --domain … --upstream …` does: with
-    /// automatic certificates, a redirect on port 80, and storage. A configuration file and variables take precedence.
+    /// Makes [`Self::run`] serve an application over HTTPS, as
+    /// `dgate serve --domain … --upstream …` does: with automatic certificates, a redirect on port
+    /// 80, and storage. A configuration file and variables take precedence.
     pub fn site(
         mut self,
         domains: impl IntoIterator<Item = impl Into<String>>,
@@ -213,7 +216,8 @@ impl Builder {
         }
     }
 
-    /// Starts the gateway, serves until a signal arrives or `future_dropped` closes, and shuts down. Returns the process exit deadline, if any.
+    /// Starts the gateway, serves until a signal arrives or `future_dropped` closes, and shuts
+    /// down. Returns the process exit deadline, if any.
     async fn run_until_stopped(
         mut self,
         mut loaded: Loaded,
@@ -361,7 +365,8 @@ fn stopped_during_start() -> Result<Option<Instant>, StartError> {
     Ok(None)
 }
 
-/// Warns if a replacement process could time out waiting for the storage lock, which would leave no gateway running.
+/// Warns if a replacement process could time out waiting for the storage lock, which would leave no
+/// gateway running.
 fn warn_of_timeouts(config: &Config) {
     let Some(storage) = &config.storage else {
         return;

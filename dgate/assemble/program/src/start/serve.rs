@@ -1,4 +1,5 @@
-//! `Builder::serve`: serves a gateway on addresses given in code instead of in a configuration file.
+//! `Builder::serve`: serves a gateway on addresses given in code instead of in a configuration
+//! file.
 
 use super::Builder;
 use super::builder::ConfigFile;
@@ -12,8 +13,8 @@ use dgate_server::Inherited;
 const LOG_TARGET: &str = "dgate::start::serve";
 
 impl Builder {
-    /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish. A further SIGINT ends
-    /// them immediately. [`Self::with_graceful_shutdown`] replaces the signals.
+    /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish. A
+    /// further SIGINT ends them immediately. [`Self::with_graceful_shutdown`] replaces the signals.
     ///
     /// Listeners in the configuration are logged but not opened. Use `run` to open them.
     ///
@@ -81,7 +82,8 @@ impl Builder {
     }
 }
 
-/// Returns the configured listen addresses with their setting names. Default addresses are included only if the configuration came from a file.
+/// Returns the configured listen addresses with their setting names. Default addresses are included
+/// only if the configuration came from a file.
 fn configured_listeners(config: &Config, from_file: bool) -> Vec<(&'static str, ListenAddr)> {
     let mut all = Vec::new();
     let default = Config::default();

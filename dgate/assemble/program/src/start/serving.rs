@@ -1,5 +1,5 @@
-//! The part of [`Builder::run`](super::Builder::run) after the gateway is built: opens the listeners, starts the
-//! background work, and serves until the shutdown.
+//! The part of [`Builder::run`](super::Builder::run) after the gateway is built: opens the
+//! listeners, starts the background work, and serves until the shutdown.
 
 use super::builder::ConfigFile;
 use super::certificates::AutoCertificates;
@@ -57,7 +57,8 @@ pub(super) struct StartPlan {
 }
 
 impl StartPlan {
-    /// Opens the listeners, and starts the cluster, the certificates, the telemetry and the Admin API.
+    /// Opens the listeners, and starts the cluster, the certificates, the telemetry and the Admin
+    /// API.
     pub(super) async fn start(
         mut self,
         gateway: &Gateway,
@@ -90,7 +91,8 @@ impl StartPlan {
         if let Some(max) = config.metrics.max_routes {
             dgate_core::metrics::set_max_routes(max as usize);
         }
-        // Install the recorder now, because a route registers its metrics on its first request and they would otherwise be no-ops.
+        // Install the recorder now, because a route registers its metrics on its first request and
+        // they would otherwise be no-ops.
         if admin.is_some() || self.status_endpoints.is_some() {
             dgate_telemetry::metrics::Metrics::install();
         }
@@ -103,7 +105,8 @@ impl StartPlan {
         let used_inherited_count = inherited_count - inherited.unused().count();
         let listener_count = server.bound().len() + server.stream_listeners().count();
         let is_socket_activated = used_inherited_count == listener_count;
-        // Start ACME after the ports are open, because the certificate authority connects to them, but before the first handshake.
+        // Start ACME after the ports are open, because the certificate authority connects to them,
+        // but before the first handshake.
         let mut auto_certificates = AutoCertificates::default();
         auto_certificates
             .configure(gateway, self.acme_settings)
@@ -221,7 +224,8 @@ impl Serving {
         }
     }
 
-    /// Reports readiness, handles reloads until a signal arrives or `future_dropped` closes, and shuts down. Returns the process exit deadline, if any.
+    /// Reports readiness, handles reloads until a signal arrives or `future_dropped` closes, and
+    /// shuts down. Returns the process exit deadline, if any.
     pub(super) async fn until_stopped(
         self,
         gateway: Gateway,

@@ -3,7 +3,8 @@
 //! 1. `/readyz` returns 503, but the proxy accepts connections until load balancers notice.
 //! 2. A cluster node hands over its tasks.
 //! 3. The listeners close, and requests in flight, their `waitUntil` and scheduled runs finish.
-//! 4. The Admin API, the cluster and the storage close. They close earlier if the next process waits for the storage.
+//! 4. The Admin API, the cluster and the storage close. They close earlier if the next process
+//!    waits for the storage.
 //!
 //! SIGINT skips all remaining waits.
 
@@ -33,7 +34,8 @@ const MAX_DELAY: Duration = Duration::from_secs(10);
 const TRANSIT_TIME: Duration = Duration::from_millis(500);
 /// How long plugins may take to write their last records.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Replaces `SAVE_TIMEOUT` while the storage is slow but available. A write that coincides with a leadership transfer takes seconds.
+/// Replaces `SAVE_TIMEOUT` while the storage is slow but available. A write that coincides with a
+/// leadership transfer takes seconds.
 const SLOW_SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum drain time left when a long `proxy.drain_delay` uses up the default timeout.
@@ -42,8 +44,9 @@ const MIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time allowed for process exit after the default timeout, chosen to keep the total under 30 s.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(3500);
-/// How long requests in flight may still use the storage while another process waits for it. That process cannot serve
-/// without the storage, and an event stream may stay open until `proxy.shutdown_timeout`.
+/// How long requests in flight may still use the storage while another process waits for it. That
+/// process cannot serve without the storage, and an event stream may stay open until
+/// `proxy.shutdown_timeout`.
 const HANDOVER_GRACE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -51,7 +54,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Shutdown {
     pub(super) gateway: Gateway,
     pub(super) server: Server,
-    /// How long connections are still accepted. `None`: until the clients that poll `/readyz` have seen the 503.
+    /// How long connections are still accepted. `None`: until the clients that poll `/readyz` have
+    /// seen the 503.
     pub(super) delay: Option<Duration>,
     #[cfg(feature = "admin")]
     pub(super) status: Arc<Status>,
@@ -126,7 +130,8 @@ impl Shutdown {
             interrupt.race(cluster.hand_over()).await;
         }
         let (limit, deadline) = match self.gateway.settings().shutdown_timeout {
-            // Elapsed time counts only against the default timeout. An operator who sets another value also controls when SIGKILL is sent.
+            // Elapsed time counts only against the default timeout. An operator who sets another
+            // value also controls when SIGKILL is sent.
             default if default == ProxyConfig::SHUTDOWN_TIMEOUT.get() => {
                 let limit = default
                     .saturating_sub(began.elapsed())
@@ -174,7 +179,8 @@ impl Shutdown {
         if interrupt.race(saved).await == Some(false) {
             tracing::warn!(target: LOG_TARGET, "the last changes of budgets may not be saved");
         }
-        // These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and before the storage is released, because the next process needs their ports.
+        // These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and
+        // before the storage is released, because the next process needs their ports.
         #[cfg(feature = "admin")]
         if let Some(admin) = self.admin {
             admin.end().await;
@@ -303,7 +309,8 @@ fn wait_for_hooks<'a>(
     }
 }
 
-/// Waits until plugins have saved their records and sent their counters. Returns `false` on timeout.
+/// Waits until plugins have saved their records and sent their counters. Returns `false` on
+/// timeout.
 async fn wait_for_plugin_flush(
     control: &dgate_control::Control,
     exit_deadline: Option<Instant>,

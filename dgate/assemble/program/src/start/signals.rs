@@ -1,4 +1,5 @@
-//! The events that stop a gateway or reload its configuration: Unix signals, or a future from the application.
+//! The events that stop a gateway or reload its configuration: Unix signals, or a future from the
+//! application.
 
 use dgate_core::BoxFuture;
 use futures_util::future::Shared;

@@ -1,8 +1,13 @@
-//! `dgate serve --domain NAME --upstream URL`: one application behind HTTPS, without a configuration file.
+//! `dgate serve --domain NAME --upstream URL`: one application behind HTTPS, without a
+//! configuration file.
 //!
-//! The flags override configuration defaults and store resources just as the Admin API does. A plugin added later, for example for authentication, therefore survives restarts, even if the flags change or are omitted.
+//! The flags override configuration defaults and store resources just as the Admin API does. A
+//! plugin added later, for example for authentication, therefore survives restarts, even if the
+//! flags change or are omitted.
 //!
-//! A new site is created in the `default` namespace, where CLI commands also create routes. A site already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either name.
+//! A new site is created in the `default` namespace, where CLI commands also create routes. A site
+//! already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either
+//! name.
 
 use dgate_acme::is_loopback;
 use dgate_control::{Applied, ChangeSet, Control, Options};
@@ -116,7 +121,8 @@ impl Site {
 
     /// Like `defaults`, with `can_bind` as the check for whether an IPv6 address is usable.
     fn defaults_with(&self, can_bind: fn(SocketAddr) -> bool) -> Vec<(&'static str, Json)> {
-        // A site with only local hostnames listens only on loopback. With an explicit port it skips port 80, so it can run unprivileged.
+        // A site with only local hostnames listens only on loopback. With an explicit port it skips
+        // port 80, so it can run unprivileged.
         let is_local = self.hosts.iter().all(|host| is_loopback(host));
         let mut plain = Vec::new();
         if !is_local || self.port.is_none() {
@@ -155,7 +161,8 @@ impl Site {
         Ok(())
     }
 
-    /// Stores the site ahead of the resources of the configuration file, if they are not valid without it.
+    /// Stores the site ahead of the resources of the configuration file, if they are not valid
+    /// without it.
     pub(super) fn store_if_needed_by(
         &self,
         bundle: &Node,
@@ -167,8 +174,9 @@ impl Site {
         Ok(())
     }
 
-    /// Creates the resources, or updates the hosts and the upstream of the stored ones. Returns their namespace, or `None`
-    /// if the site cannot be created without making protected routes public.
+    /// Creates the resources, or updates the hosts and the upstream of the stored ones. Returns
+    /// their namespace, or `None` if the site cannot be created without making protected routes
+    /// public.
     fn store(&self, control: &Control) -> Result<Option<&'static str>, StartError> {
         let Some((namespace, bundle)) = self.plan(control)? else {
             return Ok(None);
@@ -177,8 +185,8 @@ impl Site {
         Ok(Some(namespace))
     }
 
-    /// Chooses the namespace and the resources. After `apply --prune`, protected routes may have replaced the site, and a
-    /// new route must not take their requests.
+    /// Chooses the namespace and the resources. After `apply --prune`, protected routes may have
+    /// replaced the site, and a new route must not take their requests.
     fn plan(&self, control: &Control) -> Result<Option<(&'static str, Json)>, StartError> {
         let state = control.state();
         let exists =
@@ -196,7 +204,8 @@ impl Site {
         if self.is_served_by_other_namespace(control, namespace) {
             return Ok(None);
         }
-        // As an alternative, add the route with the lowest priority to the namespace that currently serves the hosts.
+        // As an alternative, add the route with the lowest priority to the namespace that currently
+        // serves the hosts.
         let serving = if exists(Kind::Domain, namespace) {
             namespace
         } else {
@@ -219,8 +228,8 @@ impl Site {
         Ok(Some((serving, alternative)))
     }
 
-    /// Whether a route in `default` already sends every request to the upstream through a module or a plugin. The access
-    /// analysis cannot tell whether custom code authenticates.
+    /// Whether a route in `default` already sends every request to the upstream through a module or
+    /// a plugin. The access analysis cannot tell whether custom code authenticates.
     fn has_guarded_catch_all(&self, state: &State) -> bool {
         let get = |kind: Kind, name: &str| {
             state
@@ -254,7 +263,8 @@ impl Site {
         })
     }
 
-    /// Whether a domain routes one of the hosts to a namespace other than `default` and the site's own.
+    /// Whether a domain routes one of the hosts to a namespace other than `default` and the site's
+    /// own.
     fn is_served_by_other_namespace(&self, control: &Control, own: &str) -> bool {
         let snapshot = control.snapshot().load_full();
         let mut sites = self.hosts.iter().filter_map(|host| snapshot.site(host));
@@ -277,7 +287,8 @@ impl Site {
         };
         let mut domain = stored_or(Kind::Domain, json!({"redirect_https": true}));
         domain["patterns"] = json!(self.hosts);
-        // `require_auth` is persisted, so the site keeps rejecting requests after a restart or a failed restore.
+        // `require_auth` is persisted, so the site keeps rejecting requests after a restart or a
+        // failed restore.
         let new_service = if self.awaits_restore {
             json!({"require_auth": true})
         } else {
@@ -286,7 +297,9 @@ impl Site {
         let mut service = stored_or(Kind::Service, new_service);
         service["urls"] = json!([self.upstream]);
         let mut new_route = json!({"paths": ["/**"], "service": NAME, "preserve_host": true});
-        // Host matches outrank path matches, so lower the priority to let routes added later without hosts match. Skip this if such a route already exists, because it would capture the site's requests.
+        // Host matches outrank path matches, so lower the priority to let routes added later
+        // without hosts match. Skip this if such a route already exists, because it would capture
+        // the site's requests.
         if namespace == DEFAULT && !has_route_for_any_host(state) {
             new_route["priority"] = json!(-1);
         }
@@ -343,7 +356,8 @@ fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
     if is_tagged(Kind::Domain) {
         return DEFAULT;
     }
-    // Resources that only share the name are not overwritten. A file may have removed the tags, but not the hosts.
+    // Resources that only share the name are not overwritten. A file may have removed the tags, but
+    // not the hosts.
     let names_host = |kind: Kind| match stored(kind, DEFAULT).map(|stored| &stored.spec) {
         Some(Spec::Domain(domain)) => domain.patterns.iter().any(|host| hosts.contains(host)),
         Some(Spec::Route(route)) => route.hosts.iter().any(|host| hosts.contains(host)),
@@ -353,7 +367,8 @@ fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
         .into_iter()
         .any(|kind| is_tagged(kind) || names_host(kind));
     let is_name_taken = is_new && has_any(DEFAULT);
-    // A file has declared the `app` namespace, perhaps with an authentication plugin. It has no domain, so it can only be intended for the site.
+    // A file has declared the `app` namespace, perhaps with an authentication plugin. It has no
+    // domain, so it can only be intended for the site.
     let is_prepared = is_new
         && state.get(&Key::namespace(NAME)).is_some()
         && state.of_kind_in(Kind::Domain, NAME).next().is_none();
@@ -395,7 +410,9 @@ fn listen_addresses(
     addresses
 }
 
-/// Whether an IPv6 address can be bound. Returns `false` if IPv6 is unavailable or the port needs privileges, as when systemd passes only an IPv4 socket. An address in use counts as usable, so that startup reports the conflict.
+/// Whether an IPv6 address can be bound. Returns `false` if IPv6 is unavailable or the port needs
+/// privileges, as when systemd passes only an IPv4 socket. An address in use counts as usable, so
+/// that startup reports the conflict.
 fn can_bind(address: SocketAddr) -> bool {
     let bound = TcpSocket::new_v6().and_then(|socket| {
         socket.set_reuseaddr(true)?;

@@ -1,6 +1,9 @@
-//! Opens `admin.status_listen` as early as possible, so that health probes do not mistake a slow startup for a dead process.
+//! Opens `admin.status_listen` as early as possible, so that health probes do not mistake a slow
+//! startup for a dead process.
 //!
-//! The previous process may still be using the address. In that case, this process binds it only after acquiring the storage lock and responds only once startup is complete, so that it never responds on behalf of its predecessor.
+//! The previous process may still be using the address. In that case, this process binds it only
+//! after acquiring the storage lock and responds only once startup is complete, so that it never
+//! responds on behalf of its predecessor.
 
 use dgate_admin::{Status, StatusListener};
 use dgate_gateway::Gateway;
@@ -27,7 +30,8 @@ enum SocketState {
 }
 
 impl StatusEndpoints {
-    /// Starts serving immediately if the address is free. Returns `None` if `admin.status_listen` is not set.
+    /// Starts serving immediately if the address is free. Returns `None` if `admin.status_listen`
+    /// is not set.
     pub(super) fn open_if_free(config: &Config, inherited: &Inherited) -> Option<Self> {
         let mut endpoints = Self {
             address: Address::Tcp(config.admin.status_listen?.get()),

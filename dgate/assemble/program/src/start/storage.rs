@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::gateway::storage";
 
-/// Opens the configured storage, relative to `base_dir`. Without a configuration, everything is in memory.
+/// Opens the configured storage, relative to `base_dir`. Without a configuration, everything is in
+/// memory.
 pub(crate) fn open(
     config: Option<&StorageConfig>,
     base_dir: &Path,

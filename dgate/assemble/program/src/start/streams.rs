@@ -1,4 +1,5 @@
-//! TCP streams defined in code with `Builder::stream`. They are merged into the configuration's resources, so they are stored, reloaded and removed in the same way.
+//! TCP streams defined in code with `Builder::stream`. They are merged into the configuration's
+//! resources, so they are stored, reloaded and removed in the same way.
 
 use dgate_model::StartError;
 use dgate_model::config::{ListenAddr, Node};
@@ -13,14 +14,16 @@ pub(super) struct CustomStream {
 }
 
 impl CustomStream {
-    /// Returns `None` for an invalid address, which is reported later when the listeners are validated.
+    /// Returns `None` for an invalid address, which is reported later when the listeners are
+    /// validated.
     pub(super) fn new(address: &str, url: String) -> Option<Self> {
         let port = port(address).ok()?;
         Some(Self { port, url })
     }
 }
 
-/// Parses a stream listener's port. It must be fixed, because streams are matched to listeners by port.
+/// Parses a stream listener's port. It must be fixed, because streams are matched to listeners by
+/// port.
 pub(super) fn port(address: &str) -> Result<u16, StartError> {
     let invalid = |detail: String| StartError::Io {
         what: format!("stream on {address}"),

@@ -64,7 +64,8 @@ pub(super) fn read(loaded: &Loaded) -> Result<Option<Settings>, StartError> {
 }
 
 impl Telemetry {
-    /// Starts the export. Must be called before the first request, which is when routes acquire their metric handles.
+    /// Starts the export. Must be called before the first request, which is when routes acquire
+    /// their metric handles.
     pub(super) fn start(
         settings: Option<Settings>,
         gateway: &Gateway,

@@ -6,7 +6,9 @@ use std::path::Path;
 
 const LOG_TARGET: &str = "dgate::start::cautions";
 
-/// Returns a warning if a default storage directory exists in `base_dir` or the working directory, but the configuration does not use it. This happens after a run without a configuration file, and makes the stored routes appear lost.
+/// Returns a warning if a default storage directory exists in `base_dir` or the working directory,
+/// but the configuration does not use it. This happens after a run without a configuration file,
+/// and makes the stored routes appear lost.
 pub(crate) fn unused_storage(config: &Config, base_dir: &Path) -> Option<String> {
     let default = StorageConfig::default().path;
     let used = config

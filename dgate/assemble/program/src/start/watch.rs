@@ -1,6 +1,9 @@
-//! Implements `reload: watch`, which detects changes to the configuration file and the files it references.
+//! Implements `reload: watch`, which detects changes to the configuration file and the files it
+//! references.
 //!
-//! File metadata is polled. That is slower than the file system events used by `dgate dev`, but it also works for swapped symlinks (`..data` in Kubernetes), individually mounted files and network file systems.
+//! File metadata is polled. That is slower than the file system events used by `dgate dev`, but it
+//! also works for swapped symlinks (`..data` in Kubernetes), individually mounted files and network
+//! file systems.
 
 use dgate_model::config::{self, Environment, Loaded};
 use serde_json::Value;
@@ -10,13 +13,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long all files must stay the same after a change. A file that is half written may be valid, and a certificate
-/// and its key are written one after the other.
+/// How long all files must stay the same after a change. A file that is half written may be valid,
+/// and a certificate and its key are written one after the other.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 /// The retry delay after a reload fails for a reason unrelated to the files.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Fields that do not reference input files: the gateway writes the key file itself, and documents are user data.
+/// Fields that do not reference input files: the gateway writes the key file itself, and documents
+/// are user data.
 const IGNORED_FIELDS: [&str; 2] = ["secret_key_file", "documents"];
 
 /// One version of a file.
@@ -56,7 +60,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Records the current file versions. Call this before loading, so that no change is missed. It also works for an invalid configuration, because the cause may be a missing file.
+    /// Records the current file versions. Call this before loading, so that no change is missed. It
+    /// also works for an invalid configuration, because the cause may be a missing file.
     pub(super) fn new(source: Option<&Path>, base_dir: &Path) -> Self {
         let mut watch = Self {
             read: FileVersions::new(),
@@ -92,7 +97,8 @@ impl Watch {
         watch
     }
 
-    /// Prepares for another load attempt. Known files stay watched, because a failed load cannot determine which files the environment variables reference.
+    /// Prepares for another load attempt. Known files stay watched, because a failed load cannot
+    /// determine which files the environment variables reference.
     pub(super) fn renew(&mut self, source: Option<&Path>, base_dir: &Path) {
         let mut earlier = std::mem::replace(self, Self::new(source, base_dir)).read;
         earlier.retain(|path, _| !self.read.contains_key(path));
@@ -100,7 +106,8 @@ impl Watch {
         self.add(self.earlier.clone());
     }
 
-    /// Adds the files known only after a successful load, such as paths set by environment variables. A file modified since `began` is marked as changed.
+    /// Adds the files known only after a successful load, such as paths set by environment
+    /// variables. A file modified since `began` is marked as changed.
     pub(super) fn complete(&mut self, loaded: &Loaded, began: SystemTime) {
         for path in std::mem::take(&mut self.earlier) {
             self.read.remove(&path);
@@ -155,7 +162,8 @@ impl Watch {
         }
     }
 
-    /// Waits until a file has changed and the debounce period has passed, then returns its path. Returns `None` when a retry is due. This method is cancel safe.
+    /// Waits until a file has changed and the debounce period has passed, then returns its path.
+    /// Returns `None` when a retry is due. This method is cancel safe.
     pub(super) async fn changed(&mut self) -> Option<PathBuf> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -36,8 +36,9 @@ pub struct BasicCredential {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024), extend("writeOnly" = true))]
     pub password: Option<String>,
-    /// A hash to use instead of `password`: argon2 as a PHC string (`$argon2id$v=19$m=19456,t=2,p=1$…`), bcrypt
-    /// (`$2b$12$…`), or the weak `htpasswd` formats `$apr1$…` and `{SHA}…`.
+    /// A hash to use instead of `password`: argon2 as a PHC string
+    /// (`$argon2id$v=19$m=19456,t=2,p=1$…`), bcrypt (`$2b$12$…`), or the weak `htpasswd` formats
+    /// `$apr1$…` and `{SHA}…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     // The cost is bounded: 1 GB of memory and 99 rounds for argon2, 2^15 rounds for bcrypt.
     #[schemars(extend(
@@ -73,13 +74,14 @@ impl BasicCredential {
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JwtCredential {
-    /// The value that identifies this credential in a token's `iss` claim, or in the claim selected by the plugin's
-    /// `key_claim` setting.
+    /// The value that identifies this credential in a token's `iss` claim, or in the claim selected
+    /// by the plugin's `key_claim` setting.
     pub key: String,
     /// The algorithm, such as `HS256`, `RS256` or `ES256` (RFC 7518). Default `HS256`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub algorithm: Option<String>,
-    /// The shared secret: at least 32 bytes for `HS256`, 48 for `HS384` and 64 for `HS512` (RFC 7518 §3.2).
+    /// The shared secret: at least 32 bytes for `HS256`, 48 for `HS384` and 64 for `HS512` (RFC
+    /// 7518 §3.2).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
     pub secret: Option<String>,

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
-/// A credential's key in the index. API keys are looked up by a secretly seeded hash and compared only if the hash matches, so lookup timing reveals nothing about them.
+/// A credential's key in the index. API keys are looked up by a secretly seeded hash and compared
+/// only if the hash matches, so lookup timing reveals nothing about them.
 #[derive(PartialEq, Eq)]
 enum LookupKey {
     Key([u64; 2]),
@@ -30,7 +31,8 @@ impl LookupKey {
         }
     }
 
-    /// Uses SipHash, a keyed hash (Aumasson and Bernstein, 2012), because SHA-256 in software costs a tenth of a request's processing time.
+    /// Uses SipHash, a keyed hash (Aumasson and Bernstein, 2012), because SHA-256 in software costs
+    /// a tenth of a request's processing time.
     fn for_api_key(key: &[u8], hasher: &RandomState) -> Self {
         Self::Key([0, 1].map(|half: u8| hasher.hash_one((half, key))))
     }
@@ -160,7 +162,8 @@ impl Consumers {
         empty.with_consumers(all, self)
     }
 
-    /// Returns a copy of the index with consumers removed and added. Unchanged entries are shared with the original.
+    /// Returns a copy of the index with consumers removed and added. Unchanged entries are shared
+    /// with the original.
     ///
     /// # Errors
     /// Returns every credential that is used more than once.
@@ -258,7 +261,8 @@ impl Consumers {
         }
     }
 
-    /// Returns the consumer's existing serial number, or a new one if its credentials, groups or metadata have changed.
+    /// Returns the consumer's existing serial number, or a new one if its credentials, groups or
+    /// metadata have changed.
     fn serial_for(&self, consumer: &Consumer) -> u64 {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let is_same = |old: &Consumer| {
@@ -382,7 +386,8 @@ impl Consumers {
     }
 }
 
-/// Lookups for a [`Recognizer`](crate::plugin::Recognizer), whose result must not depend on the time. Never authenticate with them.
+/// Lookups for a [`Recognizer`](crate::plugin::Recognizer), whose result must not depend on the
+/// time. Never authenticate with them.
 impl Consumers {
     /// Returns the name of the consumer that owns this API key, even if the key has expired.
     pub fn owner_of_key(&self, key: &[u8]) -> Option<&str> {

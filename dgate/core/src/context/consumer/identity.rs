@@ -1,4 +1,5 @@
-//! The identity of a request's consumer, which authentication stores in the exchange for hooks to read.
+//! The identity of a request's consumer, which authentication stores in the exchange for hooks to
+//! read.
 
 use http::HeaderValue;
 use std::fmt;
@@ -18,7 +19,8 @@ pub struct Identity {
     /// separate quotas.
     pub source: IdentitySource,
     pub(crate) is_disabled: bool,
-    /// Distinguishes a declared consumer from earlier consumers with the same name. 0 for other identities.
+    /// Distinguishes a declared consumer from earlier consumers with the same name. 0 for other
+    /// identities.
     pub(crate) serial: u64,
     /// The routes that the consumer may use. An empty list allows all routes.
     pub(crate) routes: Box<[String]>,
@@ -47,7 +49,8 @@ pub enum IdentitySource {
     External,
     /// `declared`: a consumer in the configuration.
     Declared,
-    /// The `iss` claim of a token. It is displayed as `issuer/NAME` if it could be mistaken for another source.
+    /// The `iss` claim of a token. It is displayed as `issuer/NAME` if it could be mistaken for
+    /// another source.
     Issuer(String),
     /// `module/NAME`: the module that authenticated the request.
     Module(String),
@@ -78,7 +81,8 @@ impl From<&str> for IdentitySource {
     }
 }
 
-/// Lazily caches an [`Identity`]'s name and groups as header values. A clone starts empty, because the cloned identity may be modified.
+/// Lazily caches an [`Identity`]'s name and groups as header values. A clone starts empty, because
+/// the cloned identity may be modified.
 #[derive(Debug, Default)]
 pub(crate) struct IdentityHeaders(pub(crate) OnceLock<Option<(HeaderValue, Option<HeaderValue>)>>);
 

@@ -1,4 +1,5 @@
-//! Lets a cache detect that a response was fetched for a consumer that has since been changed or deleted. The consumer's name or key may have been reassigned to someone else.
+//! Lets a cache detect that a response was fetched for a consumer that has since been changed or
+//! deleted. The consumer's name or key may have been reassigned to someone else.
 
 use super::Consumers;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,5 @@
-//! Lets a cache store the compressed variants of a response body, which the `compress` plugin produces in an outer layer.
+//! Lets a cache store the compressed variants of a response body, which the `compress` plugin
+//! produces in an outer layer.
 
 use crate::exchange::Exchange;
 use bytes::Bytes;
@@ -20,7 +21,8 @@ impl Encodings {
     /// The maximum number of compressed variants per body.
     pub const FORMS: usize = 3;
 
-    /// Wraps an uncompressed body. `on_variant_added` is called each time a compressed variant is added.
+    /// Wraps an uncompressed body. `on_variant_added` is called each time a compressed variant is
+    /// added.
     pub fn new(plain: Bytes, on_variant_added: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             plain,

@@ -235,7 +235,8 @@ impl<'de> Visitor<'de> for StrictValueVisitor {
         let mut object = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
             match object.entry(key) {
-                // serde_json treats `$serde_json::` keys specially: it would parse their string value as a replacement for the whole object.
+                // serde_json treats `$serde_json::` keys specially: it would parse their string
+                // value as a replacement for the whole object.
                 Entry::Vacant(entry) if !entry.key().starts_with("$serde_json::") => {
                     entry.insert(entries.next_value_seed(Self)?);
                 }

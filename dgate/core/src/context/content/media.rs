@@ -1,4 +1,5 @@
-//! Matches `Content-Type` values against configured media type patterns, and detects streaming types.
+//! Matches `Content-Type` values against configured media type patterns, and detects streaming
+//! types.
 
 use super::content_type::ContentType;
 use http::HeaderValue;

@@ -4,7 +4,8 @@ use super::list_items;
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderValue};
 
-/// Marks the response as `private`, so that only the browser may store it. Directives that apply to browsers are preserved.
+/// Marks the response as `private`, so that only the browser may store it. Directives that apply to
+/// browsers are preserved.
 pub(crate) fn make_private(headers: &mut HeaderMap) {
     crate::cache_overrides::remove(headers);
     let mut directives = vec![&b"private"[..]];

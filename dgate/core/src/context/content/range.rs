@@ -1,4 +1,5 @@
-//! Applies a request's `Range` header to an in-memory body (RFC 9110 §14), for cached responses and assets.
+//! Applies a request's `Range` header to an in-memory body (RFC 9110 §14), for cached responses and
+//! assets.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -32,7 +33,8 @@ pub fn cut_to_range(
     headers.extend(HeaderValue::try_from(text).map(|value| (header::CONTENT_RANGE, value)));
 }
 
-/// Returns the requested byte range, which is empty if it is unsatisfiable. Returns `None` if the whole body should be sent, including for multi-range requests.
+/// Returns the requested byte range, which is empty if it is unsatisfiable. Returns `None` if the
+/// whole body should be sent, including for multi-range requests.
 fn requested_range(
     request: &HeaderMap,
     response: &HeaderMap,

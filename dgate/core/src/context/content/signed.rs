@@ -1,4 +1,5 @@
-//! Recognises signed requests, whose headers and responses the gateway must not change as an optimization.
+//! Recognises signed requests, whose headers and responses the gateway must not change as an
+//! optimization.
 
 use crate::query;
 use http::header::AUTHORIZATION;
@@ -41,8 +42,9 @@ const NEGOTIATION_HEADERS: [&str; 5] = [
 
 /// Whether a request is signed in a way that caching or compression would break.
 ///
-/// This includes every signed request for an object store, because its client expects exactly the stored bytes. An HTTP
-/// message signature counts only if it covers `Accept-Encoding`, a range or a cache validator.
+/// This includes every signed request for an object store, because its client expects exactly the
+/// stored bytes. An HTTP message signature counts only if it covers `Accept-Encoding`, a range or a
+/// cache validator.
 ///
 /// The signature is not verified, so never skip a security check because of the result.
 ///
@@ -61,7 +63,8 @@ pub fn is_signed<B>(request: &http::Request<B>) -> bool {
     has_signature || request.uri().query().is_some_and(is_presigned)
 }
 
-/// Whether a signature lists `Expect` among its headers, so that the upstream needs that header to verify it.
+/// Whether a signature lists `Expect` among its headers, so that the upstream needs that header to
+/// verify it.
 pub(crate) fn signs_expect(headers: &http::HeaderMap) -> bool {
     let values = ["authorization", "signature", "signature-input"].map(|name| headers.get(name));
     values.into_iter().flatten().any(|value| {

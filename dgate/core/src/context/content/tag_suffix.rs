@@ -31,7 +31,8 @@ pub fn lists(known: &HeaderValue, tag: &HeaderValue) -> bool {
     known.any(|candidate| opaque(candidate.trim_ascii()) == opaque(tag.as_bytes()))
 }
 
-/// Removes the suffixes from `If-Match`, so that the upstream recognises its tag in a conditional write.
+/// Removes the suffixes from `If-Match`, so that the upstream recognises its tag in a conditional
+/// write.
 pub fn restore_if_match(headers: &mut HeaderMap) {
     let Entry::Occupied(mut lines) = headers.entry(IF_MATCH) else {
         return;

@@ -35,7 +35,8 @@ pub fn about_another_body(headers: &mut HeaderMap, empty: bool) {
     }
     headers.remove(header::ACCEPT_RANGES);
     remove_digests(headers);
-    // A strong validator identifies exact bytes (RFC 9110 §8.8.1), which have changed. A weak one is still correct.
+    // A strong validator identifies exact bytes (RFC 9110 §8.8.1), which have changed. A weak one
+    // is still correct.
     if let Some(tag) = headers.get(header::ETAG)
         && tag.as_bytes().starts_with(b"\"")
         && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())

@@ -20,8 +20,8 @@ pub(crate) struct Authentication {
     pub(crate) supplied: Option<Arc<SuppliedCredential>>,
 }
 
-/// The credential headers that plugins have removed. A call has its own list. The client request has
-/// another one, with the headers that were removed in the calls of request handlers.
+/// The credential headers that plugins have removed. A call has its own list. The client request
+/// has another one, with the headers that were removed in the calls of request handlers.
 #[derive(Clone, Default)]
 pub(crate) struct HiddenHeaders(pub(crate) SmallVec<[(HeaderName, HeaderValue); 1]>);
 
@@ -241,7 +241,8 @@ impl Exchange {
         }
     }
 
-    /// Returns the plugin-supplied credential that prevented one of this call's authentications from satisfying `require_auth`.
+    /// Returns the plugin-supplied credential that prevented one of this call's authentications
+    /// from satisfying `require_auth`.
     pub(crate) fn supplied_credential(&self) -> Option<&Arc<SuppliedCredential>> {
         self.authentications()
             .with_role(Role::Own)

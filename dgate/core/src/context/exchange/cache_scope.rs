@@ -1,4 +1,6 @@
-//! Determines whether a route's cached responses survive a configuration change. All versions of a route that produce the same responses share one [`CacheScope`]. The scope also records recent misses, so that rollout analysis can compensate for a cold cache.
+//! Determines whether a route's cached responses survive a configuration change. All versions of a
+//! route that produce the same responses share one [`CacheScope`]. The scope also records recent
+//! misses, so that rollout analysis can compensate for a cold cache.
 
 use super::{Exchange, RouteInfo};
 use parking_lot::Mutex;
@@ -23,7 +25,8 @@ pub struct CacheScope {
 #[derive(Debug, Default)]
 struct MissHistory {
     recent: VecDeque<Miss>,
-    /// Whether the latest miss failed. Failures are not stored in `recent`, because one broken page would evict all other entries.
+    /// Whether the latest miss failed. Failures are not stored in `recent`, because one broken page
+    /// would evict all other entries.
     has_just_failed: bool,
 }
 

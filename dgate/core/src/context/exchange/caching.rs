@@ -1,4 +1,5 @@
-//! Exchange state for response caches: inputs from other layers, such as the response deadline, and the cache result for the access log.
+//! Exchange state for response caches: inputs from other layers, such as the response deadline, and
+//! the cache result for the access log.
 
 use super::Exchange;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Records the service that a request handler selected in place of the route's service. Caches, the access log and timeouts depend on the selection.
+//! Records the service that a request handler selected in place of the route's service. Caches, the
+//! access log and timeouts depend on the selection.
 
 use super::Exchange;
 use std::sync::Arc;
@@ -34,12 +35,14 @@ impl ServiceChoice {
 }
 
 impl Exchange {
-    /// Records the service that a handler most recently forwarded to. `None` means the route's own service.
+    /// Records the service that a handler most recently forwarded to. `None` means the route's own
+    /// service.
     pub(crate) fn note_service_choice(&self, choice: Option<ServiceChoice>) {
         self.request().diagnostics.service_choice.set(choice);
     }
 
-    /// Returns the route's `timeouts.idle` setting, falling back to the most recently called service's. Returns `None` if there is no route.
+    /// Returns the route's `timeouts.idle` setting, falling back to the most recently called
+    /// service's. Returns `None` if there is no route.
     pub(crate) fn idle_timeout(&self) -> Option<Option<Duration>> {
         match self.service_choice() {
             Some(choice) => Some(choice.idle_timeout),

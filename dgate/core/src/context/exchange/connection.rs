@@ -1,4 +1,5 @@
-//! Access to the client's connection, for interim responses and for state that belongs to one client.
+//! Access to the client's connection, for interim responses and for state that belongs to one
+//! client.
 //!
 //! A listener implements [`Link`] and sets [`Client::connection`](super::Client::connection).
 
@@ -25,7 +26,8 @@ pub trait Link: Send + Sync + 'static {
     fn destination(&self) -> Option<SocketAddr> {
         None
     }
-    /// Records that the current request has been sent upstream. Called only if the response is slow.
+    /// Records that the current request has been sent upstream. Called only if the response is
+    /// slow.
     // Used by `dgate-server`.
     #[doc(hidden)]
     fn note_forwarded(&self) {}
@@ -35,7 +37,8 @@ pub trait Link: Send + Sync + 'static {
     fn shutdown_guard(&self) -> Option<Box<dyn Send>> {
         None
     }
-    /// Returns a token that delays graceful shutdown while a module works after its response. It takes no lock.
+    /// Returns a token that delays graceful shutdown while a module works after its response. It
+    /// takes no lock.
     // Used by `dgate-server`.
     #[doc(hidden)]
     fn background_token(&self) -> Option<Arc<()>> {
@@ -106,7 +109,8 @@ impl Connection {
         self.link.upgrade()?.shutdown_guard()
     }
 
-    /// Sends an interim response to the client, if possible. Only 103 is supported over HTTP/2 and HTTP/3.
+    /// Sends an interim response to the client, if possible. Only 103 is supported over HTTP/2 and
+    /// HTTP/3.
     pub(crate) fn send_interim(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         if self.version >= Version::HTTP_2 {
             let address = (self.link.as_ptr().addr(), self.stream);
@@ -119,7 +123,8 @@ impl Connection {
                 .is_some_and(|link| link.inform(status, headers))
     }
 
-    /// Calls `use_state` with the per-connection state. Returns `None` if there is no state of type `T`, or if the connection cannot store state.
+    /// Calls `use_state` with the per-connection state. Returns `None` if there is no state of type
+    /// `T`, or if the connection cannot store state.
     pub(crate) fn with_existing_state<T: Any, R>(
         &self,
         use_state: impl FnOnce(&T) -> R,
@@ -139,7 +144,8 @@ impl Connection {
         state.downcast_ref().map(use_state)
     }
 
-    /// Returns `None` if the connection is closed or uses HTTP/2 or later, where several users' requests may share a connection.
+    /// Returns `None` if the connection is closed or uses HTTP/2 or later, where several users'
+    /// requests may share a connection.
     fn stateful_link(&self) -> Option<Arc<dyn Link>> {
         if self.version >= Version::HTTP_2 {
             return None;

@@ -1,4 +1,5 @@
-//! Diagnostic data that an exchange collects for the access log and metrics, such as the trace ID, the last upstream attempt and the handler that responded.
+//! Diagnostic data that an exchange collects for the access log and metrics, such as the trace ID,
+//! the last upstream attempt and the handler that responded.
 
 use super::completion::CompletionState;
 use super::rare::RarelySet;
@@ -51,7 +52,8 @@ impl Diagnostics {
 
 /// An endpoint or request handler that can write its name to the access log.
 pub(crate) trait Destination: Send + Sync {
-    /// Appends the name. `configured` is false for a URL from a hook, whose path may contain a secret.
+    /// Appends the name. `configured` is false for a URL from a hook, whose path may contain a
+    /// secret.
     fn write_name(&self, configured: bool, out: &mut Vec<u8>);
 }
 
@@ -122,7 +124,8 @@ impl LastAttempt {
 
 pub(crate) enum AttemptState {
     Running {
-        /// The start time, moved earlier by the time that previous attempts spent waiting for the upload.
+        /// The start time, moved earlier by the time that previous attempts spent waiting for the
+        /// upload.
         begun: Instant,
         upload: Upload,
     },
@@ -192,7 +195,8 @@ impl Exchange {
             .store(true, Relaxed);
     }
 
-    /// Counts the response in the consumer's metrics. Only declared consumers are counted, because names from tokens have unbounded cardinality.
+    /// Counts the response in the consumer's metrics. Only declared consumers are counted, because
+    /// names from tokens have unbounded cardinality.
     #[inline]
     pub(crate) fn count_for_consumer(&self, status: StatusCode) {
         if self.request().diagnostics.counts_consumer.load(Relaxed)

@@ -51,13 +51,15 @@ impl ExchangeId {
 }
 
 impl Exchange {
-    /// A random ID that the client cannot choose. It equals [`Self::id`] unless the request arrived with an ID. Copies of
-    /// the request share it, so it is suitable for random decisions that a rollout's shadow traffic must repeat.
+    /// A random ID that the client cannot choose. It equals [`Self::id`] unless the request arrived
+    /// with an ID. Copies of the request share it, so it is suitable for random decisions that a
+    /// rollout's shadow traffic must repeat.
     pub fn generated_id(&self) -> &HeaderValue {
         self.request().id.generated()
     }
 
-    /// Makes [`Self::generated_id`] the request ID in logs, error responses and hooks. It does not change any header.
+    /// Makes [`Self::generated_id`] the request ID in logs, error responses and hooks. It does not
+    /// change any header.
     pub fn use_generated_id(&self) {
         self.request().id.uses_substitute.store(true, Relaxed);
         if let Some(observer) = self.observer() {
@@ -76,7 +78,8 @@ pub fn random_id() -> HeaderValue {
     HeaderValue::from_bytes(&digits).expect("hex digits are a valid header value")
 }
 
-/// Generates the value for [`random_id`]. The lower half is never 0, because W3C trace IDs must be nonzero.
+/// Generates the value for [`random_id`]. The lower half is never 0, because W3C trace IDs must be
+/// nonzero.
 pub(crate) fn random_u128() -> u128 {
     (u128::from(fastrand::u64(..)) << 64) | u128::from(fastrand::u64(1..))
 }

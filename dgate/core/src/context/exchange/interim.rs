@@ -1,6 +1,8 @@
 //! Relays `103 Early Hints` from the upstream client to an HTTP/2 or HTTP/3 client stream.
 //!
-//! A stream's future polls the upstream client directly, so hints are passed through thread-local storage instead of a per-request channel. Hints are dropped if a layer has moved the request to another task.
+//! A stream's future polls the upstream client directly, so hints are passed through thread-local
+//! storage instead of a per-request channel. Hints are dropped if a layer has moved the request to
+//! another task.
 
 use http::{HeaderMap, Response, StatusCode};
 use std::cell::{Cell, RefCell};
@@ -37,7 +39,8 @@ impl EarlyHints {
         }
     }
 
-    /// Runs `work`, which calls the handler or polls its future once, then passes any queued hints to `send`.
+    /// Runs `work`, which calls the handler or polls its future once, then passes any queued hints
+    /// to `send`.
     #[inline]
     pub fn during<L, T>(
         &mut self,
@@ -82,7 +85,8 @@ pub(super) fn running_stream() -> u32 {
     RUNNING_STREAM.get().1
 }
 
-/// Queues hints for a stream. Returns `false` if the stream's handler is not running on this thread, or if the queue is full.
+/// Queues hints for a stream. Returns `false` if the stream's handler is not running on this
+/// thread, or if the queue is full.
 pub(super) fn queue(address: StreamAddress, headers: &HeaderMap) -> bool {
     RUNNING_STREAM.get() == address
         && QUEUED_HINTS.with_borrow_mut(|waiting| {

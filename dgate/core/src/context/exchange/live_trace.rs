@@ -4,7 +4,8 @@ use super::Exchange;
 use crate::timeline::live::{Capture, Phase, Step};
 use crate::timeline::{LiveRecording, Recording, SamplingDecision, SpanGuard};
 
-/// The trace step of the plugin that a call most recently entered. It is stored per call, so that notes from concurrent calls are not mixed up.
+/// The trace step of the plugin that a call most recently entered. It is stored per call, so that
+/// notes from concurrent calls are not mixed up.
 #[derive(Clone)]
 struct CurrentStep(Option<Step>);
 

@@ -64,7 +64,8 @@ impl Exchange {
     ///
     /// Use it to pass a value from a plugin's `guard` or `request_modifier` to its later hooks.
     /// Unlike a value in [`Self::vars`], it cannot be overwritten by a concurrent call of the same
-    /// client request. A request handler may have a call of its own, so its values only travel inward.
+    /// client request. A request handler may have a call of its own, so its values only travel
+    /// inward.
     #[inline]
     pub fn set_call_var<T: Any + Send + Sync>(&self, value: T) {
         self.locals().insert(value);

@@ -56,7 +56,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// Redacts secrets in a value that will be truncated, because the logger cannot recognise a partial secret.
+    /// Redacts secrets in a value that will be truncated, because the logger cannot recognise a
+    /// partial secret.
     fn redact_before_truncation(&self, value: Value) -> Value {
         if !secrets::exist() {
             return value;

@@ -264,7 +264,8 @@ impl Exchange {
     /// Like [`Self::with_id`], but also sets the trace ID.
     pub(crate) fn with_trace(id: ExchangeId, client: Client, trace: Option<[u8; 32]>) -> Self {
         let started = Instant::now();
-        // `new_cyclic` allocates first, so the large value is written in place instead of being copied.
+        // `new_cyclic` allocates first, so the large value is written in place instead of being
+        // copied.
         Self(Arc::new_cyclic(|_| Inner {
             call: CallState::default(),
             scope: Scope::Root(ClientRequest {
@@ -348,7 +349,8 @@ impl Exchange {
     pub fn revision(&self) -> u64 {
         self.request().revision.load(Relaxed)
     }
-    /// Maximum number of bytes of the request body that a hook may read into memory. Unlimited outside a gateway.
+    /// Maximum number of bytes of the request body that a hook may read into memory. Unlimited
+    /// outside a gateway.
     pub fn max_buffered_body(&self) -> u64 {
         match self.route().and_then(|route| route.max_body) {
             Some(own) if !self.request().buffer_limit_is_fixed.load(Relaxed) => own,
@@ -371,8 +373,9 @@ impl Exchange {
             .get_or_init(Default::default)
             .subscribe()
     }
-    /// Reports to [`Self::client_left`] that the client has closed its sending side. The request continues, because
-    /// such a client may still read, and the listener needs a moment to rule that out.
+    /// Reports to [`Self::client_left`] that the client has closed its sending side. The request
+    /// continues, because such a client may still read, and the listener needs a moment to rule
+    /// that out.
     #[inline]
     pub(crate) fn detect_client_close(&self) {
         let is_watched =
@@ -415,7 +418,8 @@ impl Exchange {
     pub fn state(&self) -> parking_lot::MutexGuard<'_, serde_json::Map<String, serde_json::Value>> {
         self.request().state.lock()
     }
-    /// Whether a module has registered a hook to run at the end of the stack. This is a single atomic load, to keep the fast path cheap.
+    /// Whether a module has registered a hook to run at the end of the stack. This is a single
+    /// atomic load, to keep the fast path cheap.
     pub(crate) fn has_recorded_hook(&self) -> bool {
         self.request().has_deferred_hook.load(Relaxed)
     }

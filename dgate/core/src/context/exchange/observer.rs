@@ -99,7 +99,8 @@ impl Exchange {
             .is_some_and(|observer| observer.candidate().is_some())
     }
 
-    /// Returns the route metrics to update. A rollout candidate uses separate metrics, and shadow requests are not counted.
+    /// Returns the route metrics to update. A rollout candidate uses separate metrics, and shadow
+    /// requests are not counted.
     pub(crate) fn route_metrics(&self) -> Option<&RouteMetrics> {
         if self.is_shadow() {
             return None;

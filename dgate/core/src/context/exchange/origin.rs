@@ -1,8 +1,11 @@
-//! Recognises headers that describe a request's origin, such as `X-Forwarded-For`. The gateway strips them from untrusted requests, and never sends them to a service that sets `hide_client`.
+//! Recognises headers that describe a request's origin, such as `X-Forwarded-For`. The gateway
+//! strips them from untrusted requests, and never sends them to a service that sets `hide_client`.
 
 use http::HeaderName;
 
-/// Returns whether applications may read the client's IP address, scheme or host from this header. Any separator matches, because CGI and similar interfaces replace every non-alphanumeric character with `_`.
+/// Returns whether applications may read the client's IP address, scheme or host from this header.
+/// Any separator matches, because CGI and similar interfaces replace every non-alphanumeric
+/// character with `_`.
 #[inline]
 pub fn is_origin_header(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();

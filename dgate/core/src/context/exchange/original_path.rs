@@ -1,4 +1,5 @@
-//! Preserves a request path that contains dot segments. Hooks see the normalised path, but the upstream receives the original.
+//! Preserves a request path that contains dot segments. Hooks see the normalised path, but the
+//! upstream receives the original.
 
 use super::Exchange;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ pub(crate) struct OriginalPath {
 }
 
 impl OriginalPath {
-    /// Returns the original path to forward in place of `path`. Returns `None` if a hook has changed the path, or if the dot segments would escape the upstream's `base` path.
+    /// Returns the original path to forward in place of `path`. Returns `None` if a hook has
+    /// changed the path, or if the dot segments would escape the upstream's `base` path.
     pub(crate) fn as_sent(&self, path: &str, base: &str) -> Option<&str> {
         if *self.normal != *path {
             return None;
@@ -26,7 +28,9 @@ impl OriginalPath {
 }
 
 impl Exchange {
-    /// Records the original path (`sent`) and the `normal` form that hooks see. The upstream receives `sent` unless a hook changes the path. `escapes_root` indicates that the dot segments traverse above the root, and would therefore escape any base path.
+    /// Records the original path (`sent`) and the `normal` form that hooks see. The upstream
+    /// receives `sent` unless a hook changes the path. `escapes_root` indicates that the dot
+    /// segments traverse above the root, and would therefore escape any base path.
     pub(crate) fn set_original_path(&self, normal: &str, sent: &str, escapes_root: bool) {
         let _ = self.0.call.original_path.set(Arc::new(OriginalPath {
             normal: normal.into(),
@@ -38,7 +42,8 @@ impl Exchange {
     pub(crate) fn original_path(&self) -> Option<&OriginalPath> {
         self.0.call.original_path.get().map(|original| &**original)
     }
-    /// Returns the path to append to the upstream's base path: `path` without its first `stripped_bytes`, in its original form if possible.
+    /// Returns the path to append to the upstream's base path: `path` without its first
+    /// `stripped_bytes`, in its original form if possible.
     #[inline]
     pub(crate) fn forwarded_path<'a>(
         &'a self,

@@ -1,4 +1,5 @@
-//! Signals the end of an exchange. A hook's background work holds a reference to the exchange, so the end cannot be detected by waiting for the exchange to be dropped.
+//! Signals the end of an exchange. A hook's background work holds a reference to the exchange, so
+//! the end cannot be detected by waiting for the exchange to be dropped.
 
 use super::Exchange;
 use std::sync::OnceLock;
@@ -34,7 +35,8 @@ impl Exchange {
         }
     }
 
-    /// Whether [`Self::ended`] will ever complete. This is false in a stack without DGate's outer layers.
+    /// Whether [`Self::ended`] will ever complete. This is false in a stack without DGate's outer
+    /// layers.
     pub(crate) fn is_tracked(&self) -> bool {
         self.request().progress.flags.load(Relaxed) & TRACKED != 0
     }

@@ -3,7 +3,8 @@
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 
-/// An optional value that threads share. Until it is first set, it takes two words, and a read takes no lock.
+/// An optional value that threads share. Until it is first set, it takes two words, and a read
+/// takes no lock.
 pub(super) struct RarelySet<T>(OnceLock<Box<Mutex<Option<T>>>>);
 
 impl<T> RarelySet<T> {

@@ -1,4 +1,5 @@
-//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to the subrequests that hooks send.
+//! Records an exchange's [timeline](crate::timeline) of spans, and propagates its trace context to
+//! the subrequests that hooks send.
 
 use super::{Client, Exchange, RouteInfo};
 use crate::timeline::live::{Phase, Subscribers};
@@ -8,7 +9,8 @@ use std::sync::Arc;
 
 /// # Tracing
 impl Exchange {
-    /// Returns the timeline if the request is sampled, carries a debug token or is traced live. Shadow requests are never recorded.
+    /// Returns the timeline if the request is sampled, carries a debug token or is traced live.
+    /// Shadow requests are never recorded.
     #[inline]
     pub(crate) fn timeline(&self) -> Option<&Timeline> {
         self.recording()?.timeline()
@@ -58,7 +60,8 @@ impl Exchange {
         self.timeline().is_some_and(Timeline::has_token)
     }
 
-    /// If the request carries a debug token, adds `Server-Timing` to the response and makes it uncacheable.
+    /// If the request carries a debug token, adds `Server-Timing` to the response and makes it
+    /// uncacheable.
     #[inline]
     pub(crate) fn add_server_timing(&self, headers: &mut HeaderMap) {
         if let Some(timeline) = self.timeline().filter(|timeline| timeline.has_token()) {
@@ -100,7 +103,8 @@ impl Exchange {
         own.with_recording(Recording::new(decision, None))
     }
 
-    /// Returns the trace ID to use as a metric exemplar. If trace export is enabled, only sampled traces qualify.
+    /// Returns the trace ID to use as a metric exemplar. If trace export is enabled, only sampled
+    /// traces qualify.
     pub(crate) fn exemplar(&self) -> Option<[u8; 32]> {
         if !self.trace_context().is_none_or(Context::is_sampled) {
             return None;

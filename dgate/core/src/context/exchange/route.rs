@@ -44,8 +44,9 @@ impl Exchange {
 
     /// Path parameters, percent-decoded.
     ///
-    /// They come from the path with its dot segments resolved. Once they have been read, the request
-    /// gets 400 if the upstream would receive a `..` segment, unless the route sets `allow_dot_segments`.
+    /// They come from the path with its dot segments resolved. Once they have been read, the
+    /// request gets 400 if the upstream would receive a `..` segment, unless the route sets
+    /// `allow_dot_segments`.
     pub fn params(&self) -> &[(String, String)] {
         self.set_path_checked();
         self.unchecked_params()

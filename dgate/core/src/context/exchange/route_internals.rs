@@ -14,7 +14,8 @@ pub struct RouteInternals {
     pub prefixes: Arc<[Box<str>]>,
     /// Support for axum extractors, present for routes defined in code.
     pub extractors: Option<Arc<dyn Extractors>>,
-    /// The upstreams of the services that plugins of the route have declared, for `ServiceRef::upstream`.
+    /// The upstreams of the services that plugins of the route have declared, for
+    /// `ServiceRef::upstream`.
     pub referenced_services: Option<Arc<dyn std::any::Any + Send + Sync>>,
     /// The services that the route's request handlers can select with `Next::find_service`.
     pub choosable_services: Option<Arc<dyn std::any::Any + Send + Sync>>,

@@ -19,8 +19,8 @@ impl Exchange {
     /// takes precedence over `fetch_upstream` hooks of modules and plugins, and over the load
     /// balancer.
     ///
-    /// A layer inside a cache must call this for every request, with `None` for the default upstream,
-    /// so that the cache stores no response whose hit would skip the layer.
+    /// A layer inside a cache must call this for every request, with `None` for the default
+    /// upstream, so that the cache stores no response whose hit would skip the layer.
     pub fn set_target(&self, target: Option<Target>) {
         self.report_upstream_selector();
         self.0.call.target.set(target);

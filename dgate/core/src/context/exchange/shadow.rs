@@ -1,4 +1,5 @@
-//! Exchange support for shadow requests: copies of client requests, sent by rollouts and the `mirror` plugin, whose responses never reach a client.
+//! Exchange support for shadow requests: copies of client requests, sent by rollouts and the
+//! `mirror` plugin, whose responses never reach a client.
 
 use super::{Client, Exchange};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -81,7 +82,8 @@ impl Exchange {
         }
     }
 
-    /// Creates an exchange for a shadow copy of this request, without the client connection or any registered hooks.
+    /// Creates an exchange for a shadow copy of this request, without the client connection or any
+    /// registered hooks.
     pub(crate) fn bare_shadow_copy(&self, mark: HeaderValue) -> Self {
         let client = Client {
             connection: None,
@@ -106,7 +108,8 @@ impl Exchange {
         copy
     }
 
-    /// Like [`Self::bare_shadow_copy`], but also copies the state that layers stored before routing.
+    /// Like [`Self::bare_shadow_copy`], but also copies the state that layers stored before
+    /// routing.
     pub(crate) fn copy(&self, mark: HeaderValue) -> Self {
         let mut copy = self.bare_shadow_copy(mark);
         copy.0.call.target.set(self.target());

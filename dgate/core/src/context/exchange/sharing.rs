@@ -1,4 +1,5 @@
-//! Tracks whether a response may be specific to one user, so that a cache can decide whether to share it with other clients.
+//! Tracks whether a response may be specific to one user, so that a cache can decide whether to
+//! share it with other clients.
 
 use super::{Connection, Exchange};
 use http::HeaderName;
@@ -114,8 +115,8 @@ impl Exchange {
         Some(self.observer()?.candidate()?.0)
     }
 
-    /// Marks this call's upstream requests as background work, so that their interim (1xx) responses
-    /// are not forwarded to the client.
+    /// Marks this call's upstream requests as background work, so that their interim (1xx)
+    /// responses are not forwarded to the client.
     pub fn detach_client(&self) {
         self.0.call.is_detached.store(true, Relaxed);
     }

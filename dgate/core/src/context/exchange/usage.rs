@@ -1,6 +1,7 @@
 //! Tracks an exchange's LLM token usage.
 //!
-//! The `token-usage` plugin reports usage to the exchange, which charges the registered budgets. The two sides therefore work in any plugin order.
+//! The `token-usage` plugin reports usage to the exchange, which charges the registered budgets.
+//! The two sides therefore work in any plugin order.
 
 use super::Exchange;
 use super::log_fields;
@@ -131,7 +132,8 @@ impl Exchange {
         std::mem::take(&mut self.extras().usage.lost_attempts)
     }
 
-    /// Returns the meters of unfinished responses. A body can outlive the access log record, for example when a module is reading it.
+    /// Returns the meters of unfinished responses. A body can outlive the access log record, for
+    /// example when a module is reading it.
     #[inline]
     pub(crate) fn usage_meters(&self) -> Vec<Arc<dyn UsageMeter>> {
         let Some(extras) = self.existing_extras() else {

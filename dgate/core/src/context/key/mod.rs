@@ -129,7 +129,8 @@ impl JsonSchema for Key {
 /// Hashes requests to 128-bit keys, so that the memory used per key does not depend on client
 /// input.
 ///
-/// The hash has a random seed that clients do not know. A collision is as unlikely as two equal random UUIDs.
+/// The hash has a random seed that clients do not know. A collision is as unlikely as two equal
+/// random UUIDs.
 #[derive(Clone, Debug)]
 #[doc(alias = "KeyHasher")]
 pub struct Keys {
@@ -171,7 +172,8 @@ impl Keys {
             (kind, namespace).hash(&mut hasher);
             hasher.write(value);
             let high = hasher.finish();
-            // Like the 128-bit variant of SipHash: continues with the same state, which is twice as wide.
+            // Like the 128-bit variant of SipHash: continues with the same state, which is twice as
+            // wide.
             hasher.write_u8(0xee);
             u128::from(high) << 64 | u128::from(hasher.finish())
         })
@@ -186,7 +188,9 @@ impl Keys {
         })
     }
 
-    /// Calls `hash` with a kind, a namespace and a value. The kind distinguishes an IP address from a header value with the same bytes. The namespace is needed because consumer and route names are unique only within it.
+    /// Calls `hash` with a kind, a namespace and a value. The kind distinguishes an IP address from
+    /// a header value with the same bytes. The namespace is needed because consumer and route names
+    /// are unique only within it.
     fn hashed(
         &self,
         ctx: &Exchange,
@@ -256,7 +260,8 @@ fn route_namespace(ctx: &Exchange) -> &str {
 fn network(ctx: &Exchange) -> u64 {
     match ctx.client_ip().map(|ip| ip.to_canonical()) {
         Some(IpAddr::V4(ip)) => u64::from(ip.to_bits()),
-        // No global IPv6 network starts with 32 zero bits, so it cannot collide with an IPv4 address.
+        // No global IPv6 network starts with 32 zero bits, so it cannot collide with an IPv4
+        // address.
         Some(IpAddr::V6(ip)) => (ip.to_bits() >> 64) as u64,
         None => u64::MAX,
     }

@@ -4,42 +4,47 @@ use crate::units::{Duration, Statuses};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A circuit breaker, which temporarily stops sending requests to failing endpoints. Disabled by default.
+/// A circuit breaker, which temporarily stops sending requests to failing endpoints. Disabled by
+/// default.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct BreakerConfig {
     /// Time window over which failed and slow requests are counted. Default 10s.
     pub window: Duration,
-    /// Minimum number of requests in the window before `error_ratio` or `slow_ratio` can open the breaker. Default 20.
+    /// Minimum number of requests in the window before `error_ratio` or `slow_ratio` can open the
+    /// breaker. Default 20.
     #[schemars(range(min = 1, max = 100_000))]
     pub min_requests: u32,
     /// Ratio of failed requests that opens the breaker. Default 0.5.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub error_ratio: f64,
-    /// A request counts as slow when its response headers take this long, excluding time spent waiting for the client.
-    /// Disabled by default.
+    /// A request counts as slow when its response headers take this long, excluding time spent
+    /// waiting for the client. Disabled by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_call: Option<Duration>,
     /// Ratio of slow requests that opens the breaker. Default 0.5.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub slow_ratio: f64,
-    /// Number of consecutive failures that opens the breaker, regardless of the error ratio. Default none.
+    /// Number of consecutive failures that opens the breaker, regardless of the error ratio.
+    /// Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub consecutive_failures: Option<u32>,
-    /// Status codes that count as failures, in addition to missing and broken responses. Ranges exclude 501 and 505.
-    /// Default 500-599.
+    /// Status codes that count as failures, in addition to missing and broken responses. Ranges
+    /// exclude 501 and 505. Default 500-599.
     pub failure_statuses: Vec<Statuses>,
-    /// How long the breaker stays open. The time doubles whenever the trial requests fail. Default 5s.
+    /// How long the breaker stays open. The time doubles whenever the trial requests fail. Default
+    /// 5s.
     pub open_for: Duration,
     /// Maximum time that the breaker stays open. Default 60s.
     pub max_open_for: Duration,
-    /// Number of trial requests allowed after `open_for` has elapsed. The breaker closes if they all succeed.
-    /// Default 3.
+    /// Number of trial requests allowed after `open_for` has elapsed. The breaker closes if they
+    /// all succeed. Default 3.
     #[schemars(range(min = 1, max = 1000))]
     pub half_open_requests: u32,
-    /// `endpoint`: one breaker for each endpoint. `service`: one for the whole service. Default endpoint.
+    /// `endpoint`: one breaker for each endpoint. `service`: one for the whole service. Default
+    /// endpoint.
     pub scope: Scope,
     /// What to serve while the circuit is open, instead of 503 `circuit_open`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,10 +72,12 @@ pub struct FallbackConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 200, max = 599))]
     pub status: Option<u16>,
-    /// Body of the fallback response. A JSON object or array is sent as JSON, and anything else as plain text.
+    /// Body of the fallback response. A JSON object or array is sent as JSON, and anything else as
+    /// plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
-    /// A service in the same namespace that receives the request instead. That service's own fallback is not used.
+    /// A service in the same namespace that receives the request instead. That service's own
+    /// fallback is not used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
 }

@@ -108,7 +108,8 @@ fn is_circuit_open(error: &BoxError) -> bool {
     error.is_some_and(|e| e.kind() == ErrorKind::CircuitOpen)
 }
 
-/// A copy of the request head for the fallback service, with a handle to recover the body if it remains unread.
+/// A copy of the request head for the fallback service, with a handle to recover the body if it
+/// remains unread.
 struct RequestCopy {
     head: Parts,
     body: Option<Lender>,

@@ -39,8 +39,8 @@ use tower_service::Service;
 /// The `scope` and `fallback` settings apply only to an [`Upstream`](crate::Upstream). In a custom
 /// stack, use an outer error handler for fallbacks.
 ///
-/// Logs, metrics and `dgate status` show the breaker as the service `route:NAME`, after the route of
-/// its first request.
+/// Logs, metrics and `dgate status` show the breaker as the service `route:NAME`, after the route
+/// of its first request.
 ///
 /// ```
 /// use dgate_core::{Body, Error, ErrorKind, Pipeline, layer::{BreakerConfig, CircuitBreakerLayer}};
@@ -131,7 +131,8 @@ struct PendingCall {
 }
 
 impl PendingCall {
-    /// Starts timing the call. The state is boxed to keep the future small for requests without a breaker.
+    /// Starts timing the call. The state is boxed to keep the future small for requests without a
+    /// breaker.
     fn begin(permit: Permit, call: &mut Call) -> Box<Self> {
         if permit.is_probe() {
             // Disable retries, which would multiply the probes sent to a recovering service.
@@ -153,7 +154,8 @@ impl PendingCall {
             Ok(response) => response,
             Err(error) => return permit.record(&self.classifier.error(call, error)),
         };
-        // If an adapter converted an error to a response, classify the error, because the status does not show who caused it.
+        // If an adapter converted an error to a response, classify the error, because the status
+        // does not show who caused it.
         if let Some(mut error) = take_error(response) {
             permit.record(&self.classifier.error(call, &mut error));
             return restore_error(response, error);

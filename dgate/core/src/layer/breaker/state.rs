@@ -1,7 +1,7 @@
 //! The state of a circuit breaker: closed, open or half-open.
 //!
-//! While the circuit is closed, a call costs one atomic load before it and two additions after it. The lock is taken
-//! only for state changes and in the half-open state, when few calls pass.
+//! While the circuit is closed, a call costs one atomic load before it and two additions after it.
+//! The lock is taken only for state changes and in the half-open state, when few calls pass.
 
 use super::config::BreakerConfig;
 use super::window::Window;
@@ -56,7 +56,8 @@ pub struct Breaker {
     recovery: Mutex<Recovery>,
 }
 
-/// A state in the low two bits and a transition counter in the rest. Calls that began in an earlier phase are ignored.
+/// A state in the low two bits and a transition counter in the rest. Calls that began in an earlier
+/// phase are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Phase(u64);
 
@@ -73,7 +74,9 @@ impl Phase {
     }
 }
 
-/// How long a round of unfinished probes blocks further probes. A limit is needed because a probe can be a long poll or an endless upload. It doubles each round, because every probe of a hung service is a lost request.
+/// How long a round of unfinished probes blocks further probes. A limit is needed because a probe
+/// can be a long poll or an endless upload. It doubles each round, because every probe of a hung
+/// service is a lost request.
 const PROBE_ROUND_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -165,7 +168,8 @@ impl Breaker {
         self.phase().state()
     }
 
-    /// Returns the state for statistics. An open circuit whose open period has ended is reported as half-open, even before the next call.
+    /// Returns the state for statistics. An open circuit whose open period has ended is reported as
+    /// half-open, even before the next call.
     pub(crate) fn state_label(&self) -> &'static str {
         match self.state() {
             BreakerState::Open if self.admits() => BreakerState::HalfOpen.as_str(),
@@ -201,7 +205,8 @@ impl Breaker {
         })
     }
 
-    /// Like [`Self::enter`], but a shadow request gets no permit, so it is never counted or used as a probe. It is discarded unless the circuit is closed.
+    /// Like [`Self::enter`], but a shadow request gets no permit, so it is never counted or used as
+    /// a probe. It is discarded unless the circuit is closed.
     pub(crate) fn enter_for(self: &Arc<Self>, ctx: &Exchange) -> Result<Option<Permit>, Duration> {
         if !ctx.is_shadow() {
             return self.enter().map(Some);
@@ -235,7 +240,8 @@ impl Breaker {
         failures.iter().any(|set| set.contains(status))
     }
 
-    /// Returns whether `failure_statuses` lists this status individually rather than as part of a range.
+    /// Returns whether `failure_statuses` lists this status individually rather than as part of a
+    /// range.
     fn lists_exact_status(&self, status: StatusCode) -> bool {
         let exact = Statuses::new(status.as_u16(), status.as_u16());
         self.config.failure_statuses.contains(&exact)
@@ -271,7 +277,8 @@ impl Breaker {
             .is_some_and(|limit| waited >= limit.get())
     }
 
-    /// Admits a call as a probe and returns its phase. An open circuit becomes half-open if its open period has ended.
+    /// Admits a call as a probe and returns its phase. An open circuit becomes half-open if its
+    /// open period has ended.
     fn probe(&self) -> Result<Phase, Duration> {
         let mut recovery = self.recovery.lock();
         let phase = self.phase();
@@ -470,7 +477,8 @@ impl Permit {
         }
     }
 
-    /// Marks a probe as streaming once its response head succeeds. The body may last for hours and must not keep the circuit half-open.
+    /// Marks a probe as streaming once its response head succeeds. The body may last for hours and
+    /// must not keep the circuit half-open.
     pub(crate) fn note_head(&mut self, outcome: &Outcome) {
         let Some(breaker) = self.breaker.as_deref() else {
             return;

@@ -1,7 +1,7 @@
 //! A lock-free sliding window that counts a circuit breaker's recent calls and failures.
 //!
-//! The window is a ring of ten time slots. Each slot packs a generation number and three counts into one atomic word. If a
-//! count would overflow, all three are halved, which keeps their ratios.
+//! The window is a ring of ten time slots. Each slot packs a generation number and three counts
+//! into one atomic word. If a count would overflow, all three are halved, which keeps their ratios.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -28,7 +28,8 @@ pub(super) struct Sum {
 /// One slot, unpacked.
 #[derive(Clone, Copy, Default)]
 struct Slot {
-    /// The pass around the ring in which the counts were recorded. Counts from an earlier generation are stale.
+    /// The pass around the ring in which the counts were recorded. Counts from an earlier
+    /// generation are stale.
     generation: u64,
     calls: u64,
     failed: u64,

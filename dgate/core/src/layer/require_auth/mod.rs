@@ -16,10 +16,10 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Rejects a request with 403 unless it is [verified](Exchange::is_verified). The layer checks no credentials itself, so
-/// put it inside the authentication layers, and inside any layer that rewrites the path. Unlike a service's
-/// `require_auth`, it also accepts a credential that an outer layer added to the request. Put any cache inside this layer,
-/// because a cache hit would skip it.
+/// Rejects a request with 403 unless it is [verified](Exchange::is_verified). The layer checks no
+/// credentials itself, so put it inside the authentication layers, and inside any layer that
+/// rewrites the path. Unlike a service's `require_auth`, it also accepts a credential that an outer
+/// layer added to the request. Put any cache inside this layer, because a cache hit would skip it.
 ///
 /// ```
 /// use dgate_core::{Body, Error, Exchange, Pipeline, layer::RequireAuthLayer};
@@ -44,8 +44,9 @@ impl RequireAuthLayer {
 
     /// Requires authentication for these path prefixes. A prefix may end in `/**`.
     ///
-    /// Whole segments are compared, ignoring letter case, percent-encoding, repeated slashes, format suffixes,
-    /// `;parameters` and `\` for `/`. So `/admin` covers `/Admin/users` and `/admin.json`, but not `/administrator`.
+    /// Whole segments are compared, ignoring letter case, percent-encoding, repeated slashes,
+    /// format suffixes, `;parameters` and `\` for `/`. So `/admin` covers `/Admin/users` and
+    /// `/admin.json`, but not `/administrator`.
     ///
     /// # Errors
     /// The list is empty, or an item is not a literal path.
@@ -79,7 +80,8 @@ impl RequireAuthLayer {
             .with_cause("`require_auth` covers the path, and the request was not authenticated")
     }
 
-    /// Checks a request whose upstream receives `path` without its first `stripped_bytes`. `service` is for the log.
+    /// Checks a request whose upstream receives `path` without its first `stripped_bytes`.
+    /// `service` is for the log.
     pub(crate) fn check(
         &self,
         ctx: &Exchange,
@@ -144,7 +146,8 @@ impl<S: Inner> Service<Request> for RequireAuth<S> {
     }
 }
 
-/// Other 403 responses are logged at debug level, but this one usually reveals a configuration mistake.
+/// Other 403 responses are logged at debug level, but this one usually reveals a configuration
+/// mistake.
 #[cold]
 fn log_rejection(ctx: &Exchange, service: Option<&str>) {
     static RATE: NamespaceRateLimit<5> = NamespaceRateLimit::new();

@@ -1,4 +1,5 @@
-//! Conservative path prefix matching for `require_auth`. Frameworks normalize paths differently, so a path matches if any server might interpret it as being under the prefix.
+//! Conservative path prefix matching for `require_auth`. Frameworks normalize paths differently, so
+//! a path matches if any server might interpret it as being under the prefix.
 
 use percent_encoding::percent_decode_str;
 use smallvec::SmallVec;
@@ -67,7 +68,8 @@ impl Prefix {
         })
     }
 
-    /// Returns whether the prefix's segments occur in order, so that a server that drops the other segments would match the prefix.
+    /// Returns whether the prefix's segments occur in order, so that a server that drops the other
+    /// segments would match the prefix.
     fn is_subsequence_of(&self, segments: &[&str]) -> bool {
         let mut remaining = segments.iter();
         self.0
@@ -137,7 +139,8 @@ fn decode_once(text: &str) -> Option<String> {
     }
 }
 
-/// Splits a path into segments without parameters or surrounding whitespace. Empty and `.` segments are omitted.
+/// Splits a path into segments without parameters or surrounding whitespace. Empty and `.` segments
+/// are omitted.
 fn split(normalized: &str) -> Segments<'_> {
     let mut segments = Segments::new();
     for segment in normalized.split(['/', '\\']) {
@@ -162,7 +165,8 @@ fn resolve<'a>(segments: &[&'a str]) -> Segments<'a> {
     resolved
 }
 
-/// Compares segments, ignoring a format suffix. Rails serves `admin.json` as `admin`, and Apache serves `login` as `login.php`.
+/// Compares segments, ignoring a format suffix. Rails serves `admin.json` as `admin`, and Apache
+/// serves `login` as `login.php`.
 fn segment_matches(expected: &str, segment: &str) -> bool {
     if let Some(suffix) = segment.strip_prefix(expected) {
         return suffix.is_empty() || suffix.starts_with('.');

@@ -1,9 +1,9 @@
 //! Retries failed requests.
 //!
 //! Methods that are not idempotent are retried only if nothing was sent ([RFC 9110
-//! §9.2.2](https://www.rfc-editor.org/rfc/rfc9110#section-9.2.2)). This is decided before the body is touched. Bodies
-//! are replayed from a buffer of at most `max_body`, which is filled while the first attempt reads. Larger bodies
-//! stream and are not retried.
+//! §9.2.2](https://www.rfc-editor.org/rfc/rfc9110#section-9.2.2)). This is decided before the body
+//! is touched. Bodies are replayed from a buffer of at most `max_body`, which is filled while the
+//! first attempt reads. Larger bodies stream and are not retried.
 //!
 //! If nothing was sent, the retry does not consume the retry budget, and does not count as an
 //! attempt while another endpoint remains. A request therefore fails only if no endpoint accepts
@@ -169,10 +169,12 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
     }
 }
 
-/// Tells the retry layer that a retry would use a different endpoint, which affects backoff and the attempt limit.
+/// Tells the retry layer that a retry would use a different endpoint, which affects backoff and the
+/// attempt limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AnotherEndpoint {
-    /// The endpoint refused the connection or sent `Retry-After`, and another endpoint is available.
+    /// The endpoint refused the connection or sent `Retry-After`, and another endpoint is
+    /// available.
     Available,
     /// The retry would be the request's first attempt at a backup.
     Backup,

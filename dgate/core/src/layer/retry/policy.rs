@@ -19,19 +19,21 @@ const MAX_DOUBLINGS: u32 = 16;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RetryConfig {
-    /// Number of retries after the first attempt, at most 100. A failed connection does not count as long as there is
-    /// an untried endpoint. Default 2.
+    /// Number of retries after the first attempt, at most 100. A failed connection does not count
+    /// as long as there is an untried endpoint. Default 2.
     #[schemars(range(max = 100))]
     pub attempts: u32,
-    /// Errors and response statuses that are retried. Default: connect_failure, reset, timeout, 502, 503, 504.
+    /// Errors and response statuses that are retried. Default: connect_failure, reset, timeout,
+    /// 502, 503, 504.
     pub on: Vec<Condition>,
-    /// Methods that can be retried. After a failed connection, any method is retried. Default: GET, HEAD, OPTIONS, PUT,
-    /// DELETE, TRACE (RFC 9110 §9.2.2).
+    /// Methods that can be retried. After a failed connection, any method is retried. Default: GET,
+    /// HEAD, OPTIONS, PUT, DELETE, TRACE (RFC 9110 §9.2.2).
     pub methods: Vec<String>,
-    /// Exponential backoff before each retry: a random delay up to `base × 2^n`, capped at `max` ("full jitter").
+    /// Exponential backoff before each retry: a random delay up to `base × 2^n`, capped at `max`
+    /// ("full jitter").
     pub backoff: Backoff,
-    /// Maximum time that one attempt waits for the response headers. If `timeouts.attempt` is also set, the shorter
-    /// timeout applies.
+    /// Maximum time that one attempt waits for the response headers. If `timeouts.attempt` is also
+    /// set, the shorter timeout applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_try_timeout: Option<Duration>,
     /// A retry budget for the whole service, which prevents retries from overloading it.
@@ -71,7 +73,8 @@ impl std::fmt::Debug for RetryIf {
 pub struct Backoff {
     /// Maximum delay before the first retry. Default 25ms.
     pub base: Duration,
-    /// Maximum delay before any retry. This is also the longest `Retry-After` that the gateway waits for. Default 1s.
+    /// Maximum delay before any retry. This is also the longest `Retry-After` that the gateway
+    /// waits for. Default 1s.
     pub max: Duration,
     /// Minimum delay before a retry. The random delay is added to this value. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -244,7 +247,8 @@ pub struct RetryPolicy {
     config: RetryConfig,
     methods: Vec<Method>,
     budget: Budget,
-    /// A separate budget, so that retries of shadow requests never consume the budget for real requests.
+    /// A separate budget, so that retries of shadow requests never consume the budget for real
+    /// requests.
     shadow_budget: Budget,
 }
 
@@ -319,7 +323,8 @@ impl RetryPolicy {
             _ => false,
         }
     }
-    /// Returns the delay before retry number `retry_number`, counting from 1, or `None` if `Retry-After` exceeds the configured backoff.
+    /// Returns the delay before retry number `retry_number`, counting from 1, or `None` if
+    /// `Retry-After` exceeds the configured backoff.
     pub(super) fn delay_before(
         &self,
         retry_number: u32,

@@ -1,4 +1,5 @@
-//! Path rewriting: removes leading segments, replaces the path, adds a base path and drops the query.
+//! Path rewriting: removes leading segments, replaces the path, adds a base path and drops the
+//! query.
 
 mod upstream_path;
 
@@ -165,7 +166,8 @@ pub fn trailing_slash_redirect(ctx: &Exchange, path: &str, query: Option<&str>) 
     response
 }
 
-/// Strips the first prefix that matches whole leading segments. Returns the whole path if none matches.
+/// Strips the first prefix that matches whole leading segments. Returns the whole path if none
+/// matches.
 fn without_prefix<'p>(prefixes: &[Box<str>], path: &'p str) -> &'p str {
     let mut rests = prefixes.iter().filter_map(|p| path.strip_prefix(&**p));
     rests
@@ -231,7 +233,8 @@ impl StripRule {
 /// result is unchanged.
 ///
 /// # Errors
-/// [`BoxError`] if the result is not a valid request target. The base path of a parsed URL cannot cause this.
+/// [`BoxError`] if the result is not a valid request target. The base path of a parsed URL cannot
+/// cause this.
 pub fn rewritten(
     uri: &Uri,
     strip_segments: usize,
@@ -246,7 +249,8 @@ pub fn rewritten(
     join_target(uri, rest, base, empty_path, keep_query)
 }
 
-/// Like [`rewritten`], with `rest` in place of the path of `uri`. If `rest` is empty, `empty_path` follows the base.
+/// Like [`rewritten`], with `rest` in place of the path of `uri`. If `rest` is empty, `empty_path`
+/// follows the base.
 pub(crate) fn join_target(
     uri: &Uri,
     rest: &str,

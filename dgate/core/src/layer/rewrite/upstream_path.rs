@@ -32,7 +32,8 @@ use tower_layer::Layer;
 pub struct UpstreamPathLayer(Arc<Template>);
 
 impl UpstreamPathLayer {
-    /// Creates the layer from a path with [placeholders](crate::placeholder), such as `/v2/users/{id}`.
+    /// Creates the layer from a path with [placeholders](crate::placeholder), such as
+    /// `/v2/users/{id}`.
     ///
     /// # Errors
     /// Fails if the template is not a path or contains an unknown placeholder.
@@ -123,7 +124,8 @@ impl Answer for UpstreamPath {
     }
 }
 
-/// Returns whether any server might see a `.` or `..` segment. Some decode before splitting, decode twice, split at backslashes, or ignore `;` parameters.
+/// Returns whether any server might see a `.` or `..` segment. Some decode before splitting, decode
+/// twice, split at backslashes, or ignore `;` parameters.
 fn has_dot_segment(path: &[u8]) -> bool {
     let once = Cow::from(percent_decode(path));
     let decoded = Cow::from(percent_decode(&once));
@@ -136,7 +138,8 @@ fn has_dot_segment(path: &[u8]) -> bool {
     })
 }
 
-/// Returns whether the path contains a numbered capture group such as `$1`, a syntax from other gateways.
+/// Returns whether the path contains a numbered capture group such as `$1`, a syntax from other
+/// gateways.
 fn has_group_number(path: &str) -> bool {
     path.split('$')
         .skip(1)

@@ -1,6 +1,7 @@
 //! Writes the log records `request failed` and `response body incomplete`.
 //!
-//! The records include the request's details because the access log may be disabled. They are rate limited because clients can trigger them at will.
+//! The records include the request's details because the access log may be disabled. They are rate
+//! limited because clients can trigger them at will.
 
 use super::policy;
 use crate::error::{Error, ErrorKind, Origin};
@@ -13,7 +14,8 @@ use tracing::Level;
 
 /// Maximum number of records per second for one kind of error on one route.
 const PER_SECOND: u32 = 100;
-/// The number of rate limiters. Each route and error kind hashes to one of them, so that one flood does not hide other failures.
+/// The number of rate limiters. Each route and error kind hashes to one of them, so that one flood
+/// does not hide other failures.
 const LIMITS: usize = 64;
 
 /// The details of a failed request to include in the log.
@@ -34,7 +36,8 @@ macro_rules! record {
         }
     };
     (@ $target:expr, $failed:expr, $level:expr, $kind:expr, $error:expr, $message:literal $(, $($name:ident).+ = $value:expr)*) => {
-        // Do not check `tracing::enabled!` first. If no event follows that call, a per-layer filter drops the thread's next event.
+        // Do not check `tracing::enabled!` first. If no event follows that call, a per-layer filter
+        // drops the thread's next event.
         if let Some(suppressed) = $failed.admit($level, $kind) {
             let ctx = $failed.ctx;
             let chosen = ctx.service_choice().map(|choice| choice.name);
@@ -65,7 +68,8 @@ macro_rules! record {
 }
 
 impl RequestFailure<'_> {
-    /// Logs the reason for an error response. Client errors use the debug level, internal errors use error, and all others use warn.
+    /// Logs the reason for an error response. Client errors use the debug level, internal errors
+    /// use error, and all others use warn.
     pub(super) fn log(&self, error: &Error) {
         macro_rules! log_at {
             ($level:expr) => {
@@ -82,7 +86,8 @@ impl RequestFailure<'_> {
             };
         }
         match (error.origin(), error.kind()) {
-            // Log at info because many clients hide the response body, which names the limit to raise.
+            // Log at info because many clients hide the response body, which names the limit to
+            // raise.
             (_, ErrorKind::BodyTooLarge) => log_at!(Level::INFO),
             (Origin::Client, _) => log_at!(Level::DEBUG),
             (_, ErrorKind::Internal) => log_at!(Level::ERROR),
@@ -107,7 +112,8 @@ impl RequestFailure<'_> {
         );
     }
 
-    /// Applies the rate limit, as [`LogRateLimit::admit`] does. Debug-level records and requests with a debug token are exempt.
+    /// Applies the rate limit, as [`LogRateLimit::admit`] does. Debug-level records and requests
+    /// with a debug token are exempt.
     fn admit(&self, level: Level, kind: ErrorKind) -> Option<u64> {
         static RATES: [LogRateLimit; LIMITS] = [const { LogRateLimit::new(PER_SECOND) }; LIMITS];
         if level == Level::DEBUG || self.ctx.has_debug_token() {

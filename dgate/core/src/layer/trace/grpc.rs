@@ -16,7 +16,8 @@ impl Record {
         self.awaits_grpc_status &= !trailers.contains_key(grpc::STATUS);
     }
 
-    /// Returns an error if a gRPC response ended without `grpc-status`, which clients report as UNKNOWN or INTERNAL.
+    /// Returns an error if a gRPC response ended without `grpc-status`, which clients report as
+    /// UNKNOWN or INTERNAL.
     #[inline]
     pub(super) fn missing_grpc_status(&mut self) -> Option<ErrorKind> {
         if !self.awaits_grpc_status {
@@ -40,7 +41,8 @@ impl Record {
         Some(Code::from_http_status(kind.status()))
     }
 
-    /// Returns the HTTP status to log for a failed call. A gateway error's own status is preferred because it is more specific than the gRPC code.
+    /// Returns the HTTP status to log for a failed call. A gateway error's own status is preferred
+    /// because it is more specific than the gRPC code.
     #[cold]
     pub(super) fn grpc_log_status(
         &self,

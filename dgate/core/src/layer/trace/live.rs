@@ -8,7 +8,8 @@ use crate::reply::write_responder;
 use crate::timeline::live::{Capture, RequestPrivacy, TraceRecord, Traces, millis};
 use crate::timeline::{Context, LiveRecording, Span, TRACEPARENT, Timeline};
 
-/// Starts capturing a new exchange if it may match a running trace. `namespace` is the namespace that serves the request's host. Used by `dgate-gateway`.
+/// Starts capturing a new exchange if it may match a running trace. `namespace` is the namespace
+/// that serves the request's host. Used by `dgate-gateway`.
 pub fn begin_live(
     ctx: Exchange,
     req: &Request,

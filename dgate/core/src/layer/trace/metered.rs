@@ -1,4 +1,5 @@
-//! Defers an access log record until LLM token usage is known. The usage can arrive after the client has disconnected.
+//! Defers an access log record until LLM token usage is known. The usage can arrive after the
+//! client has disconnected.
 
 use super::access::{AccessRecord, Outcome};
 use crate::exchange::Exchange;

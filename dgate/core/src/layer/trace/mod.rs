@@ -1,8 +1,9 @@
 //! Request IDs, W3C trace context, access logging and request metrics.
 //!
-//! This is the outermost layer. It creates the [`Exchange`] and sets `X-Request-Id` and `traceparent`
-//! (<https://www.w3.org/TR/trace-context/>), unless the request has valid ones. It turns errors into responses, and
-//! writes one access record (target `dgate::access`) after the *body* of the response has ended.
+//! This is the outermost layer. It creates the [`Exchange`] and sets `X-Request-Id` and
+//! `traceparent` (<https://www.w3.org/TR/trace-context/>), unless the request has valid ones. It
+//! turns errors into responses, and writes one access record (target `dgate::access`) after the
+//! *body* of the response has ended.
 
 #[doc(hidden)]
 pub mod access;
@@ -99,8 +100,8 @@ impl<S: Inner> Service<Request> for Trace<S> {
     type Future = Tracing<S::Fut>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // If the inner service is not ready because of an error, `call` responds with that error. Pipelines are always
-        // ready.
+        // If the inner service is not ready because of an error, `call` responds with that error.
+        // Pipelines are always ready.
         let _ = ready!(self.inner.poll_ready(cx));
         Poll::Ready(Ok(()))
     }
@@ -161,7 +162,8 @@ pub fn begin(req: &mut Request, client: Client) -> Exchange {
     assign_ids(req, client, trace_id_for, |_, _| {})
 }
 
-/// Like [`begin`], but also records spans if the request is sampled or has a valid debug token. Used by `dgate-gateway`.
+/// Like [`begin`], but also records spans if the request is sampled or has a valid debug token.
+/// Used by `dgate-gateway`.
 #[doc(hidden)]
 pub fn begin_recorded(
     req: &mut Request,
@@ -172,7 +174,8 @@ pub fn begin_recorded(
     begin_trace(req, client, tracer, has_token, trace_id_for, None)
 }
 
-/// Like [`begin_recorded`], but discards the incoming trace context and starts a new trace. Used by `dgate-gateway`.
+/// Like [`begin_recorded`], but discards the incoming trace context and starts a new trace. Used by
+/// `dgate-gateway`.
 #[doc(hidden)]
 pub fn begin_without_context(
     req: &mut Request,
@@ -221,7 +224,8 @@ fn begin_trace(
 
 /// Ensures valid `X-Request-Id` and `traceparent` headers and creates the exchange.
 ///
-/// `new_trace_id` derives a trace ID for a request that has a request ID but no trace context. `inspect` receives the final `traceparent` and whether the client sent it.
+/// `new_trace_id` derives a trace ID for a request that has a request ID but no trace context.
+/// `inspect` receives the final `traceparent` and whether the client sent it.
 #[inline(always)]
 fn assign_ids(
     req: &mut Request,
@@ -231,7 +235,8 @@ fn assign_ids(
 ) -> Exchange {
     let headers = req.headers_mut();
     let (id, trace) = match headers.entry(X_REQUEST_ID) {
-        // Copy the bytes, because a clone would keep the connection's read buffer alive until the exchange ends.
+        // Copy the bytes, because a clone would keep the connection's read buffer alive until the
+        // exchange ends.
         Entry::Occupied(known) if valid_id(known.get().as_bytes()) => {
             let id = HeaderValue::from_bytes(known.get().as_bytes());
             (id.expect("it is a copy of a header value"), None)
@@ -351,7 +356,9 @@ impl Record {
         self
     }
 
-    /// Counts and logs a request whose head was rejected before an exchange was created. `head` contains the bytes received, and `bytes` is the response body size. `namespace_of` maps a host to its namespace. Used by `dgate-gateway`.
+    /// Counts and logs a request whose head was rejected before an exchange was created. `head`
+    /// contains the bytes received, and `bytes` is the response body size. `namespace_of` maps a
+    /// host to its namespace. Used by `dgate-gateway`.
     #[doc(hidden)]
     pub fn rejected(
         client: Client,
@@ -557,7 +564,9 @@ impl Record {
         length.to_str().ok()?.parse().ok()
     }
 
-    /// Records a client disconnect and calls `cancel`, which must drop the request's future. Unlike dropping the record first, this lets the log and live traces show the phase of the last attempt. Used by `dgate-gateway`.
+    /// Records a client disconnect and calls `cancel`, which must drop the request's future. Unlike
+    /// dropping the record first, this lets the log and live traces show the phase of the last
+    /// attempt. Used by `dgate-gateway`.
     #[doc(hidden)]
     #[cold]
     pub fn abandon(mut self, cancel: &mut dyn FnMut()) {
@@ -602,7 +611,8 @@ impl Record {
             candidate = observer.candidate();
         }
         let (rollout, candidate_metrics) = candidate.unzip();
-        // Do this after notifying the observers, so that a rollout does not blame a shutdown on the version that served the request.
+        // Do this after notifying the observers, so that a rollout does not blame a shutdown on the
+        // version that served the request.
         let (status, error) = shutdown::reclassify_disconnect(status, error);
         let grpc_code = self.grpc_failure(status, error);
         let status = match grpc_code {
@@ -637,7 +647,8 @@ impl Record {
         }
         self.complete(status, bytes, error, latency);
         if let Some(cancel) = cancel {
-            // The request's future owns the usage meters, so hand them the record before cancelling it.
+            // The request's future owns the usage meters, so hand them the record before cancelling
+            // it.
             let _held = self
                 .access
                 .take()
@@ -784,8 +795,8 @@ impl Drop for Recorded {
         if self.pending.is_none() {
             return;
         }
-        // Servers drop a body after its last frame without polling for the end, and never read the body for a HEAD
-        // request.
+        // Servers drop a body after its last frame without polling for the end, and never read the
+        // body for a HEAD request.
         let is_unread = self.bytes == 0 && self.exact.is_some();
         let is_complete =
             self.body.is_end_stream() || self.expected == Some(self.bytes) || is_unread;

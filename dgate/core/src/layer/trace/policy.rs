@@ -1,6 +1,7 @@
 //! Access log sampling and client IP address masking.
 //!
-//! These settings are process-wide, like the log itself. The binary sets them from `log.access` and `log.client`.
+//! These settings are process-wide, like the log itself. The binary sets them from `log.access` and
+//! `log.client`.
 //!
 //! This module is public only for DGate's own crates.
 
@@ -8,7 +9,8 @@ use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
 
-/// The `tracing` target for records enabled by a debug token. The binary writes them regardless of the log level.
+/// The `tracing` target for records enabled by a debug token. The binary writes them regardless of
+/// the log level.
 pub const DEBUG_TARGET: &str = "dgate::debug";
 
 /// A sampling rate of 100%, in hundredths of a percent.
@@ -30,8 +32,8 @@ pub enum Addresses {
     Hidden,
 }
 
-/// Configures access logging. `sample_rate` is the sampling rate for successful requests, up to [`ALL`].
-/// `None` disables the access log, even for failed requests.
+/// Configures access logging. `sample_rate` is the sampling rate for successful requests, up to
+/// [`ALL`]. `None` disables the access log, even for failed requests.
 pub fn set(sample_rate: Option<u32>, addresses: Addresses) {
     SAMPLE_RATE.store(sample_rate.unwrap_or(OFF), Relaxed);
     ADDRESSES.store(addresses as u8, Relaxed);
@@ -102,7 +104,8 @@ pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, 
     (out + &text[copied..]).into()
 }
 
-/// Returns whether a log field must be masked with [`field`]. Cluster events are exempt because their peers are nodes rather than clients.
+/// Returns whether a log field must be masked with [`field`]. Cluster events are exempt because
+/// their peers are nodes rather than clients.
 #[doc(alias = "needs_masking")]
 pub fn restricts(target: &str, name: &str) -> bool {
     matches!(name, "client" | "peer" | "ip")
@@ -110,7 +113,8 @@ pub fn restricts(target: &str, name: &str) -> bool {
         && !target.starts_with("dgate::cluster")
 }
 
-/// Masks a field that contains an IP address with an optional port or prefix length. Returns `None` if the field must be omitted.
+/// Masks a field that contains an IP address with an optional port or prefix length. Returns `None`
+/// if the field must be omitted.
 #[doc(alias = "mask_field")]
 pub fn field(value: &str) -> Option<String> {
     let bare = value.split('/').next().unwrap_or(value);

@@ -1,9 +1,11 @@
-//! Extracts access log fields, on a best-effort basis, from a request head that the HTTP parser rejected.
+//! Extracts access log fields, on a best-effort basis, from a request head that the HTTP parser
+//! rejected.
 
 use super::access::{Head, without_query};
 use http::{Method, Version};
 
-/// Extracts the request line, `Host` and `User-Agent`. The input may be incomplete or not HTTP at all.
+/// Extracts the request line, `Host` and `User-Agent`. The input may be incomplete or not HTTP at
+/// all.
 pub(super) fn read(bytes: &[u8]) -> Head<'_> {
     let mut head = Head::default();
     let mut lines = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

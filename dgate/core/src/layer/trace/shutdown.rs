@@ -1,6 +1,7 @@
 //! Lets the access log distinguish a request aborted by a shutdown from a client disconnect.
 //!
-//! In both cases the server drops the request or its response. Each server worker therefore registers a shutdown check, which is called only for dropped requests. Used by `dgate-server`.
+//! In both cases the server drops the request or its response. Each server worker therefore
+//! registers a shutdown check, which is called only for dropped requests. Used by `dgate-server`.
 
 use crate::error::ErrorKind;
 use http::StatusCode;
@@ -16,7 +17,8 @@ pub fn enter_worker(is_forced: impl Fn() -> bool + 'static) {
     IS_FORCED.with(|check| drop(check.set(Box::new(is_forced))));
 }
 
-/// Reclassifies a client disconnect as a shutdown if the server is forcibly closing connections. A status that was already sent to the client is preserved.
+/// Reclassifies a client disconnect as a shutdown if the server is forcibly closing connections. A
+/// status that was already sent to the client is preserved.
 #[inline]
 pub(super) fn reclassify_disconnect(
     status: StatusCode,

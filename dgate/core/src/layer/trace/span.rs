@@ -11,8 +11,8 @@ use crate::timeline::{
 use http::header::USER_AGENT;
 use http::uri::Authority;
 
-/// Gives a new exchange its timeline, if it is sampled or has a debug token. A request that is not sampled keeps its
-/// `traceparent`, so that the trace has no gap.
+/// Gives a new exchange its timeline, if it is sampled or has a debug token. A request that is not
+/// sampled keeps its `traceparent`, so that the trace has no gap.
 pub(super) fn begin(
     ctx: Exchange,
     req: &mut Request,
@@ -54,13 +54,15 @@ pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio
     if is_sampled {
         recording.revise(sampled_decision(ctx, req, arrival, Some(tracer), false));
     } else {
-        // Restore the original `traceparent`, because the current one refers to a span that will not be exported.
+        // Restore the original `traceparent`, because the current one refers to a span that will
+        // not be exported.
         arrival.context.update(req.headers_mut());
         recording.revise(unsampled_decision(arrival));
     }
 }
 
-/// Starts the timeline. Without a `sampler`, spans are recorded for the debug token but not exported.
+/// Starts the timeline. Without a `sampler`, spans are recorded for the debug token but not
+/// exported.
 fn sampled_decision(
     ctx: &Exchange,
     req: &mut Request,
@@ -90,7 +92,8 @@ fn unsampled_decision(arrival: &IncomingTrace) -> SamplingDecision {
     }
 }
 
-/// Creates the server span with the request's attributes. The query is omitted because it may contain credentials.
+/// Creates the server span with the request's attributes. The query is omitted because it may
+/// contain credentials.
 fn server_span(ctx: &Exchange, req: &Request) -> Span {
     let mut span = Span {
         kind: Kind::Server,

@@ -1,4 +1,5 @@
-//! Generates and validates the `traceparent` header (<https://www.w3.org/TR/trace-context/#traceparent-header>).
+//! Generates and validates the `traceparent` header
+//! (<https://www.w3.org/TR/trace-context/#traceparent-header>).
 
 use crate::exchange::write_hex;
 use bytes::Bytes;
@@ -14,7 +15,8 @@ impl Traceparent {
         write_hex(&mut text[3..19], (trace_id >> 64) as u64);
         write_hex(&mut text[19..35], trace_id as u64);
         write_hex(&mut text[36..52], fastrand::u64(1..));
-        // The header and the request ID share this allocation. A copied slice would allocate again when cloned.
+        // The header and the request ID share this allocation. A copied slice would allocate again
+        // when cloned.
         Self(Bytes::from_owner(text))
     }
 

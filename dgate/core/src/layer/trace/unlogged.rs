@@ -1,4 +1,5 @@
-//! Triggers completion hooks when a response ends, for stacks that run without a gateway or a trace layer.
+//! Triggers completion hooks when a response ends, for stacks that run without a gateway or a trace
+//! layer.
 
 use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};

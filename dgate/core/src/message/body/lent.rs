@@ -1,6 +1,8 @@
 //! A request body that a retry can send again, as long as no earlier attempt has read from it.
 //!
-//! Used for requests that must not be sent twice. They are retried only after a connection failure, which leaves the body unread. This avoids the per-frame locking and buffering of a [`Replay`](super::replay).
+//! Used for requests that must not be sent twice. They are retried only after a connection failure,
+//! which leaves the body unread. This avoids the per-frame locking and buffering of a
+//! [`Replay`](super::replay).
 
 use crate::body::Body;
 use bytes::Bytes;
@@ -18,7 +20,8 @@ impl Lender {
         Self(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// Lends the body to one attempt, which returns it by dropping it unread. If an earlier attempt did not return the body, reading it fails.
+    /// Lends the body to one attempt, which returns it by dropping it unread. If an earlier attempt
+    /// did not return the body, reading it fails.
     pub(crate) fn lend(&self) -> Body {
         Body::new(LentBody {
             body: self.0.lock().take(),

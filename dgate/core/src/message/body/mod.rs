@@ -30,7 +30,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 /// A boxed future, as returned by object-safe traits.
 pub type BoxFuture<T> = futures_util::future::BoxFuture<'static, T>;
 
-/// Constructs a large future directly on the heap. `Box::pin` would build it on the stack and then copy it, including its uninitialized state.
+/// Constructs a large future directly on the heap. `Box::pin` would build it on the stack and then
+/// copy it, including its uninitialized state.
 // Used by `dgate-server`.
 #[doc(hidden)]
 #[inline(always)]

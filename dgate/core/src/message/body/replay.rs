@@ -1,4 +1,5 @@
-//! Buffers a request body as it streams, so that a retry can replay it. Replay is possible until the buffer limit is exceeded.
+//! Buffers a request body as it streams, so that a retry can replay it. Replay is possible until
+//! the buffer limit is exceeded.
 
 use crate::body::{Body, size_hint_with_prefix};
 use bytes::Bytes;
@@ -104,7 +105,8 @@ impl http_body::Body for ReplayReader {
         let mut guard = this.buffer.lock();
         let buffer = &mut *guard;
         if buffer.attempt != this.attempt {
-            // Return an error, because `None` would end an HTTP/2 stream as if the body were complete before it is reset.
+            // Return an error, because `None` would end an HTTP/2 stream as if the body were
+            // complete before it is reset.
             return Poll::Ready(Some(Err(axum_core::Error::new(
                 "another attempt has taken over the request body",
             ))));

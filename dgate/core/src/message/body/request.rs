@@ -1,4 +1,5 @@
-//! Manages a request body across upstream attempts, by sending it once, lending it or buffering it for replay.
+//! Manages a request body across upstream attempts, by sending it once, lending it or buffering it
+//! for replay.
 
 use super::Body;
 use super::lent::Lender;
@@ -25,7 +26,8 @@ impl RequestBody {
         }
     }
 
-    /// Buffers up to `limit` bytes for retries. Only the first call of this method or [`Self::lend`] has an effect.
+    /// Buffers up to `limit` bytes for retries. Only the first call of this method or
+    /// [`Self::lend`] has an effect.
     pub(crate) fn buffer_for_replay(&mut self, limit: u64) {
         if let Self::Once(_) = self {
             *self = Self::Replay(Replay::new(self.take(), limit));
@@ -39,7 +41,8 @@ impl RequestBody {
         }
     }
 
-    /// Switches a lent body to buffering up to `limit` bytes, so that it can be read before anything is sent.
+    /// Switches a lent body to buffering up to `limit` bytes, so that it can be read before
+    /// anything is sent.
     pub(crate) fn buffer_lent_body(&mut self, limit: u64) {
         if let Self::Lent(_) = self {
             *self = Self::Replay(Replay::new(self.take(), limit));
@@ -70,7 +73,8 @@ impl RequestBody {
         }
     }
 
-    /// Rewinds the body, and returns whether that was possible. An earlier attempt that is still reading receives an error.
+    /// Rewinds the body, and returns whether that was possible. An earlier attempt that is still
+    /// reading receives an error.
     pub(crate) fn rewind(&self) -> bool {
         match self {
             Self::Replay(replay) => replay.rewind(),

@@ -1,6 +1,10 @@
-//! Tracks the progress of a request body upload, for timeouts and for classifying an attempt's outcome.
+//! Tracks the progress of a request body upload, for timeouts and for classifying an attempt's
+//! outcome.
 //!
-//! Response timeouts are meant to detect unresponsive upstreams. An upstream cannot respond while the body is still arriving, so each frame restarts the timeout. If it expires while waiting for the client, the error is attributed to the client. A stalled upload therefore never opens a circuit or ejects an endpoint.
+//! Response timeouts are meant to detect unresponsive upstreams. An upstream cannot respond while
+//! the body is still arriving, so each frame restarts the timeout. If it expires while waiting for
+//! the client, the error is attributed to the client. A stalled upload therefore never opens a
+//! circuit or ejects an endpoint.
 
 use super::{Body, observe};
 use http_body::Body as _;
@@ -92,7 +96,8 @@ impl Upload {
         self.current_wait().is_some()
     }
 
-    /// Returns how long the upstream has been waiting for the next frame, or `None` if it is not waiting.
+    /// Returns how long the upstream has been waiting for the next frame, or `None` if it is not
+    /// waiting.
     pub(crate) fn current_wait(&self) -> Option<Duration> {
         self.0.as_ref()?.current_wait().map(Duration::from_micros)
     }

@@ -15,7 +15,8 @@ impl Code {
     /// The highest code that gRPC defines.
     const MAX: u8 = 16;
 
-    /// Reads the code from headers or trailers. Returns `None` if it is absent or OK. An invalid code becomes UNKNOWN, as in gRPC clients.
+    /// Reads the code from headers or trailers. Returns `None` if it is absent or OK. An invalid
+    /// code becomes UNKNOWN, as in gRPC clients.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = headers.get(STATUS)?.to_str().unwrap_or_default();
         match text.parse() {

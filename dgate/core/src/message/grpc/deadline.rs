@@ -12,7 +12,8 @@ const MAX_COUNT: u128 = 99_999_999;
 /// The minimum margin for `Deadline::is_near`, because servers' coarse timers can fire early.
 const MIN_MARGIN: Duration = Duration::from_millis(5);
 
-/// A gRPC call's deadline, stored in the request extensions. In the response extensions, it indicates that the body is terminated at the deadline.
+/// A gRPC call's deadline, stored in the request extensions. In the response extensions, it
+/// indicates that the body is terminated at the deadline.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
     pub(crate) at: Instant,
@@ -20,12 +21,14 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// Parses `grpc-timeout`. Returns `None` if the header is missing or invalid, leaving an invalid value for the upstream to handle.
+    /// Parses `grpc-timeout`. Returns `None` if the header is missing or invalid, leaving an
+    /// invalid value for the upstream to handle.
     pub(crate) fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {
         parse(headers.get(GRPC_TIMEOUT)?.as_bytes())
     }
 
-    /// Whether at most a tenth of the timeout remains. Servers abort calls shortly before the deadline, with a variety of errors.
+    /// Whether at most a tenth of the timeout remains. Servers abort calls shortly before the
+    /// deadline, with a variety of errors.
     pub(crate) fn is_near(self) -> bool {
         self.remaining() <= MIN_MARGIN.max(self.timeout / 10)
     }
@@ -60,7 +63,8 @@ fn parse(value: &[u8]) -> Option<Duration> {
     (timeout <= MAX_TIMEOUT).then_some(timeout)
 }
 
-/// Formats a timeout in the most precise unit that fits in eight digits. The protocol does not allow zero.
+/// Formats a timeout in the most precise unit that fits in eight digits. The protocol does not
+/// allow zero.
 fn format(timeout: Duration) -> HeaderValue {
     let text = if timeout.as_micros() <= MAX_COUNT {
         format!("{}u", timeout.as_micros().max(1))

@@ -1,4 +1,5 @@
-//! Fuzzes gRPC message framing and the gRPC-Web base64 codec. Each input is interpreted both as a message sequence and as base64.
+//! Fuzzes gRPC message framing and the gRPC-Web base64 codec. Each input is interpreted both as a
+//! message sequence and as base64.
 
 use super::{Decoder, Encoder, MessageFramer};
 use crate::fuzz::{FuzzTarget, cuts};
@@ -44,7 +45,8 @@ fn check(input: &[u8]) {
     }
 }
 
-/// A reference implementation of the framer. Returns how many bytes can be forwarded, and whether they end mid-message.
+/// A reference implementation of the framer. Returns how many bytes can be forwarded, and whether
+/// they end mid-message.
 fn model(input: &[u8]) -> (usize, bool) {
     let mut at = 0;
     while let [_, a, b, c, d, ref rest @ ..] = input[at..] {

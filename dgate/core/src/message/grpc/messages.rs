@@ -1,6 +1,9 @@
-//! Finds message boundaries in a gRPC body. Each message is prefixed with a flags byte and a four-byte length.
+//! Finds message boundaries in a gRPC body. Each message is prefixed with a flags byte and a
+//! four-byte length.
 //!
-//! A status sent after a partial message is lost: gRPC-Web clients read it as part of the message, and some gRPC clients report an internal error instead. Messages are therefore buffered until complete, which costs no latency because clients cannot use a partial message.
+//! A status sent after a partial message is lost: gRPC-Web clients read it as part of the message,
+//! and some gRPC clients report an internal error instead. Messages are therefore buffered until
+//! complete, which costs no latency because clients cannot use a partial message.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::HeaderMap;
@@ -27,7 +30,8 @@ pub(crate) struct MessageFramer {
 }
 
 impl MessageFramer {
-    /// Consumes the next body chunk and returns the bytes that can be forwarded now. Complete messages are not copied.
+    /// Consumes the next body chunk and returns the bytes that can be forwarded now. Complete
+    /// messages are not copied.
     pub(crate) fn push(&mut self, mut data: Bytes) -> Bytes {
         let rest = data.split_off(self.follow(&data));
         if !data.is_empty() && !self.buffered.is_empty() {
@@ -38,7 +42,8 @@ impl MessageFramer {
         data
     }
 
-    /// Advances over a body chunk without buffering it. Returns how many of its bytes can be forwarded immediately.
+    /// Advances over a body chunk without buffering it. Returns how many of its bytes can be
+    /// forwarded immediately.
     pub(crate) fn follow(&mut self, data: &[u8]) -> usize {
         let mut offset = 0;
         let mut ready = 0;

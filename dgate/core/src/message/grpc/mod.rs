@@ -116,7 +116,8 @@ pub(crate) fn has_failed(trailers: &HeaderMap) -> bool {
     Code::from_headers(trailers).is_some()
 }
 
-/// Marks a response to a gRPC call as coming from the upstream service, so that its HTTP status is not treated as a gateway error.
+/// Marks a response to a gRPC call as coming from the upstream service, so that its HTTP status is
+/// not treated as a gateway error.
 #[derive(Clone, Copy)]
 pub(crate) struct FromService;
 
@@ -124,6 +125,7 @@ pub(crate) struct FromService;
 #[derive(Clone, Copy)]
 pub(crate) struct Substitute;
 
-/// Marks a response that was translated to gRPC-Web. Its HTTP trailers are only for the metrics and the rollout guard.
+/// Marks a response that was translated to gRPC-Web. Its HTTP trailers are only for the metrics and
+/// the rollout guard.
 #[derive(Clone, Copy)]
 pub(crate) struct Translated;

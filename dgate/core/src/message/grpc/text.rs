@@ -39,7 +39,8 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Decodes all complete groups, or returns `None` if the input is invalid. Whitespace is skipped, because the `base64` command inserts line breaks.
+    /// Decodes all complete groups, or returns `None` if the input is invalid. Whitespace is
+    /// skipped, because the `base64` command inserts line breaks.
     pub(crate) fn push(&mut self, text: &[u8]) -> Option<Bytes> {
         let mut all = std::mem::take(&mut self.rest);
         all.reserve(text.len());

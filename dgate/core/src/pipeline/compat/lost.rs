@@ -1,6 +1,10 @@
-//! Fails a request that would skip a deferred request handler, because that handler may perform authentication.
+//! Fails a request that would skip a deferred request handler, because that handler may perform
+//! authentication.
 //!
-//! Deferred handlers are stored in the exchange, so a layer that rebuilds the request without its extensions loses them. A layer added to a pipeline gets a [`Checkpoint`] as its inner service to detect this. No checkpoint can be inserted between layers inside a prebuilt service, so there [`Tracked`] lets the end of the stack check whether the original request still exists.
+//! Deferred handlers are stored in the exchange, so a layer that rebuilds the request without its
+//! extensions loses them. A layer added to a pipeline gets a [`Checkpoint`] as its inner service to
+//! detect this. No checkpoint can be inserted between layers inside a prebuilt service, so there
+//! [`Tracked`] lets the end of the stack check whether the original request still exists.
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
@@ -20,7 +24,8 @@ pub(crate) fn reject() -> ResponseFuture {
     Box::pin(std::future::ready(Err(error.into())))
 }
 
-/// Wraps a layer's service, and arms the layer's [`Checkpoint`] on the first request with a deferred handler.
+/// Wraps a layer's service, and arms the layer's [`Checkpoint`] on the first request with a
+/// deferred handler.
 pub(crate) struct CheckpointTrigger<A> {
     pub(crate) layer: A,
     pub(crate) is_armed: Arc<AtomicBool>,
@@ -29,7 +34,8 @@ pub(crate) struct CheckpointTrigger<A> {
 impl<A: Answer> Answer for CheckpointTrigger<A> {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         if self.is_armed.load(Relaxed) {
-            // Callers without a deferred handler may share this stack, and must pass the checkpoint too.
+            // Callers without a deferred handler may share this stack, and must pass the checkpoint
+            // too.
             Exchange::ensure(&mut req).note_recorded_hook();
         } else if Exchange::of(&req).is_some_and(awaits_authentication) {
             self.is_armed.store(true, Relaxed);
@@ -97,7 +103,8 @@ impl<A: Answer> Answer for Tracked<A> {
     }
 }
 
-/// Whether the tracked request was dropped before its handlers ran. While it exists, other requests are subrequests.
+/// Whether the tracked request was dropped before its handlers ran. While it exists, other requests
+/// are subrequests.
 pub(crate) fn has_lost_handler() -> bool {
     let is_lost = TRACKED.try_with(|tracked| {
         tracked.token.strong_count() == 0 && handler_run_count(&tracked.ctx) == tracked.calls_before

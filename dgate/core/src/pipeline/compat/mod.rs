@@ -1,10 +1,11 @@
 //! Compatibility with deferred request handlers in stacks that an application builds.
 //!
-//! `ModuleLayer` and `plugin::layer` defer their request handler to the end of the stack, as configured routes do. A
-//! configured route declares its end, but an arbitrary tower service does not, so this module infers it heuristically.
+//! `ModuleLayer` and `plugin::layer` defer their request handler to the end of the stack, as
+//! configured routes do. A configured route declares its end, but an arbitrary tower service does
+//! not, so this module infers it heuristically.
 //!
-//! **The heuristics are frozen.** Existing applications depend on them, and no list of types can make them fully correct.
-//! `HookLayer` runs its handler in place and does not depend on them.
+//! **The heuristics are frozen.** Existing applications depend on them, and no list of types can
+//! make them fully correct. `HookLayer` runs its handler in place and does not depend on them.
 //!
 //! - `nesting`, `opaque`: the heuristics
 //! - `warnings`: reports an ambiguous stack when it is built
@@ -20,7 +21,8 @@ use super::outline::{End, Outline};
 use super::{Answer, Pipeline};
 use nesting::Nesting;
 
-/// A heuristic classification of a tower service, which determines where deferred handlers run and which axum extractors are supported.
+/// A heuristic classification of a tower service, which determines where deferred handlers run and
+/// which axum extractors are supported.
 #[derive(Clone, Copy)]
 pub(crate) struct ServiceShape {
     nesting: Nesting,
@@ -50,7 +52,8 @@ impl ServiceShape {
     }
 }
 
-/// Classifies a service by its type name, which preserves extractor behaviour for existing applications.
+/// Classifies a service by its type name, which preserves extractor behaviour for existing
+/// applications.
 pub(super) fn recipient<S>() -> Recipient {
     nesting::recipient(std::any::type_name::<S>())
 }

@@ -1,6 +1,8 @@
-//! Infers whether an application's service is the end of a stack or contains further layers. This runs once, when the stack is built.
+//! Infers whether an application's service is the end of a stack or contains further layers. This
+//! runs once, when the stack is built.
 //!
-//! Deferred request handlers must run after all layers, just before the innermost service. A tower layer takes its inner service as a type argument, so the type usually reveals the structure:
+//! Deferred request handlers must run after all layers, just before the innermost service. A tower
+//! layer takes its inner service as a type argument, so the type usually reveals the structure:
 //!
 //! | Type | Classification |
 //! | --- | --- |
@@ -8,7 +10,8 @@
 //! | `ServiceFn<F>`, `Router` | the end, even if a closure or state contains an `Upstream` |
 //! | `BoxCloneSyncService`, a custom type | the end, or [opaque](super::opaque) if it holds a pipeline or an upstream |
 //!
-//! The type name is parsed because third-party layers cannot be required to implement a trait. `tests/it/program/handlers.rs` tests each name listed here.
+//! The type name is parsed because third-party layers cannot be required to implement a trait.
+//! `tests/it/program/handlers.rs` tests each name listed here.
 
 use super::opaque::holds_marker;
 use crate::pipeline::foreign::Recipient;
@@ -35,7 +38,8 @@ const HANDLER_RUNNERS: [&str; 10] = [
     "dgate_plugin_cors::Cors",
 ];
 
-/// Module prefixes of types that are not layers. Their type arguments are contents, state or fallbacks.
+/// Module prefixes of types that are not layers. Their type arguments are contents, state or
+/// fallbacks.
 const NON_LAYER_MODULES: [&str; 7] = [
     "alloc::sync::",
     "alloc::vec::",
@@ -46,7 +50,8 @@ const NON_LAYER_MODULES: [&str; 7] = [
     "tower_http::services::",
 ];
 
-/// Layers that also take application state as a type argument, each with the index of its inner service argument.
+/// Layers that also take application state as a type argument, each with the index of its inner
+/// service argument.
 const LAYERS_WITH_STATE: [(&str, usize); 6] = [
     ("axum::extension::AddExtension", 0),
     ("axum::middleware::from_extractor::FromExtractor", 0),

@@ -1,6 +1,9 @@
-//! Runs deferred request handlers around an opaque application service, such as a boxed service that contains a pipeline or upstream. The service may perform authentication, which no handler may bypass. It may also respond directly, in which case the handlers must still run.
+//! Runs deferred request handlers around an opaque application service, such as a boxed service
+//! that contains a pipeline or upstream. The service may perform authentication, which no handler
+//! may bypass. It may also respond directly, in which case the handlers must still run.
 //!
-//! The service is therefore called first. If it responds successfully without any handler having run, the handlers run afterwards and receive its response from `Next`.
+//! The service is therefore called first. If it responds successfully without any handler having
+//! run, the handlers run afterwards and receive its response from `Next`.
 
 use crate::body::{BoxError, BoxFuture, Lender, Request, Response};
 use crate::exchange::Exchange;
@@ -14,7 +17,8 @@ thread_local! {
     static CLONED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Embedded in every service that calls request handlers. Cloning it sets a thread-local flag, which reveals it even through type erasure.
+/// Embedded in every service that calls request handlers. Cloning it sets a thread-local flag,
+/// which reveals it even through type erasure.
 pub(crate) struct Marker;
 
 impl Clone for Marker {

@@ -29,7 +29,8 @@ impl Outcome {
 }
 
 impl OutcomeClassifier {
-    /// Calls `report` once, when the response body ends, fails or is dropped. `at_head` is the provisional outcome based on the response headers.
+    /// Calls `report` once, when the response body ends, fails or is dropped. `at_head` is the
+    /// provisional outcome based on the response headers.
     pub(crate) fn follow(
         &self,
         call: &Call,
@@ -71,7 +72,8 @@ struct PendingOutcome<F: FnOnce(Outcome)> {
     head_status: StatusCode,
     /// Whether the response is incomplete without a `grpc-status` in its trailers.
     needs_trailers: bool,
-    /// Whether the response may legitimately be idle for a long time, like an event stream or a watch.
+    /// Whether the response may legitimately be idle for a long time, like an event stream or a
+    /// watch.
     may_be_idle: bool,
     head_time: Instant,
     has_data: bool,

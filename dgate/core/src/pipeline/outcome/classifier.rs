@@ -1,4 +1,5 @@
-//! Classifies an upstream attempt's response or error as an [`Outcome`], and decides which party is responsible for a failure.
+//! Classifies an upstream attempt's response or error as an [`Outcome`], and decides which party is
+//! responsible for a failure.
 
 use super::{Blame, Ending, Outcome, is_unsupported_request};
 use crate::body::{Response, Upload};
@@ -10,7 +11,8 @@ use http::StatusCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A client that keeps the upstream waiting this long is considered slow. Servers do not time out clients any sooner.
+/// A client that keeps the upstream waiting this long is considered slow. Servers do not time out
+/// clients any sooner.
 pub(super) const SLOW_CLIENT: Duration = Duration::from_millis(250);
 
 /// Times one attempt and determines its outcome.
@@ -104,7 +106,8 @@ impl OutcomeClassifier {
         self.begun += time;
     }
 
-    /// Returns the provisional outcome for response headers received at `time`. [`Self::follow`] may revise it.
+    /// Returns the provisional outcome for response headers received at `time`. [`Self::follow`]
+    /// may revise it.
     #[inline]
     pub(crate) fn response(&self, call: &Call, response: &Response, time: Instant) -> Outcome {
         let status = response.status();
@@ -122,7 +125,9 @@ impl OutcomeClassifier {
         }
     }
 
-    /// Returns the outcome of an attempt that failed without a response. If the upstream aborted a stalled upload, `error` is replaced with the 408 that the gateway's own timeout would soon have produced.
+    /// Returns the outcome of an attempt that failed without a response. If the upstream aborted a
+    /// stalled upload, `error` is replaced with the 408 that the gateway's own timeout would soon
+    /// have produced.
     #[cold]
     pub(crate) fn error(&self, call: &Call, error: &mut Error) -> Outcome {
         if error.kind() == ErrorKind::UpstreamReset && self.is_stalled(call.is_grpc) {
@@ -154,7 +159,8 @@ impl OutcomeClassifier {
     #[cold]
     pub(crate) fn dropped(&self, ctx: &Exchange) -> Outcome {
         let mut outcome = self.abandoned();
-        // Blame the upstream only if it had at least half of the timeout, because plugins and the upload may have consumed most of it.
+        // Blame the upstream only if it had at least half of the timeout, because plugins and the
+        // upload may have consumed most of it.
         let has_had_time = |limit: Duration| outcome.waited >= limit / 2;
         if ctx.expired_timeout().is_some_and(has_had_time) && !self.upload.is_awaited() {
             outcome.ending = Ending::NoResponse(ErrorKind::UpstreamTimeout);
@@ -205,7 +211,8 @@ impl OutcomeClassifier {
             blame: blame_for(status, is_bad_request),
             waited,
         };
-        // Streaming clients normally keep their side open, so an idle client can explain only a timeout.
+        // Streaming clients normally keep their side open, so an idle client can explain only a
+        // timeout.
         let may_be_caused_by_client = code == Code::DEADLINE_EXCEEDED
             || request.deadline.is_some_and(Deadline::is_near)
             || self.upload.has_failed();
@@ -227,7 +234,8 @@ impl OutcomeClassifier {
         }
     }
 
-    /// Whether the client has stalled mid-upload. Always false for gRPC, where idle streams are normal.
+    /// Whether the client has stalled mid-upload. Always false for gRPC, where idle streams are
+    /// normal.
     fn is_stalled(&self, is_grpc: bool) -> bool {
         !is_grpc && self.upload.current_wait() >= Some(SLOW_CLIENT)
     }

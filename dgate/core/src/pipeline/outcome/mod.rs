@@ -1,8 +1,9 @@
-//! The outcome of an upstream attempt: how it ended, which party was responsible, and the upstream's latency.
+//! The outcome of an upstream attempt: how it ended, which party was responsible, and the
+//! upstream's latency.
 //!
-//! Only a [`OutcomeClassifier`] creates outcomes. Circuit breakers, passive health checks, unresponsive
-//! endpoint detection, load balancers and endpoint metrics all use them instead of defining their
-//! own failure rules. The manual lists the same rules in a table.
+//! Only a [`OutcomeClassifier`] creates outcomes. Circuit breakers, passive health checks,
+//! unresponsive endpoint detection, load balancers and endpoint metrics all use them instead of
+//! defining their own failure rules. The manual lists the same rules in a table.
 
 mod body;
 mod classifier;

@@ -8,7 +8,8 @@ pub const MAX_BOUNDS: usize = 20;
 
 const TARGET_PREFIX: &str = "dgate::bounds=";
 
-/// Registers a histogram with ascending upper bounds. An existing series with other bounds restarts.
+/// Registers a histogram with ascending upper bounds. An existing series with other bounds
+/// restarts.
 pub fn histogram_with_bounds(key: &Key, bounds: &[f64]) -> Histogram {
     let bounds: Vec<String> = bounds.iter().map(f64::to_string).collect();
     let target = format!("{TARGET_PREFIX}{}", bounds.join(","));

@@ -5,7 +5,8 @@ use http::StatusCode;
 use metrics::{Counter, counter};
 use std::sync::{Arc, OnceLock};
 
-/// A consumer's counters, by status class. Clones share all counters, including those registered later.
+/// A consumer's counters, by status class. Clones share all counters, including those registered
+/// later.
 #[derive(Clone, Default)]
 pub(crate) struct ConsumerMetrics(Arc<OnceLock<Box<[OnceLock<Counter>; CLASSES.len()]>>>);
 

@@ -15,7 +15,8 @@ const LABEL_KEYS: [&str; 3] = ["namespace", "service", "endpoint"];
 const FAILED: usize = CLASSES.len();
 /// The counter index for attempts that reveal nothing about the endpoint's health.
 const INCONCLUSIVE: usize = 0;
-/// The number of consecutive attempts without a response that marks an endpoint unreachable. It exceeds 1 so that one slow path is not enough.
+/// The number of consecutive attempts without a response that marks an endpoint unreachable. It
+/// exceeds 1 so that one slow path is not enough.
 const UNREACHABLE_AFTER: u32 = 3;
 /// Failures older than this no longer mark an endpoint unreachable.
 const MAX_FAILURE_AGE: Duration = Duration::from_secs(300);
@@ -31,11 +32,14 @@ pub(crate) struct EndpointMetrics {
     tally: Option<Arc<Tally>>,
     requests: [OnceLock<Counter>; FAILED + 1],
     duration: OnceLock<Histogram>,
-    /// Whether the last attempt received a response. Written only when it changes, because all workers read it.
+    /// Whether the last attempt received a response. Written only when it changes, because all
+    /// workers read it.
     is_responding: AtomicBool,
-    /// The number of consecutive attempts without a response, and the time of the latest. `None` before the first attempt.
+    /// The number of consecutive attempts without a response, and the time of the latest. `None`
+    /// before the first attempt.
     failure_streak: Mutex<Option<(u32, Instant)>>,
-    /// The number of current service versions that include this endpoint. 0 for URLs selected by hooks.
+    /// The number of current service versions that include this endpoint. 0 for URLs selected by
+    /// hooks.
     pub(crate) listings: AtomicUsize,
     /// The service URL that the endpoint was resolved from.
     pub(crate) url: OnceLock<String>,
@@ -124,7 +128,9 @@ impl EndpointMetrics {
         }
     }
 
-    /// Records an attempt that received no response headers. If an endpoint's very first attempt fails, it is marked unreachable immediately because its address is probably wrong, unless `may_be_slow` is set.
+    /// Records an attempt that received no response headers. If an endpoint's very first attempt
+    /// fails, it is marked unreachable immediately because its address is probably wrong, unless
+    /// `may_be_slow` is set.
     #[cold]
     pub(crate) fn note_no_response(&self, may_be_slow: bool) {
         let initial_count = if may_be_slow { 1 } else { UNREACHABLE_AFTER };

@@ -18,7 +18,8 @@ pub struct Exemplar {
     pub time: SystemTime,
 }
 
-/// Stores the first request in each bucket after each scrape. Later requests cost only one atomic load.
+/// Stores the first request in each bucket after each scrape. Later requests cost only one atomic
+/// load.
 #[derive(Default)]
 pub(super) struct Exemplars {
     /// A bit mask of the buckets that have been filled since the last scrape.

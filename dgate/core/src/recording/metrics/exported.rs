@@ -1,4 +1,6 @@
-//! Per-route request durations by method, scheme and result, for OpenTelemetry's `http.server.request.duration`. They are recorded only while OTLP export is enabled, and do not appear at `/metrics`.
+//! Per-route request durations by method, scheme and result, for OpenTelemetry's
+//! `http.server.request.duration`. They are recorded only while OTLP export is enabled, and do not
+//! appear at `/metrics`.
 
 use super::exemplars::{Exemplar, Exemplars};
 use crate::error::ErrorKind;
@@ -8,7 +10,8 @@ use metrics::{Histogram, Label, histogram};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The metric's name in the recorder. Labels that contain a dot are OpenTelemetry semantic convention attributes.
+/// The metric's name in the recorder. Labels that contain a dot are OpenTelemetry semantic
+/// convention attributes.
 pub const EXPORTED_DURATION: &str = "dgate_exported_request_duration_seconds";
 
 const SERIES_PER_BLOCK: usize = 8;

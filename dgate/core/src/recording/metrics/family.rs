@@ -1,6 +1,8 @@
 //! A registry of metric handles, indexed by labels. An entry lives as long as it is referenced.
 //!
-//! When a route or service changes, the new version is created while the old one still exists. Both get the same handles, so counters do not reset. The handles are dropped with the last version, and the recorder then removes their series.
+//! When a route or service changes, the new version is created while the old one still exists. Both
+//! get the same handles, so counters do not reset. The handles are dropped with the last version,
+//! and the recorder then removes their series.
 
 use super::Names;
 use metrics::Label;

@@ -16,7 +16,9 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Classifies a response, returning `None` if it is not a failure. `error` is set if the gateway generated the response or its body failed. If `strict` is set, gateway rejections such as 401 and 413 also count as errors.
+    /// Classifies a response, returning `None` if it is not a failure. `error` is set if the
+    /// gateway generated the response or its body failed. If `strict` is set, gateway rejections
+    /// such as 401 and 413 also count as errors.
     #[inline]
     pub fn from_outcome(
         status: StatusCode,
@@ -25,7 +27,8 @@ impl Fault {
     ) -> Option<Self> {
         match error {
             Some(ErrorKind::ClientClosed) => None,
-            // Not an error even in strict mode, because lowering a rate limit is meant to reject more requests.
+            // Not an error even in strict mode, because lowering a rate limit is meant to reject
+            // more requests.
             Some(ErrorKind::RateLimited) => Some(Self::ClientError),
             Some(kind) if strict || kind.origin() != Origin::Client => Some(Self::Error),
             // gRPC's CANCELLED maps to this status.

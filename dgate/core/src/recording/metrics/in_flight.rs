@@ -1,7 +1,8 @@
 //! Counts the requests in flight at an endpoint, for `dgate status` and `dgate drain`.
 //!
 //! Every attempt *waits* for a response head. That count is sharded by thread, so workers do not
-//! contend for it. Only responses with an unfinished body, tunnels and TCP streams go on to *stream*.
+//! contend for it. Only responses with an unfinished body, tunnels and TCP streams go on to
+//! *stream*.
 
 use super::Names;
 use parking_lot::Mutex;

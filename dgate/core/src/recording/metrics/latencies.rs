@@ -1,4 +1,5 @@
-//! A log-linear latency histogram, which provides percentiles for statistics, the dashboard and rollout analysis.
+//! A log-linear latency histogram, which provides percentiles for statistics, the dashboard and
+//! rollout analysis.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -19,7 +20,8 @@ pub struct Latencies(Vec<(usize, u64)>);
 /// Returns a latency's bucket index, which is less than `BUCKETS_PER_DOUBLING * DOUBLINGS`.
 #[inline]
 pub(super) fn bucket(latency: Duration) -> usize {
-    /// Latencies of at least this many seconds go in the last bucket. Shorter ones fit in 32 bits as microseconds.
+    /// Latencies of at least this many seconds go in the last bucket. Shorter ones fit in 32 bits
+    /// as microseconds.
     const MAX_SECONDS: u64 = u32::MAX as u64 / 1_000_000;
     if latency.as_secs() >= MAX_SECONDS {
         return BUCKETS_PER_DOUBLING * DOUBLINGS - 1;
@@ -66,7 +68,8 @@ impl Latencies {
         }
     }
 
-    /// Subtracts an `earlier` snapshot, leaving the requests that started after it or were still pending then.
+    /// Subtracts an `earlier` snapshot, leaving the requests that started after it or were still
+    /// pending then.
     pub fn since(&self, earlier: &Self) -> Self {
         Self::from_counts(self.0.iter().map(|&(bucket, count)| {
             let before = earlier.find(bucket).map_or(0, |at| earlier.0[at].1);
@@ -79,7 +82,8 @@ impl Latencies {
         self.0.iter().map(|(_, count)| count).sum()
     }
 
-    /// Yields each recorded latency in microseconds, slowest first, with the number of requests that took at least that long.
+    /// Yields each recorded latency in microseconds, slowest first, with the number of requests
+    /// that took at least that long.
     pub fn tail(&self) -> impl Iterator<Item = (f64, u64)> {
         self.0.iter().rev().scan(0, |cumulative, (bucket, count)| {
             *cumulative += count;
@@ -107,7 +111,8 @@ impl Latencies {
     }
 }
 
-/// A directly indexed histogram that avoids the binary search in [`Latencies::record`]. Each doubling's buckets are allocated on first use.
+/// A directly indexed histogram that avoids the binary search in [`Latencies::record`]. Each
+/// doubling's buckets are allocated on first use.
 #[derive(Default)]
 pub(super) struct LatencyCounts([Option<Box<[u64; BUCKETS_PER_DOUBLING]>>; DOUBLINGS]);
 

@@ -41,7 +41,8 @@ pub(crate) use {
 /// value, such as an endpoint URL.
 pub type Names = [std::sync::Arc<str>; 3];
 
-/// The upper bounds of the duration histogram buckets, in seconds. They range from a cached response on loopback to a long timeout.
+/// The upper bounds of the duration histogram buckets, in seconds. They range from a cached
+/// response on loopback to a long timeout.
 // Used by `dgate-js` and `dgate-telemetry`.
 #[doc(hidden)]
 pub const BUCKETS: [f64; 17] = [
@@ -54,12 +55,14 @@ pub const BUCKETS: [f64; 17] = [
 #[doc(hidden)]
 pub const FUNCTION_PREFIX: &str = "dgate_function_";
 
-/// The metadata target for series that are set on every scrape, and removed once they are no longer set.
+/// The metadata target for series that are set on every scrape, and removed once they are no longer
+/// set.
 // Used by `dgate-admin` and `dgate-telemetry`.
 #[doc(hidden)]
 pub const CURRENT: &str = "dgate::current";
 
-/// The metadata target for the final value of a `CURRENT` series, for recorders that cannot remove series.
+/// The metadata target for the final value of a `CURRENT` series, for recorders that cannot remove
+/// series.
 // Used by `dgate-telemetry`.
 #[doc(hidden)]
 pub const GONE: &str = "dgate::gone";

@@ -1,4 +1,6 @@
-//! Counters and gauges for plugins. They store their own values, which [`publish`](super::publish) copies to the recorder. A `metrics` facade handle would be a no-op, because plugins are created before the recorder is installed.
+//! Counters and gauges for plugins. They store their own values, which [`publish`](super::publish)
+//! copies to the recorder. A `metrics` facade handle would be a no-op, because plugins are created
+//! before the recorder is installed.
 
 use super::CURRENT;
 use super::family::Pruning;
@@ -78,7 +80,8 @@ pub(super) fn publish() {
     let summed_labels = |labels: &[(String, String)]| named_routes.as_ref()?.summed_labels(labels);
     for_each_used(&COUNTERS, |(name, labels), value| {
         if let Some(labels) = summed_labels(labels) {
-            // Move the count into the aggregate, so that the aggregate does not decrease when a route is deleted.
+            // Move the count into the aggregate, so that the aggregate does not decrease when a
+            // route is deleted.
             counter!(target: CURRENT, name.clone(), &labels).increment(value.swap(0, Relaxed));
         } else {
             counter!(target: CURRENT, name.clone(), labels).absolute(value.load(Relaxed));

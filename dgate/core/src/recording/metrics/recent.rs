@@ -1,6 +1,9 @@
-//! Per-route request statistics that accumulate until a [`TrafficReader`] drains them. Nothing is recorded without a reader.
+//! Per-route request statistics that accumulate until a [`TrafficReader`] drains them. Nothing is
+//! recorded without a reader.
 //!
-//! A [`Tally`](super::Tally) is not suitable for this, because it records neither [faults](Fault) nor the time to response headers, and a reader would also have to visit idle routes. Each thread has its own shard, so locks are rarely contended.
+//! A [`Tally`](super::Tally) is not suitable for this, because it records neither [faults](Fault)
+//! nor the time to response headers, and a reader would also have to visit idle routes. Each thread
+//! has its own shard, so locks are rarely contended.
 
 use super::latencies::LatencyCounts;
 use super::{CLASSES, Fault, Latencies, Names, class_of};
@@ -88,7 +91,8 @@ impl TrafficReader {
         Self(())
     }
 
-    /// Drains the statistics recorded since the last call. A route may appear several times, and unrouted requests have empty names.
+    /// Drains the statistics recorded since the last call. A route may appear several times, and
+    /// unrouted requests have empty names.
     pub fn requests(&self) -> impl Iterator<Item = (Names, Traffic)> {
         let routes = SHARDS
             .iter()
@@ -117,7 +121,8 @@ fn has_reader() -> bool {
     READERS.load(Relaxed) != 0
 }
 
-/// Timing that is captured with the response headers, because it is no longer available when the exchange ends.
+/// Timing that is captured with the response headers, because it is no longer available when the
+/// exchange ends.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct HeadTiming {
     /// The time to response headers, if a body follows.

@@ -1,6 +1,9 @@
-//! Implements `metrics.max_routes`, which limits how many routes get their own series. The remaining routes are aggregated as `(other)`.
+//! Implements `metrics.max_routes`, which limits how many routes get their own series. The
+//! remaining routes are aggregated as `(other)`.
 //!
-//! A route is assigned on first use and keeps its assignment until it is deleted, so counters never decrease. The limit affects only exported labels: dashboard and rollout statistics still cover each route.
+//! A route is assigned on first use and keeps its assignment until it is deleted, so counters never
+//! decrease. The limit affects only exported labels: dashboard and rollout statistics still cover
+//! each route.
 
 use super::Names;
 use super::family::Family;
@@ -20,8 +23,8 @@ static NAMED_ROUTES: AtomicUsize = AtomicUsize::new(0);
 /// Indexed by namespace and route, so that a rollout candidate shares the live route's assignment.
 static ASSIGNMENTS: Family<SeriesAssignment> = Family::new();
 
-/// Limits the number of routes that have their own series in this process, as `metrics.max_routes` does. Further routes are
-/// summed under the label `(other)`. Call it before the first request.
+/// Limits the number of routes that have their own series in this process, as `metrics.max_routes`
+/// does. Further routes are summed under the label `(other)`. Call it before the first request.
 pub fn set_max_routes(max: usize) {
     MAX_ROUTES.store(max, Relaxed);
 }
@@ -44,7 +47,8 @@ impl Drop for SeriesAssignment {
     }
 }
 
-/// Returns a route's assignment, or `None` if there is no limit or the names denote unrouted requests.
+/// Returns a route's assignment, or `None` if there is no limit or the names denote unrouted
+/// requests.
 pub(super) fn assign([namespace, route, _]: &Names) -> Option<Arc<SeriesAssignment>> {
     let max = max_routes()?;
     if route.is_empty() {
@@ -62,7 +66,8 @@ pub(super) fn assign([namespace, route, _]: &Names) -> Option<Arc<SeriesAssignme
     }))
 }
 
-/// A snapshot of the routes that have their own series. It excludes routes whose first request is still in flight.
+/// A snapshot of the routes that have their own series. It excludes routes whose first request is
+/// still in flight.
 pub(super) struct NamedRoutes(BTreeSet<Names>);
 
 impl NamedRoutes {
@@ -78,7 +83,8 @@ impl NamedRoutes {
         ))
     }
 
-    /// Returns the aggregate labels for a plugin series whose `place` label names a route beyond the limit.
+    /// Returns the aggregate labels for a plugin series whose `place` label names a route beyond
+    /// the limit.
     pub(super) fn summed_labels(
         &self,
         labels: &[(String, String)],

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::time::Duration;
 
-/// Above this many routes, a route's counters are initialized to 0 only after its first request. Each route has about ten such counters, and Prometheus would store them all.
+/// Above this many routes, a route's counters are initialized to 0 only after its first request.
+/// Each route has about ten such counters, and Prometheus would store them all.
 const MANY_ROUTES: usize = 1000;
 const KINDS: usize = ErrorKind::ALL.len();
 const _: () = assert!(KINDS <= u64::BITS as usize);
@@ -23,7 +24,8 @@ const _: () = assert!(KINDS <= u64::BITS as usize);
 /// All routes, indexed by namespace, route name and rollout ID.
 static ROUTES: Family<Route> = Family::new();
 
-/// Aggregate token usage for routes beyond `metrics.max_routes`. It outlives deleted routes, so the total never decreases. Only scrapes take this lock.
+/// Aggregate token usage for routes beyond `metrics.max_routes`. It outlives deleted routes, so the
+/// total never decreases. Only scrapes take this lock.
 static SUMMED_TOKENS: LazyLock<Mutex<RouteTokens>> = LazyLock::new(Mutex::default);
 
 static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
@@ -110,7 +112,8 @@ impl RouteMetrics {
     /// Associates these route metrics with the named service.
     pub fn to_service(self, service: Arc<str>) -> Self {
         let route = self.0.route.clone();
-        // Drop first, so that `with_service` prunes the weak reference that would otherwise retain this allocation.
+        // Drop first, so that `with_service` prunes the weak reference that would otherwise retain
+        // this allocation.
         drop(self);
         Self(route.with_service(service))
     }
@@ -250,7 +253,8 @@ impl Route {
         Some(self.handles.get()?.tokens.get()?)
     }
 
-    /// Returns the token usage that has yet to be aggregated, or `None` if the route has its own series.
+    /// Returns the token usage that has yet to be aggregated, or `None` if the route has its own
+    /// series.
     fn unsummed_tokens(&self) -> Option<&Mutex<RouteTokens>> {
         if !self.is_summed() {
             return None;
@@ -392,7 +396,8 @@ pub(super) fn publish() {
             .filter(|entry| entry.route.has_responses())
             .count(),
     );
-    // Idle routes must not use up the slots that busy routes need. The extra entry is for unrouted requests.
+    // Idle routes must not use up the slots that busy routes need. The extra entry is for unrouted
+    // requests.
     let has_room = route_limit::max_routes().is_none_or(|max| all.len() <= max + 1);
     let has_few_routes = all.len() <= MANY_ROUTES && has_room;
     for entry in &all {
@@ -425,7 +430,8 @@ pub fn exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
         .collect()
 }
 
-/// Returns the labels and exemplars of each [`EXPORTED_DURATION`](super::exported::EXPORTED_DURATION) series.
+/// Returns the labels and exemplars of each
+/// [`EXPORTED_DURATION`](super::exported::EXPORTED_DURATION) series.
 pub fn exported_exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
     let mut all = Vec::new();
     for route in ROUTES.live_values() {

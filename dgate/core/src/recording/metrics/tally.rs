@@ -1,6 +1,9 @@
-//! Request counts and latency quantiles since startup, for the gateway's built-in statistics, which do not require Prometheus.
+//! Request counts and latency quantiles since startup, for the gateway's built-in statistics, which
+//! do not require Prometheus.
 //!
-//! A [`Tally`] is looked up by name once, when its route, endpoint or module is compiled or first used. Recording takes two atomic additions, which are rarely contended because each thread has its own shard.
+//! A [`Tally`] is looked up by name once, when its route, endpoint or module is compiled or first
+//! used. Recording takes two atomic additions, which are rarely contended because each thread has
+//! its own shard.
 //!
 //! ```
 //! use dgate_core::metrics::Tally;
@@ -26,7 +29,8 @@ use std::time::{Duration, SystemTime};
 
 /// Threads share shards only if there are more threads than this.
 const SHARDS: usize = 16;
-/// The result classes: no response (0), 1xx to 5xx (1 to 5), and success without an HTTP status (6).
+/// The result classes: no response (0), 1xx to 5xx (1 to 5), and success without an HTTP status
+/// (6).
 const CLASSES: usize = 7;
 const SUCCESS_CLASS: usize = 6;
 
@@ -111,7 +115,8 @@ impl Tally {
         self.record(if done { SUCCESS_CLASS } else { 0 }, latency);
     }
 
-    /// Inlined, so that the status class and thread number are computed once for all of a request's metrics.
+    /// Inlined, so that the status class and thread number are computed once for all of a request's
+    /// metrics.
     #[inline(always)]
     pub(super) fn record(&self, class: usize, latency: Duration) {
         let shard = self.shards[thread() % SHARDS].get_or_init(Box::default);
@@ -176,7 +181,8 @@ impl Counts {
         self.classes[0] + self.classes[5]
     }
 
-    /// The number of responses per status class, such as `2xx`. Classes without responses are omitted.
+    /// The number of responses per status class, such as `2xx`. Classes without responses are
+    /// omitted.
     pub fn statuses(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let names = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
         let all = names.into_iter().zip(self.classes);

@@ -7,7 +7,8 @@ use std::ops::AddAssign;
 
 /// The maximum number of distinct models per route. Additional models are grouped as [`OTHER`].
 const MAX_MODELS: usize = 100;
-/// The maximum number of consumer and model pairs per route. Additional consumers are grouped as [`OTHER`].
+/// The maximum number of consumer and model pairs per route. Additional consumers are grouped as
+/// [`OTHER`].
 const MAX_ROWS: usize = 10_000;
 /// The label for models without a configured price, and for entries beyond the limits above.
 const OTHER: &str = "other";

@@ -1,4 +1,5 @@
-//! Reports the runtime state of endpoints and services: circuit breakers, health and requests in flight.
+//! Reports the runtime state of endpoints and services: circuit breakers, health and requests in
+//! flight.
 //!
 //! Registered objects are polled when the statistics are read, so this adds no cost to requests.
 

@@ -1,6 +1,9 @@
-//! Decodes percent and backslash escapes, so that redaction also finds escaped secrets. Each decoded byte is mapped back to its source position, so that the secret can be redacted in the original string.
+//! Decodes percent and backslash escapes, so that redaction also finds escaped secrets. Each
+//! decoded byte is mapped back to its source position, so that the secret can be redacted in the
+//! original string.
 //!
-//! Encoders differ in which characters they escape, so decoding the string is more reliable than encoding the secret.
+//! Encoders differ in which characters they escape, so decoding the string is more reliable than
+//! encoding the secret.
 
 use smallvec::{SmallVec, smallvec};
 use std::ops::Range;
@@ -18,7 +21,8 @@ pub(super) struct Decoded {
 }
 
 impl Decoded {
-    /// Yields the percent-decoded and the backslash-decoded form of `text`, each only if it contains that escape character.
+    /// Yields the percent-decoded and the backslash-decoded form of `text`, each only if it
+    /// contains that escape character.
     pub(super) fn decodings(text: &[u8]) -> impl Iterator<Item = Self> {
         let percent = Self::new(text, b'%', percent_escape);
         let backslash = Self::new(text, b'\\', backslash_escape);

@@ -1,8 +1,10 @@
-//! Derives the strings to redact for a secret. Plugins often log only part of a setting, such as a URL without its query, so significant fragments are redacted too.
+//! Derives the strings to redact for a secret. Plugins often log only part of a setting, such as a
+//! URL without its query, so significant fragments are redacted too.
 
 use super::index::MIN_SEARCHED_BYTES;
 
-/// The minimum length for redacting a secret's individual lines or URL path, because shorter ones are often ordinary words.
+/// The minimum length for redacting a secret's individual lines or URL path, because shorter ones
+/// are often ordinary words.
 const MIN_PART_BYTES: usize = 16;
 
 /// Returns the strings to redact for a secret that occurs in the configuration value `field`.
@@ -30,11 +32,13 @@ pub(super) fn list<'a>(secret: &'a str, field: &'a str) -> Vec<&'a str> {
     fragments
 }
 
-/// Returns the strings to redact for a module's secret. A short secret is also matched as a quoted JSON string.
+/// Returns the strings to redact for a module's secret. A short secret is also matched as a quoted
+/// JSON string.
 pub(super) fn list_for_module(secret: &str) -> Vec<String> {
     let quoted = format!("\"{}\"", secret.trim());
     let mut fragments = list(secret, &quoted);
-    // Leave the database host visible, because connection errors and permission hints are useless without it.
+    // Leave the database host visible, because connection errors and permission hints are useless
+    // without it.
     let host = database_host(secret);
     fragments.retain(|text| Some(*text) != host);
     fragments.into_iter().map(str::to_owned).collect()

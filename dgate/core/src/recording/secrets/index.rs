@@ -1,16 +1,21 @@
-//! An index that finds all registered secrets in a string, in time independent of the number of secrets.
+//! An index that finds all registered secrets in a string, in time independent of the number of
+//! secrets.
 //!
-//! Secrets are sharded by a hash of their first bytes. A search hashes each position in the input, and takes a read lock only if that shard is not empty. A multi-pattern automaton would have to be rebuilt for every plugin that the route compiler creates.
+//! Secrets are sharded by a hash of their first bytes. A search hashes each position in the input,
+//! and takes a read lock only if that shard is not empty. A multi-pattern automaton would have to
+//! be rebuilt for every plugin that the route compiler creates.
 
 use parking_lot::RwLock;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-/// Shorter secrets match only an entire input, because they would occur by chance in ordinary words and numbers.
+/// Shorter secrets match only an entire input, because they would occur by chance in ordinary words
+/// and numbers.
 pub(super) const MIN_SEARCHED_BYTES: usize = 6;
 const SHARD_BITS: u32 = 12;
-/// The base work limit for one search. A team could craft a secret and an input that almost match at every byte, and thereby stall threads that all teams share.
+/// The base work limit for one search. A team could craft a secret and an input that almost match
+/// at every byte, and thereby stall threads that all teams share.
 const BASE_COMPARISONS: usize = 1 << 20;
 const COMPARISONS_PER_BYTE: usize = 8;
 
@@ -28,7 +33,8 @@ pub enum Scope<'a> {
     /// The namespace's team controls the string, and global plugins do not. Global secrets are not
     /// redacted, because redaction would confirm a correct guess.
     Team(&'a str),
-    /// Any plugin may have produced the string, so all secrets are redacted. The result must not be shown to teams.
+    /// Any plugin may have produced the string, so all secrets are redacted. The result must not be
+    /// shown to teams.
     Unknown,
 }
 
@@ -85,7 +91,8 @@ struct Secret {
     folded: Vec<u8>,
 }
 
-/// Normalizes a byte for matching, because host names get lowercased and form encoding writes a space as `+`.
+/// Normalizes a byte for matching, because host names get lowercased and form encoding writes a
+/// space as `+`.
 fn fold(byte: u8) -> u8 {
     match byte {
         b'+' => b' ',
@@ -93,7 +100,8 @@ fn fold(byte: u8) -> u8 {
     }
 }
 
-/// A guard that keeps a secret in the index. Several plugins may register the same secret, which is removed when its last guard is dropped.
+/// A guard that keeps a secret in the index. Several plugins may register the same secret, which is
+/// removed when its last guard is dropped.
 pub(super) struct Entry(Option<Arc<Secret>>);
 
 impl Entry {
@@ -122,7 +130,8 @@ impl Drop for Entry {
         };
         let shard = Shard::for_text(&secret.folded);
         let mut secrets = shard.secrets.write();
-        // Release the reference under the lock, so that one of two concurrent drops always sees itself as the last.
+        // Release the reference under the lock, so that one of two concurrent drops always sees
+        // itself as the last.
         drop(secret);
         let before = secrets.len();
         secrets.retain(|secret| Arc::strong_count(secret) > 1);
@@ -136,7 +145,8 @@ pub(super) fn is_empty() -> bool {
     ENTRIES.load(Relaxed) == 0
 }
 
-/// Returns the possibly overlapping ranges of the scope's secrets in `text`. If the work limit is exceeded, the remaining input is treated as secret.
+/// Returns the possibly overlapping ranges of the scope's secrets in `text`. If the work limit is
+/// exceeded, the remaining input is treated as secret.
 pub(super) fn find(text: &[u8], scope: Scope<'_>) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let max_comparisons = BASE_COMPARISONS + text.len().saturating_mul(COMPARISONS_PER_BYTE);

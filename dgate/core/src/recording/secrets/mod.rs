@@ -1,8 +1,11 @@
 //! Redacts plugin and module secrets from everything that the gateway reports.
 //!
-//! The route compiler registers a plugin's secrets before creating the plugin. All code that emits a log line, span, warning or explanation calls [`hide`], so plugins need no redaction logic of their own.
+//! The route compiler registers a plugin's secrets before creating the plugin. All code that emits
+//! a log line, span, warning or explanation calls [`hide`], so plugins need no redaction logic of
+//! their own.
 //!
-//! A secret is redacted only in output from its own namespace. Otherwise, a team could blank out other teams' logs or test guesses against their secrets.
+//! A secret is redacted only in output from its own namespace. Otherwise, a team could blank out
+//! other teams' logs or test guesses against their secrets.
 //!
 //! This module is public only for DGate's internal crates.
 
@@ -24,7 +27,8 @@ pub use index::Scope;
 pub(super) const REPLACEMENT: &str = "<hidden>";
 /// A URL in the query of another URL is encoded twice.
 const MAX_ENCODINGS: usize = 2;
-/// How long a secret stays redacted after its plugin is dropped, because the plugin's tasks and queued log records may outlive it.
+/// How long a secret stays redacted after its plugin is dropped, because the plugin's tasks and
+/// queued log records may outlive it.
 const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 static RETAINED: Mutex<Vec<Retained>> = Mutex::new(Vec::new());
@@ -52,7 +56,8 @@ pub fn hide_in(text: &mut String, scope: Scope<'_>) {
     }
 }
 
-/// Truncates a span string to `limit` bytes. Secrets are redacted first, because the exporter cannot recognise a partial secret.
+/// Truncates a span string to `limit` bytes. Secrets are redacted first, because the exporter
+/// cannot recognise a partial secret.
 pub(super) fn redact_and_truncate(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();
@@ -87,7 +92,8 @@ fn find(text: &[u8], search: Search<'_>, encodings: usize) -> Vec<Range<usize>> 
     found
 }
 
-/// Finds secrets that are too short for a substring search by looking up each short quoted string as a whole.
+/// Finds secrets that are too short for a substring search by looking up each short quoted string
+/// as a whole.
 fn find_short_strings(text: &[u8], scope: Scope<'_>) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut previous_quote: Option<usize> = None;
@@ -159,7 +165,9 @@ impl Registration {
         }
     }
 
-    /// Keeps the secrets redacted until a grace period after `plugin` is dropped, since in-flight requests may still use it. Call this only for plugins that serve traffic, because a dry run's secrets must be removed when it ends.
+    /// Keeps the secrets redacted until a grace period after `plugin` is dropped, since in-flight
+    /// requests may still use it. Call this only for plugins that serve traffic, because a dry
+    /// run's secrets must be removed when it ends.
     pub fn retain<P: ?Sized + Send + Sync + 'static>(self: &Arc<Self>, plugin: &Arc<P>) {
         if self.entries.is_empty() || self.is_retained.swap(true, Relaxed) {
             return;

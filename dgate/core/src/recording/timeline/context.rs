@@ -1,4 +1,5 @@
-//! Propagates a request's W3C Trace Context (<https://www.w3.org/TR/trace-context/>) to upstreams and subrequests.
+//! Propagates a request's W3C Trace Context (<https://www.w3.org/TR/trace-context/>) to upstreams
+//! and subrequests.
 
 use super::span::Link;
 use data_encoding::HEXLOWER;
@@ -12,7 +13,8 @@ pub(crate) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const TRACE_ID: Range<usize> = 3..35;
 const SPAN_ID: Range<usize> = 36..52;
 const LENGTH: usize = 55;
-/// A longer `tracestate` is still forwarded upstream, but is omitted from spans and `fetch` subrequests.
+/// A longer `tracestate` is still forwarded upstream, but is omitted from spans and `fetch`
+/// subrequests.
 const MAX_STATE_LENGTH: usize = 512;
 
 /// An incoming request's trace context, before the sampling decision.
@@ -66,7 +68,8 @@ impl Context {
         digit.unwrap_or(0) as u8 & 3
     }
 
-    /// Returns the last 16 hex digits of the trace ID, because some tracers fill the first 16 with zeros.
+    /// Returns the last 16 hex digits of the trace ID, because some tracers fill the first 16 with
+    /// zeros.
     pub(super) fn last_digits(&self) -> u128 {
         let digits = self.parent[TRACE_ID].last_chunk();
         digits.map_or(0, |digits| u128::from_le_bytes(*digits))
@@ -104,7 +107,8 @@ impl Context {
         child
     }
 
-    /// Updates a `traceparent` that belongs to this trace. Does nothing if a hook has removed the header or set a different trace.
+    /// Updates a `traceparent` that belongs to this trace. Does nothing if a hook has removed the
+    /// header or set a different trace.
     pub(crate) fn update(&self, headers: &mut HeaderMap) {
         let existing = headers.get(TRACEPARENT).map(HeaderValue::as_bytes);
         if existing.and_then(|existing| existing.get(TRACE_ID)) == Some(&self.parent[TRACE_ID]) {

@@ -1,4 +1,5 @@
-//! Stores a request's sampling decision. The gateway decides when the request arrives, and a route with `trace_sample` can override that decision.
+//! Stores a request's sampling decision. The gateway decides when the request arrives, and a route
+//! with `trace_sample` can override that decision.
 
 use super::Timeline;
 use super::context::{Context, IncomingTrace};
@@ -63,7 +64,8 @@ impl Recording {
         }
     }
 
-    /// Overrides the initial decision, whose spans are then not exported. Only the first call has an effect.
+    /// Overrides the initial decision, whose spans are then not exported. Only the first call has
+    /// an effect.
     pub(crate) fn revise(&self, decision: SamplingDecision) {
         if let Some(timeline) = &decision.timeline {
             let patterns = take(&mut *self.patterns.lock());

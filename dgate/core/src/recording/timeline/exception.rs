@@ -1,4 +1,5 @@
-//! Records why a span failed, as an OpenTelemetry [`exception` event](https://opentelemetry.io/docs/specs/semconv/exceptions/exceptions-spans/).
+//! Records why a span failed, as an OpenTelemetry [`exception`
+//! event](https://opentelemetry.io/docs/specs/semconv/exceptions/exceptions-spans/).
 
 use crate::error::{Error, ErrorKind, chain};
 use crate::recording::secrets::redact_and_truncate;
@@ -9,7 +10,8 @@ const MAX_NAME_BYTES: usize = 256;
 const MAX_MESSAGE_BYTES: usize = 1024;
 const MAX_STACK_BYTES: usize = 4096;
 
-/// A module's JavaScript exception, or a gateway error with its causes. Module exceptions are also used as the source of an [`Error`].
+/// A module's JavaScript exception, or a gateway error with its causes. Module exceptions are also
+/// used as the source of an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exception {
     /// The exception class, such as `RangeError`, or the gateway's error code.
@@ -21,7 +23,8 @@ pub struct Exception {
 }
 
 impl Exception {
-    /// Extracts the module exception from an error's source chain, or else converts the error itself. The fields are truncated to their size limits.
+    /// Extracts the module exception from an error's source chain, or else converts the error
+    /// itself. The fields are truncated to their size limits.
     pub(crate) fn from_error(kind: ErrorKind, error: &(dyn std::error::Error + 'static)) -> Self {
         if let Some(thrown) = chain(Some(error)).find_map(|link| link.downcast_ref::<Self>()) {
             return Self::limited(&thrown.name, &thrown.message, &thrown.stack);

@@ -1,4 +1,5 @@
-//! Records a request's timeline as a tree of spans. The same spans feed trace export, the `Server-Timing` header for debug tokens, and [live] traces.
+//! Records a request's timeline as a tree of spans. The same spans feed trace export, the
+//! `Server-Timing` header for debug tokens, and [live] traces.
 //!
 //! ```text
 //! GET /orders/{id}        root span, until the body ends      layer/trace/span.rs
@@ -67,7 +68,8 @@ struct RecordedSpans {
     /// The root span, or `None` once it has ended.
     root: Option<Span>,
     ended: Vec<Entry>,
-    /// The spans that are still open, tracked only with a debug token. They show what the request was still waiting for.
+    /// The spans that are still open, tracked only with a debug token. They show what the request
+    /// was still waiting for.
     unfinished: Vec<Entry>,
     hooks: Vec<HookSpan>,
     /// The path patterns that the router has matched: one, or one for each version in a rollout.
@@ -87,7 +89,8 @@ struct HookSpan {
 }
 
 impl RecordedSpans {
-    /// Removes the destinations of plugin subrequests from `Server-Timing`, because teams must not see what a global plugin calls.
+    /// Removes the destinations of plugin subrequests from `Server-Timing`, because teams must not
+    /// see what a global plugin calls.
     fn remove_plugin_destinations(&mut self) {
         let entries = self.ended.iter().chain(&self.unfinished);
         let modules = entries.filter(|entry| entry.metric == "module");
@@ -101,7 +104,8 @@ impl RecordedSpans {
         }
     }
 
-    /// Returns the innermost running hook that is not owned by `except`, so that concurrent runs of one handler are not nested in each other.
+    /// Returns the innermost running hook that is not owned by `except`, so that concurrent runs of
+    /// one handler are not nested in each other.
     fn running_hook(&self, except: &str) -> Option<[u8; 8]> {
         let mut hooks = self.hooks.iter().rev();
         let innermost = hooks.find(|hook| hook.is_running && *hook.owner != *except)?;
@@ -149,7 +153,8 @@ impl Timeline {
         self.shared.has_token
     }
 
-    /// Returns the timeline for a subrequest sent by `owner`. The sending hook may already have returned, as with `waitUntil`.
+    /// Returns the timeline for a subrequest sent by `owner`. The sending hook may already have
+    /// returned, as with `waitUntil`.
     pub(crate) fn for_subrequest(&self, owner: &str) -> Self {
         let state = self.shared.state.lock();
         let hook = state.hooks.iter().rfind(|hook| *hook.owner == *owner);
@@ -163,13 +168,15 @@ impl Timeline {
         self.caller.is_some()
     }
 
-    /// Starts a span, which `metric` and `description` identify in `Server-Timing`. Returns `None` once the span limit is reached.
+    /// Starts a span, which `metric` and `description` identify in `Server-Timing`. Returns `None`
+    /// once the span limit is reached.
     #[cold]
     pub(crate) fn begin(&self, metric: &'static str, description: &str) -> Option<SpanGuard> {
         self.begin_for(None, metric, description)
     }
 
-    /// Like [`Self::begin`], for a hook of `owner`. Spans that start while it runs are its children.
+    /// Like [`Self::begin`], for a hook of `owner`. Spans that start while it runs are its
+    /// children.
     pub(crate) fn begin_hook(
         &self,
         metric: &'static str,
@@ -267,7 +274,8 @@ impl Timeline {
         found.map(String::as_str)
     }
 
-    /// Returns the `Server-Timing` value. It is computed once, so that the response and the log agree.
+    /// Returns the `Server-Timing` value. It is computed once, so that the response and the log
+    /// agree.
     pub(crate) fn server_timing(&self) -> &str {
         let shared = &*self.shared;
         shared.server_timing.get_or_init(|| {
@@ -309,7 +317,8 @@ impl Timeline {
         self.shared.state.lock().token_namespace = Some(namespace);
     }
 
-    /// Ends the root span and exports it with all finished spans. `hide` applies the log's redaction to exception messages.
+    /// Ends the root span and exports it with all finished spans. `hide` applies the log's
+    /// redaction to exception messages.
     pub(crate) fn end(&self, hide: impl Fn(&str) -> String, complete: impl FnOnce(&mut Span)) {
         let shared = &*self.shared;
         if shared.has_token {

@@ -1,4 +1,5 @@
-//! Formats spans as a `Server-Timing` header (<https://www.w3.org/TR/server-timing/>), and makes the response uncacheable.
+//! Formats spans as a `Server-Timing` header (<https://www.w3.org/TR/server-timing/>), and makes
+//! the response uncacheable.
 
 use super::span::Span;
 use http::header::CACHE_CONTROL;
@@ -7,7 +8,8 @@ use std::cmp::Reverse;
 
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// The maximum header value length. By default, nginx accepts only 4 KiB of response headers in total.
+/// The maximum header value length. By default, nginx accepts only 4 KiB of response headers in
+/// total.
 const MAX_LENGTH: usize = 2048;
 /// Bytes reserved for the `omitted` and `total` entries.
 const RESERVED: usize = 64;
@@ -59,7 +61,8 @@ impl Entry {
     }
 }
 
-/// Formats the entries in start order, followed by the total time. If the value would be too long, the shortest spans are omitted.
+/// Formats the entries in start order, followed by the total time. If the value would be too long,
+/// the shortest spans are omitted.
 pub(super) fn value<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     dropped: u32,
@@ -86,7 +89,8 @@ fn millis(nanos: u64) -> String {
     format!("{}.{:03}", nanos / 1_000_000, nanos / 1000 % 1000)
 }
 
-/// Appends `value` after any `Server-Timing` headers from the upstream, and sets `Cache-Control: no-store`.
+/// Appends `value` after any `Server-Timing` headers from the upstream, and sets
+/// `Cache-Control: no-store`.
 pub(super) fn add(headers: &mut HeaderMap, value: &str) {
     crate::cache_overrides::remove(headers);
     let directives = headers.get_all(CACHE_CONTROL).iter();

@@ -1,4 +1,6 @@
-//! The span data passed to trace exporters. Attribute names follow the OpenTelemetry semantic conventions (<https://opentelemetry.io/docs/specs/semconv/http/http-spans/>) or start with `dgate.`.
+//! The span data passed to trace exporters. Attribute names follow the OpenTelemetry semantic
+//! conventions (<https://opentelemetry.io/docs/specs/semconv/http/http-spans/>) or start with
+//! `dgate.`.
 
 use super::exception::Exception;
 use crate::error::ErrorKind;
@@ -15,7 +17,8 @@ pub struct Trace {
     pub id: [u8; 16],
     /// The `tracestate` of the request.
     pub state: Option<String>,
-    /// The spans, starting with the root span. Spans that end or are dropped after the root span are reported in separate batches.
+    /// The spans, starting with the root span. Spans that end or are dropped after the root span
+    /// are reported in separate batches.
     pub spans: Vec<Span>,
     /// The number of spans dropped because of the per-exchange limit.
     pub dropped: u32,
@@ -102,7 +105,8 @@ impl Span {
         self.attributes.push((key, Value::Int(number)));
     }
 
-    /// Records the method and uses it as the span name. Unknown methods share one name, to bound cardinality.
+    /// Records the method and uses it as the span name. Unknown methods share one name, to bound
+    /// cardinality.
     pub(crate) fn set_method(&mut self, method: &Method) {
         let method = method.as_str();
         if known_method(method).is_some() {

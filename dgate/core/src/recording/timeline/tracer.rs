@@ -6,7 +6,8 @@ use crate::log_limit::LogRateLimit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Limits how many requests per second are sampled because of their `traceparent` flag, which any client can set.
+/// Limits how many requests per second are sampled because of their `traceparent` flag, which any
+/// client can set.
 const MAX_FLAGGED_PER_SECOND: u32 = 1000;
 /// A warning is logged once per this many rate-limited seconds.
 const REPORT_EVERY: u64 = 60;
@@ -18,7 +19,8 @@ pub(super) type Sink = Arc<dyn Fn(Trace) + Send + Sync>;
 pub struct Sampling {
     /// The fraction of traces to sample, from 0 to 1.
     pub ratio: f64,
-    /// Whether to follow the sampled flag of a valid `traceparent`. Otherwise, the decision is derived from the trace ID, so that all nodes agree.
+    /// Whether to follow the sampled flag of a valid `traceparent`. Otherwise, the decision is
+    /// derived from the trace ID, so that all nodes agree.
     pub parent_based: bool,
 }
 
@@ -46,7 +48,8 @@ impl Tracer {
     /// Decides whether to sample a request. `is_inherited` is true if the client sent the context.
     pub(crate) fn samples(&self, context: &Context, is_inherited: bool) -> bool {
         let ratio = self.sampling.ratio;
-        // Sample randomly rather than by trace ID, because a client may always send the same ID, including as its request ID.
+        // Sample randomly rather than by trace ID, because a client may always send the same ID,
+        // including as its request ID.
         let is_sampled_by_chance = || fastrand::f64() < ratio;
         if !self.sampling.parent_based {
             return fraction(context.last_digits()) < ratio;
@@ -60,7 +63,8 @@ impl Tracer {
         ratio >= 1.0 || self.admits_flagged() || is_sampled_by_chance()
     }
 
-    /// Decides whether to sample a request on a route with its own ratio, ignoring the parent's sampled flag.
+    /// Decides whether to sample a request on a route with its own ratio, ignoring the parent's
+    /// sampled flag.
     pub(crate) fn samples_with_ratio(&self, context: &Context, ratio: f64) -> bool {
         if self.sampling.parent_based {
             fastrand::f64() < ratio

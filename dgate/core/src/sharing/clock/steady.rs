@@ -1,4 +1,5 @@
-//! A wall clock that ignores system clock jumps until they have persisted for `SETTLE_TIME`, and that a cluster can correct.
+//! A wall clock that ignores system clock jumps until they have persisted for `SETTLE_TIME`, and
+//! that a cluster can correct.
 //!
 //! Integer times in this file are in nanoseconds.
 
@@ -15,7 +16,8 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(10 * 60);
 
 const SECOND: i64 = 1_000_000_000;
 
-/// The smallest step that counts as a jump. Smaller steps, such as leap seconds, are adopted immediately.
+/// The smallest step that counts as a jump. Smaller steps, such as leap seconds, are adopted
+/// immediately.
 const MIN_JUMP: u64 = 2 * SECOND as u64;
 
 /// Differences up to this size are noise from reading the two clocks sequentially.
@@ -23,7 +25,8 @@ const MAX_NOISE: u64 = SECOND as u64 / 10;
 
 static CLOCK: LazyLock<SteadyClock> = LazyLock::new(|| SteadyClock::new(Reading::now()));
 
-/// This machine's boot time according to the cluster majority. An offset from [`CLOCK`] would become stale when that clock adopts a jump.
+/// This machine's boot time according to the cluster majority. An offset from [`CLOCK`] would
+/// become stale when that clock adopts a jump.
 static CLUSTER_BOOT_TIME: AtomicI64 = AtomicI64::new(NO_CLUSTER);
 
 const NO_CLUSTER: i64 = i64::MIN;
@@ -91,7 +94,8 @@ struct Reading {
 
 impl Reading {
     fn now() -> Self {
-        // Unlike `Instant`, these clocks advance during suspend, so resuming does not look like a jump.
+        // Unlike `Instant`, these clocks advance during suspend, so resuming does not look like a
+        // jump.
         #[cfg(target_os = "linux")]
         let uptime = clock_gettime(ClockId::Boottime);
         #[cfg(not(target_os = "linux"))]
@@ -122,7 +126,8 @@ struct SteadyClock {
     boot_time: AtomicI64,
     /// The first reading after a jump that is not trusted yet.
     jump: Mutex<Option<Reading>>,
-    /// The uptime at which the system clock last matched the trusted time, accurate to about a second.
+    /// The uptime at which the system clock last matched the trusted time, accurate to about a
+    /// second.
     agreed_at: AtomicI64,
 }
 
@@ -152,7 +157,8 @@ impl SteadyClock {
         reading.system
     }
 
-    /// Returns whether this is a backward correction shortly after startup. The startup time may have been wrong, and an earlier time expires nothing, so such a jump is adopted immediately.
+    /// Returns whether this is a backward correction shortly after startup. The startup time may
+    /// have been wrong, and an earlier time expires nothing, so such a jump is adopted immediately.
     fn is_startup_correction(&self, reading: Reading) -> bool {
         let latest = self.start.boot_time().saturating_add_unsigned(MIN_JUMP);
         !reading.has_settled_since(self.start) && reading.boot_time() < latest

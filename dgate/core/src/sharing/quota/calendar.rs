@@ -9,7 +9,8 @@ use time::{Date, Month, OffsetDateTime};
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 
-/// How long a finished period stays in memory, for a worker that read the clock just before the boundary.
+/// How long a finished period stays in memory, for a worker that read the clock just before the
+/// boundary.
 const GRACE: u64 = 5;
 
 /// How often a quota resets, in UTC.
@@ -104,7 +105,8 @@ impl CalendarPeriod {
         self.unit >= Period::Day
     }
 
-    /// Returns whether the period and its grace time have ended, so that it accepts no more charges.
+    /// Returns whether the period and its grace time have ended, so that it accepts no more
+    /// charges.
     pub fn is_closed(self, now: u64) -> bool {
         now >= self.end.saturating_add(GRACE)
     }
@@ -143,8 +145,9 @@ impl Calendar {
         self.advance(clock().as_secs())
     }
 
-    /// Advances to a stored period if the clock has moved backward across a restart. A period that is more than a day ahead was
-    /// written with a wrong clock, and following it would keep quotas from resetting.
+    /// Advances to a stored period if the clock has moved backward across a restart. A period that
+    /// is more than a day ahead was written with a wrong clock, and following it would keep quotas
+    /// from resetting.
     pub fn resume(&self, stored: CalendarPeriod) {
         if stored.start <= clock().as_secs() + DAY {
             self.advance(stored.start);

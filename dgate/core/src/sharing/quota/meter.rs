@@ -14,7 +14,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 thread_local! {
-    /// Caches the current period, because each request needs it three times and computing a month's bounds takes about 100 instructions.
+    /// Caches the current period, because each request needs it three times and computing a month's
+    /// bounds takes about 100 instructions.
     static LAST_PERIOD: Cell<Option<CalendarPeriod>> = const { Cell::new(None) };
 }
 
@@ -48,12 +49,14 @@ impl Meter {
         })
     }
 
-    /// Turns a hash into the key of a consumer's account, so that the usage report can find the account by name.
+    /// Turns a hash into the key of a consumer's account, so that the usage report can find the
+    /// account by name.
     pub fn consumer_key(hash: u128, name: &str) -> u128 {
         hash - hash % PARTITIONS as u128 + consumer_partition(name) as u128
     }
 
-    /// A future to await before [`Self::used`], if this gateway's copy of the account is out of date.
+    /// A future to await before [`Self::used`], if this gateway's copy of the account is out of
+    /// date.
     pub fn refresh(&self, key: u128) -> Option<BoxFuture<()>> {
         let remote = self.remote()?;
         let period = self.period_at(clock());
@@ -65,7 +68,8 @@ impl Meter {
         self.accounts().used(self.period_at(clock()), key)
     }
 
-    /// Whether the account exists or can be created. Check this before serving a consumer, whose account is never evicted.
+    /// Whether the account exists or can be created. Check this before serving a consumer, whose
+    /// account is never evicted.
     pub fn has_room_for(&self, key: u128) -> bool {
         self.accounts().pinned() < MAX_ACCOUNTS || self.used(key) > 0.0
     }
@@ -89,7 +93,8 @@ impl Meter {
     }
 
     /// Whether the current period may contain an account whose owner matches. This scans all
-    /// accounts, so do not call it for each request. The result is always true with an external store.
+    /// accounts, so do not call it for each request. The result is always true with an external
+    /// store.
     pub fn may_have_account(&self, matches: &dyn Fn(&AccountOwner) -> bool) -> bool {
         self.remote().is_some()
             || self
@@ -142,7 +147,8 @@ impl fmt::Debug for Meter {
 
 /// The accounts in Redis.
 pub trait RemoteAccounts: Accounts {
-    /// See [`Meter::refresh`]. `earlier` contains the usage recorded locally before `counters` was configured.
+    /// See [`Meter::refresh`]. `earlier` contains the usage recorded locally before `counters` was
+    /// configured.
     fn refresh(
         &self,
         period: CalendarPeriod,
@@ -157,7 +163,8 @@ pub trait RemoteAccounts: Accounts {
         partition: usize,
         stored: &[UsageRow],
     ) -> BoxFuture<Result<Vec<UsageRow>, BoxError>>;
-    /// Returns the error, if any, that keeps Redis from recording usage for the report although it still counts it.
+    /// Returns the error, if any, that keeps Redis from recording usage for the report although it
+    /// still counts it.
     fn report_failure(&self) -> Option<String>;
     /// The server's `maxmemory-policy`, if it evicts keys.
     fn eviction_policy(&self) -> Option<String>;
@@ -191,7 +198,8 @@ pub struct Metering {
 }
 
 impl Metering {
-    /// Sets the function that loads the table and starts saving it. It runs when the first meter is created.
+    /// Sets the function that loads the table and starts saving it. It runs when the first meter is
+    /// created.
     pub fn set_storage(&self, open: impl Fn(&Arc<Self>) -> Result<(), BoxError> + Send + 'static) {
         *self.unopened_storage.lock() = Some(Box::new(open));
     }

@@ -1,5 +1,6 @@
-//! Token buckets that several gateways share, in a cluster or through Redis. A plugin finds the [`Quota`] in its `Setup`, and takes
-//! tokens from it in batches. A [`Meter`] counts usage per calendar period.
+//! Token buckets that several gateways share, in a cluster or through Redis. A plugin finds the
+//! [`Quota`] in its `Setup`, and takes tokens from it in batches. A [`Meter`] counts usage per
+//! calendar period.
 //!
 //! ```
 //! // Without a cluster, the plugin counts locally.
@@ -47,7 +48,8 @@ pub struct Claim {
     /// The total number of extra tokens that nodes may prefetch for later requests. This node
     /// receives a share of them.
     pub spare: u64,
-    /// The number of unused tokens to put back first. `None` if no node ever returns tokens to this bucket.
+    /// The number of unused tokens to put back first. `None` if no node ever returns tokens to this
+    /// bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returned: Option<u64>,
 }
@@ -164,7 +166,8 @@ impl Quota {
         }
     }
 
-    /// Sets the store for all clones. Must be called before the first plugin is created. Used by `dgate-program`.
+    /// Sets the store for all clones. Must be called before the first plugin is created. Used by
+    /// `dgate-program`.
     #[doc(hidden)]
     pub fn set_store(&self, store: impl Store) {
         let _ = self.0.store.set(Box::new(store));
@@ -184,7 +187,8 @@ impl Quota {
         Meter::new(self.metering().clone(), period, is_shared)
     }
 
-    /// Returns the state shared by all meters. Used by `dgate-admin`, `dgate-control` and `dgate-program`.
+    /// Returns the state shared by all meters. Used by `dgate-admin`, `dgate-control` and
+    /// `dgate-program`.
     #[doc(hidden)]
     pub fn metering(&self) -> &Arc<Metering> {
         self.0.metering.get_or_init(Arc::default)

@@ -55,7 +55,8 @@ impl Account {
 struct PeriodAccounts {
     accounts: HashMap<u128, Account>,
     clients: usize,
-    /// This period's contribution to [`AccountTable::pinned`], the number of accounts that cannot be evicted.
+    /// This period's contribution to [`AccountTable::pinned`], the number of accounts that cannot
+    /// be evicted.
     pinned: usize,
     /// The keys of the accounts with `is_changed`.
     changed: Vec<u128>,
@@ -277,8 +278,8 @@ impl AccountTable {
         rows.filter(|row| row.used > 0.0).collect()
     }
 
-    /// Drops closed periods. Totals not yet saved for the usage report stay until they expire, but no longer count towards
-    /// the account limit.
+    /// Drops closed periods. Totals not yet saved for the usage report stay until they expire, but
+    /// no longer count towards the account limit.
     pub fn drop_closed(&self, now: u64) {
         self.has_writer.store(true, SeqCst);
         for partition in &self.partitions {

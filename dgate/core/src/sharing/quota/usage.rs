@@ -8,8 +8,9 @@ use std::sync::Arc;
 /// Maximum number of accounts that are never evicted, in the current periods of all quotas.
 pub const MAX_ACCOUNTS: usize = 500_000;
 
-/// The number of partitions in which accounts are locked, stored and listed. It is part of the stored format.
-/// Each write needs one record per changed partition, so more partitions mean more disk traffic.
+/// The number of partitions in which accounts are locked, stored and listed. It is part of the
+/// stored format. Each write needs one record per changed partition, so more partitions mean more
+/// disk traffic.
 pub const PARTITIONS: usize = 16;
 
 const MAX_NAME_BYTES: usize = 256;
@@ -19,7 +20,8 @@ const MAX_NAME_BYTES: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountOwner {
-    /// An IP address or a header value. Clients can create any number of these accounts, so they can be evicted.
+    /// An IP address or a header value. Clients can create any number of these accounts, so they
+    /// can be evicted.
     Client,
     /// An account shared by all requests to a route, or to the whole gateway.
     Shared,
@@ -70,7 +72,8 @@ impl From<UsageLabel> for [String; 5] {
     }
 }
 
-/// Replaces the end of a very long name with a hash, because the names in tokens have no length limit.
+/// Replaces the end of a very long name with a hash, because the names in tokens have no length
+/// limit.
 pub fn stored_name(name: String) -> String {
     if name.len() <= MAX_NAME_BYTES {
         return name;
@@ -115,7 +118,8 @@ pub struct UsageRow {
     pub owner: AccountOwner,
 }
 
-/// A [`UsageRow`] without field names. The key is a hex string because JSON numbers lack the precision for a `u128`.
+/// A [`UsageRow`] without field names. The key is a hex string because JSON numbers lack the
+/// precision for a `u128`.
 type CompactRow = (String, f64, f64, u64, AccountOwner);
 
 impl From<UsageRow> for CompactRow {

@@ -1,4 +1,5 @@
-//! Opens connections to endpoints: resolves the address, connects, and sets the TCP options that detect dead peers.
+//! Opens connections to endpoints: resolves the address, connects, and sets the TCP options that
+//! detect dead peers.
 
 use super::happy_eyeballs::{interleaved, race};
 use super::ip_policy::is_allowed_address;
@@ -44,14 +45,19 @@ enum Io {
     Tls(Box<super::tls::SecureStream>),
 }
 
-/// How long sent data may stay unacknowledged before the peer is considered dead, for example because a firewall dropped the connection or the host went down. TCP alone would retry for 15 minutes. A 5 s outage is tolerated, because the kernel retransmits after 0.2, 0.6, 1.4, 3 and 6.2 s.
+/// How long sent data may stay unacknowledged before the peer is considered dead, for example
+/// because a firewall dropped the connection or the host went down. TCP alone would retry for 15
+/// minutes. A 5 s outage is tolerated, because the kernel retransmits after 0.2, 0.6, 1.4, 3 and
+/// 6.2 s.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(8);
-/// How much data an upstream's receive buffer is assumed to hold. `ACK_TIMEOUT` is disabled for larger uploads, because the kernel also applies it while a live upstream is merely not reading.
+/// How much data an upstream's receive buffer is assumed to hold. `ACK_TIMEOUT` is disabled for
+/// larger uploads, because the kernel also applies it while a live upstream is merely not reading.
 #[cfg(target_os = "linux")]
 const MAX_UNREAD: usize = 32 * 1024;
 /// The interval of keepalive probes on an idle shared connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// The delay before retrying a Unix socket whose backlog is full. `timeouts.connect` limits the total time.
+/// The delay before retrying a Unix socket whose backlog is full. `timeouts.connect` limits the
+/// total time.
 const BACKLOG_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 impl Stream {
@@ -71,7 +77,9 @@ impl Stream {
         Ok(stream)
     }
 
-    /// Configures the connection for multiplexing, where a dead connection would hang many requests. A dead peer is then detected even while the connection is idle, and regardless of how much data was sent.
+    /// Configures the connection for multiplexing, where a dead connection would hang many
+    /// requests. A dead peer is then detected even while the connection is idle, and regardless of
+    /// how much data was sent.
     pub(super) fn prepare_for_sharing(mut self) -> io::Result<Self> {
         match &mut self.io {
             Io::Plain(stream) => coalesce_frames(stream),
@@ -113,7 +121,8 @@ impl Stream {
         }
     }
 
-    /// Resolves with an error when the peer of a shared connection is dead. Called after reads and before writes, because whichever comes last must start the timer.
+    /// Resolves with an error when the peer of a shared connection is dead. Called after reads and
+    /// before writes, because whichever comes last must start the timer.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         if self.sent_since_read == 0 {
             return Poll::Pending;
@@ -126,7 +135,8 @@ impl Stream {
         gone
     }
 
-    /// Returns whether neither data nor EOF is ready to read, according to the runtime's readiness state.
+    /// Returns whether neither data nor EOF is ready to read, according to the runtime's readiness
+    /// state.
     pub(super) fn has_nothing_to_read(&mut self) -> bool {
         // TLS may have bytes in its own buffer.
         let is_plain = matches!(self.io, Io::Plain(_));
@@ -134,7 +144,8 @@ impl Stream {
             return true;
         }
         let read = poll_fn(|cx| Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0])));
-        // With an exhausted cooperative budget, every read would be pending and every connection would appear idle.
+        // With an exhausted cooperative budget, every read would be pending and every connection
+        // would appear idle.
         tokio::task::unconstrained(read).now_or_never().is_none()
     }
 
@@ -161,7 +172,8 @@ pub(super) async fn with_connect_timeout<T>(
         .map_err(timeout_error)?
 }
 
-/// Whether the other side caused a connection error, and not a local problem such as missing file descriptors.
+/// Whether the other side caused a connection error, and not a local problem such as missing file
+/// descriptors.
 pub(crate) fn is_endpoint_fault(error: &Error) -> bool {
     use io::ErrorKind::{AddrNotAvailable, PermissionDenied};
     let causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
@@ -170,7 +182,8 @@ pub(crate) fn is_endpoint_fault(error: &Error) -> bool {
         && causes.all(|e| !matches!(e.kind(), AddrNotAvailable | PermissionDenied))
 }
 
-/// Returns the target's permitted IP addresses in order of preference, resolving its host name if necessary.
+/// Returns the target's permitted IP addresses in order of preference, resolving its host name if
+/// necessary.
 ///
 /// # Errors
 /// Fails if the name cannot be resolved or none of its addresses is allowed.
@@ -221,8 +234,8 @@ pub(super) async fn addresses(
     }
 }
 
-/// Connects to the first address that accepts, and sends the `header` of the PROXY protocol, which may be empty. Returns
-/// whether the connection uses HTTP/2.
+/// Connects to the first address that accepts, and sends the `header` of the PROXY protocol, which
+/// may be empty. Returns whether the connection uses HTTP/2.
 pub(super) async fn connect(
     target: &Target,
     addresses: SmallVec<[IpAddr; 2]>,
@@ -279,7 +292,8 @@ pub(super) async fn establish(
     }
 }
 
-/// Connects to a Unix socket, retrying while its backlog is full. Unlike with TCP, the kernel does not retry.
+/// Connects to a Unix socket, retrying while its backlog is full. Unlike with TCP, the kernel does
+/// not retry.
 async fn connect_unix(target: &Target) -> io::Result<TcpStream> {
     if target.is_public_only() || target.is_elsewhere_only() {
         return Err(io::ErrorKind::PermissionDenied.into());

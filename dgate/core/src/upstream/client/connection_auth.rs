@@ -1,16 +1,18 @@
 //! Dedicates upstream connections to one client for connection-based authentication.
 //!
-//! NTLM and Negotiate authenticate a connection, not a request (RFC 4559): the upstream treats all later requests on it
-//! as requests from the same user. Once such a handshake begins, the upstream connection therefore serves only one client
-//! connection, and closes with it. An HTTP/2 client connection may carry requests of several users. For such clients,
-//! the upstream connection is closed after the response.
+//! NTLM and Negotiate authenticate a connection, not a request (RFC 4559): the upstream treats all
+//! later requests on it as requests from the same user. Once such a handshake begins, the upstream
+//! connection therefore serves only one client connection, and closes with it. An HTTP/2 client
+//! connection may carry requests of several users. For such clients, the upstream connection is
+//! closed after the response.
 
 use crate::exchange::Connection;
 use crate::proxy_protocol::Addresses;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 
-/// Maximum number of upstream connections per client connection. If it is exceeded, the oldest one is closed.
+/// Maximum number of upstream connections per client connection. If it is exceeded, the oldest one
+/// is closed.
 const MAX_CONNECTIONS: usize = 16;
 
 /// Which client may use an upstream connection for the next request.
@@ -33,7 +35,8 @@ impl Owner {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct PoolId {
     pub(super) endpoint: u64,
-    /// The client in the connection's PROXY protocol header. A trusted proxy can send several clients' requests over one downstream connection.
+    /// The client in the connection's PROXY protocol header. A trusted proxy can send several
+    /// clients' requests over one downstream connection.
     pub(super) client: Option<Addresses>,
 }
 

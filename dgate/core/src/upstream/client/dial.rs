@@ -1,4 +1,6 @@
-//! Opens raw TCP and TLS connections for code that implements its own protocol, such as a database driver in a module. They use the same resolver, [`Target`] address restrictions and certificate verification as HTTP requests.
+//! Opens raw TCP and TLS connections for code that implements its own protocol, such as a database
+//! driver in a module. They use the same resolver, [`Target`] address restrictions and certificate
+//! verification as HTTP requests.
 
 use super::Client;
 use super::connect::addresses;
@@ -51,7 +53,8 @@ impl Dialer {
         }
     }
 
-    /// Returns a fully qualified name's SRV records as objects with `name`, `port`, `priority` and `weight`.
+    /// Returns a fully qualified name's SRV records as objects with `name`, `port`, `priority` and
+    /// `weight`.
     ///
     /// # Errors
     /// The lookup fails or takes too long.

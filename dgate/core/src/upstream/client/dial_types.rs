@@ -59,7 +59,8 @@ pub struct TlsConnection {
 pub struct SocketTls {
     /// The certificates and minimum TLS version. `server_name` is required.
     pub config: TlsConfig,
-    /// Whether the certificate must match `server_name`. Disabling this does not disable chain verification.
+    /// Whether the certificate must match `server_name`. Disabling this does not disable chain
+    /// verification.
     pub checks_name: bool,
     /// The application protocols to offer (ALPN).
     pub protocols: Vec<Vec<u8>>,

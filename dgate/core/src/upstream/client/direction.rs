@@ -1,4 +1,5 @@
-//! One-way byte copying for [tunnels](mod@super::tunnel) and [TCP streams](mod@super::relay). The callers decide how to handle EOF and errors.
+//! One-way byte copying for [tunnels](mod@super::tunnel) and [TCP streams](mod@super::relay). The
+//! callers decide how to handle EOF and errors.
 
 use bytes::{Buf, Bytes};
 use std::io;
@@ -7,7 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The copy state for one direction of a connection. The caller supplies the read buffer, so an idle connection owns none.
+/// The copy state for one direction of a connection. The caller supplies the read buffer, so an
+/// idle connection owns none.
 #[derive(Default)]
 pub(super) struct Direction {
     /// Bytes that the receiver has not accepted yet. Reading is suspended until they are written.
@@ -39,7 +41,8 @@ pub(super) enum CopyOutcome {
 }
 
 impl Direction {
-    /// Flushes pending bytes and, if closing, shuts down the writer. Returns whether more bytes can be read.
+    /// Flushes pending bytes and, if closing, shuts down the writer. Returns whether more bytes can
+    /// be read.
     pub(super) fn send(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),

@@ -1,6 +1,11 @@
-//! Finishes an upload after the upstream has already sent a complete 2xx response, over HTTP/1.1 or HTTP/2.
+//! Finishes an upload after the upstream has already sent a complete 2xx response, over HTTP/1.1 or
+//! HTTP/2.
 //!
-//! Many clients stop sending once they have the whole response, so the last response frame is [held back](HeldResponseEnd) while the upload makes progress. Other clients wait for the response before sending more, so the frame is released after a short stall. Either way, a background task continues the upload until the request body ends, the upstream connection closes or the idle timeout expires. A graceful shutdown waits for that task.
+//! Many clients stop sending once they have the whole response, so the last response frame is [held
+//! back](HeldResponseEnd) while the upload makes progress. Other clients wait for the response
+//! before sending more, so the frame is released after a short stall. Either way, a background task
+//! continues the upload until the request body ends, the upstream connection closes or the idle
+//! timeout expires. A graceful shutdown waits for that task.
 
 use crate::log_limit::NamespaceRateLimit;
 use crate::metrics::{UPLOAD_STALLED, closed_connections_counter};
@@ -17,7 +22,9 @@ use tokio::time::{Instant, sleep};
 const HOLD_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The upload's idle timeout if the service sets none. Without it, the task might never end.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the upstream may go without reading. Some upstreams never read a body that they do not need, and a client that sends its whole request before reading receives the response only after this timeout.
+/// How long the upstream may go without reading. Some upstreams never read a body that they do not
+/// need, and a client that sends its whole request before reading receives the response only after
+/// this timeout.
 const MAX_UNREAD_TIME: Duration = Duration::from_secs(10);
 
 /// A request that is partly sent.
@@ -77,7 +84,8 @@ fn report_stalled(namespace: Option<&str>, pause: Duration, unread: bool) {
     }
 }
 
-/// Sends the rest of the upload, dropping `hold` at the first stall. `idle` is the service's idle timeout.
+/// Sends the rest of the upload, dropping `hold` at the first stall. `idle` is the service's idle
+/// timeout.
 pub(super) async fn finish(
     rest: &mut impl PendingUpload,
     hold: &mut Option<ResponseEndGuard>,

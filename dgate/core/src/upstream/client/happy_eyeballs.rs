@@ -1,5 +1,6 @@
-//! Happy Eyeballs ([RFC 8305](https://www.rfc-editor.org/rfc/rfc8305)): connects to several addresses in parallel, so
-//! that an unreachable address family causes a short delay rather than a connect timeout.
+//! Happy Eyeballs ([RFC 8305](https://www.rfc-editor.org/rfc/rfc8305)): connects to several
+//! addresses in parallel, so that an unreachable address family causes a short delay rather than a
+//! connect timeout.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::io;
@@ -25,8 +26,8 @@ pub(super) fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr
     turns.flatten().copied().collect()
 }
 
-/// Returns the first successful connection. Each attempt starts when an earlier one fails, or after a short
-/// delay.
+/// Returns the first successful connection. Each attempt starts when an earlier one fails, or after
+/// a short delay.
 ///
 /// # Errors
 /// The last error, if all addresses have failed.

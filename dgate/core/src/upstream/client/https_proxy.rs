@@ -1,7 +1,8 @@
 //! `HTTPS_PROXY` support for the [`Fetcher`](crate::upstream::Fetcher).
 //!
-//! The proxy opens a tunnel (RFC 9110 §9.3.6) and resolves the name. TLS runs inside the tunnel as on any connection.
-//! hyper-util parses the environment variables. Its tunnel connector is not used because its errors omit the response status.
+//! The proxy opens a tunnel (RFC 9110 §9.3.6) and resolves the name. TLS runs inside the tunnel as
+//! on any connection. hyper-util parses the environment variables. Its tunnel connector is not used
+//! because its errors omit the response status.
 
 use super::connect;
 use super::happy_eyeballs::race;
@@ -55,7 +56,8 @@ impl HttpsProxy {
             return Ok(None);
         }
         let uri: Uri = target.origin().parse()?;
-        // A matcher returns `None` both for a `NO_PROXY` match and for an invalid proxy URL. Check `NO_PROXY` separately so that an invalid URL cannot bypass the proxy.
+        // A matcher returns `None` both for a `NO_PROXY` match and for an invalid proxy URL. Check
+        // `NO_PROXY` separately so that an invalid URL cannot bypass the proxy.
         let with_valid_url = Matcher::builder().https("http://proxy");
         let no_proxy = with_valid_url.no(&self.no_proxy).build();
         if no_proxy.intercept(&uri).is_none() {
@@ -66,7 +68,8 @@ impl HttpsProxy {
         if proxy.uri().scheme_str() != Some("http") || self.url.matches('@').count() > 1 {
             return Err(INVALID_URL_MESSAGE.into());
         }
-        // With an unescaped `/` in the password, part of the credentials would be parsed as the proxy address.
+        // With an unescaped `/` in the password, part of the credentials would be parsed as the
+        // proxy address.
         if self.url.contains('@') && proxy.basic_auth().is_none() {
             return Err(INVALID_URL_MESSAGE.into());
         }
@@ -136,7 +139,8 @@ impl ProxyRoute {
     }
 }
 
-/// Reads the `CONNECT` response head. This cannot consume tunnel data, because the client sends first in TLS.
+/// Reads the `CONNECT` response head. This cannot consume tunnel data, because the client sends
+/// first in TLS.
 async fn read_status(stream: &mut TcpStream) -> Result<StatusCode, BoxError> {
     let mut head = Vec::with_capacity(1024);
     while head.len() < MAX_HEAD {
@@ -155,7 +159,8 @@ async fn read_status(stream: &mut TcpStream) -> Result<StatusCode, BoxError> {
     Err(format!("its response is larger than {MAX_HEAD} bytes").into())
 }
 
-/// Reads an environment variable, falling back to its lowercase name. An empty value counts as unset.
+/// Reads an environment variable, falling back to its lowercase name. An empty value counts as
+/// unset.
 fn env_var(name: &str) -> Option<String> {
     let read = |name: &str| {
         let value = std::env::var(name).ok()?.trim().to_owned();

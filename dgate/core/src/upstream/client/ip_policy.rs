@@ -1,4 +1,5 @@
-//! Classifies IP addresses to prevent server-side request forgery (SSRF): code that may request any host must not reach special-purpose addresses.
+//! Classifies IP addresses to prevent server-side request forgery (SSRF): code that may request any
+//! host must not reach special-purpose addresses.
 
 use crate::target::Target;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,8 +12,8 @@ pub(super) fn is_allowed_address(target: &Target, ip: IpAddr) -> bool {
     !(target.is_elsewhere_only() && is_local(ip))
 }
 
-/// Whether an address reaches only this machine or its link: loopback, link-local (where cloud providers have their
-/// metadata services), and the unspecified address, which leads to loopback.
+/// Whether an address reaches only this machine or its link: loopback, link-local (where cloud
+/// providers have their metadata services), and the unspecified address, which leads to loopback.
 fn is_local(ip: IpAddr) -> bool {
     let is_local_v4 = |ip: Ipv4Addr| ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0;
     match ip {
@@ -24,8 +25,9 @@ fn is_local(ip: IpAddr) -> bool {
     }
 }
 
-/// Whether an address is globally reachable. Excludes special-purpose addresses (RFC 6890 and the IANA registries), and
-/// IPv6 addresses that contain such an IPv4 address (mapped, NAT64, 6to4, Teredo).
+/// Whether an address is globally reachable. Excludes special-purpose addresses (RFC 6890 and the
+/// IANA registries), and IPv6 addresses that contain such an IPv4 address (mapped, NAT64, 6to4,
+/// Teredo).
 pub(super) fn is_public(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => is_public_v4(ip),

@@ -1,4 +1,5 @@
-//! The low-level HTTP/1.1 and HTTP/2 client. It sends one request to one [`Peer`] over a pooled or new connection. Middleware and load balancing are handled by its callers.
+//! The low-level HTTP/1.1 and HTTP/2 client. It sends one request to one [`Peer`] over a pooled or
+//! new connection. Middleware and load balancing are handled by its callers.
 
 mod connect;
 mod connection_auth;
@@ -93,7 +94,8 @@ impl Peer {
         }
     }
 
-    /// Returns a copy with a new target and limits. The pools are reused if the limits are unchanged.
+    /// Returns a copy with a new target and limits. The pools are reused if the limits are
+    /// unchanged.
     pub(super) fn with_settings(&self, target: Target, limits: ConnectionLimits) -> Self {
         let pools = if self.pools.limits == limits {
             self.pools.clone()
@@ -108,7 +110,8 @@ impl Peer {
         }
     }
 
-    /// Returns a copy whose pools contain only connections with this client's PROXY protocol header.
+    /// Returns a copy whose pools contain only connections with this client's PROXY protocol
+    /// header.
     pub(super) fn for_client(&self, client: &exchange::Client) -> Self {
         let addresses = proxy_header::client_addresses(client);
         Self {

@@ -1,4 +1,5 @@
-//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or a tunnel through `HTTPS_PROXY`.
+//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or
+//! a tunnel through `HTTPS_PROXY`.
 
 use super::connect::{self, with_connect_timeout};
 use super::happy_eyeballs::race;
@@ -31,8 +32,8 @@ pub(super) enum Opened {
 }
 
 impl Client {
-    /// Like [`Self::open`], but takes an HTTP/1.1 connection that becomes free in the meantime. The new connection then
-    /// is pooled if it is established within `timeouts.connect`.
+    /// Like [`Self::open`], but takes an HTTP/1.1 connection that becomes free in the meantime. The
+    /// new connection then is pooled if it is established within `timeouts.connect`.
     pub(super) async fn open_or_wait(
         self: &Arc<Self>,
         peer: &Peer,
@@ -76,7 +77,8 @@ impl Client {
         Ok((Opened::H1(free), false))
     }
 
-    /// Opens a connection, or takes a stream of a shared HTTP/2 connection. Returns whether the connection is new.
+    /// Opens a connection, or takes a stream of a shared HTTP/2 connection. Returns whether the
+    /// connection is new.
     pub(super) async fn open(
         &self,
         peer: &Peer,
@@ -92,7 +94,8 @@ impl Client {
             return Box::pin(self.open_through(route, peer, limit, &stage.own)).await;
         }
         stage.own.set(Stage::Dns);
-        // `timeouts.connect` does not include name resolution, because slow DNS is not the endpoint's fault.
+        // `timeouts.connect` does not include name resolution, because slow DNS is not the
+        // endpoint's fault.
         let addresses = connect::addresses(&peer.target, &*self.resolver).await?;
         stage.own.set(Stage::Connect);
         let connect = |protocol: Protocol| {
@@ -137,7 +140,8 @@ impl Client {
         Ok((opened, true))
     }
 
-    /// Opens a connection to a `tcp://` endpoint. Without a client, its PROXY header has no addresses.
+    /// Opens a connection to a `tcp://` endpoint. Without a client, its PROXY header has no
+    /// addresses.
     pub(crate) async fn open_tcp(
         &self,
         target: &Target,

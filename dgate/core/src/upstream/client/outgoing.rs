@@ -1,4 +1,5 @@
-//! The request head to send to an endpoint. It is stored in HTTP/1.1 form and converted on demand, because the HTTP version is unknown until a connection is chosen.
+//! The request head to send to an endpoint. It is stored in HTTP/1.1 form and converted on demand,
+//! because the HTTP version is unknown until a connection is chosen.
 
 use super::connection_auth::has_connection_auth;
 use crate::body::{Body, Request};
@@ -27,7 +28,8 @@ pub(crate) struct OutgoingRequest {
 }
 
 impl OutgoingRequest {
-    /// Wraps a head to which the forwarding rules have already been applied. `host` is the default for `Host`.
+    /// Wraps a head to which the forwarding rules have already been applied. `host` is the default
+    /// for `Host`.
     pub(crate) fn from_head(mut head: Parts, host: &HeaderValue) -> Self {
         let host = head.headers.get(HOST).unwrap_or(host).clone();
         head.headers.insert(HOST, host);
@@ -66,7 +68,8 @@ impl OutgoingRequest {
         }
     }
 
-    /// Builds a request with an absolute URL for `target` and a `Content-Length` that matches `body`.
+    /// Builds a request with an absolute URL for `target` and a `Content-Length` that matches
+    /// `body`.
     pub(crate) fn to_request(&self, target: &Target, body: Body) -> Result<Request, Error> {
         let authority = Authority::try_from(target.authority());
         let authority = authority.map_err(|e| Error::new(ErrorKind::Internal).with_cause(e))?;

@@ -1,10 +1,12 @@
 //! Idle connections to an endpoint, with one pool per worker.
 //!
-//! An HTTP/1.1 connection has no task of its own. The request's task polls it, so a response needs no wake-up
-//! between tasks. Nothing polls an idle connection. If the upstream closes it, the next request or the sweep notices.
-//! HTTP/2 connections run in their own tasks because several requests share them.
+//! An HTTP/1.1 connection has no task of its own. The request's task polls it, so a response needs
+//! no wake-up between tasks. Nothing polls an idle connection. If the upstream closes it, the next
+//! request or the sweep notices. HTTP/2 connections run in their own tasks because several requests
+//! share them.
 //!
-//! With the PROXY protocol, a connection can serve only the client named in its header, so each worker keeps separate pools for its most recent clients.
+//! With the PROXY protocol, a connection can serve only the client named in its header, so each
+//! worker keeps separate pools for its most recent clients.
 
 use super::connection_auth::{self, Owner, PoolId};
 use super::http2;
@@ -26,13 +28,14 @@ use tokio::time::Instant;
 
 /// Maximum number of connections per endpoint and worker that are being opened without a request.
 const MAX_SPARE: usize = 1024;
-/// With the PROXY protocol, the maximum number of clients per endpoint and worker whose connections are kept. Most
-/// clients do not return, and their idle connections would exhaust the upstream's connection limit.
+/// With the PROXY protocol, the maximum number of clients per endpoint and worker whose connections
+/// are kept. Most clients do not return, and their idle connections would exhaust the upstream's
+/// connection limit.
 const MAX_CLIENTS: usize = 256;
 /// The minimum pool size per PROXY protocol client, if `max_idle` allows it.
 const MIN_PER_CLIENT: usize = 8;
-/// Upstreams close idle connections only after some time, so a connection that was used more recently needs no system
-/// call to check whether it is still open.
+/// Upstreams close idle connections only after some time, so a connection that was used more
+/// recently needs no system call to check whether it is still open.
 const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(100);
 /// The bounds for the sweep interval, which is a tenth of the idle timeout.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
@@ -71,8 +74,9 @@ pub fn worker() -> usize {
 
 /// An HTTP/1.1 connection that can be pooled.
 pub(super) trait Reusable: Send + 'static {
-    /// Returns whether an idle connection is open and has no unexpected data, according to the runtime's readiness state. `checks_socket` also makes a system call,
-    /// because a busy worker polls for I/O only every few dozen tasks.
+    /// Returns whether an idle connection is open and has no unexpected data, according to the
+    /// runtime's readiness state. `checks_socket` also makes a system call, because a busy worker
+    /// polls for I/O only every few dozen tasks.
     fn is_usable(&mut self, checks_socket: bool) -> bool;
     fn owner(&self) -> &Owner;
     /// The time at which the connection became idle.
@@ -94,7 +98,8 @@ struct Quirks {
     created: Instant,
     /// The deadline until which only HTTP/1.1 is used, in milliseconds since `created`.
     http1_until: AtomicU64,
-    /// The deadline until which HTTP/2 uploads use dedicated connections, in milliseconds since `created`.
+    /// The deadline until which HTTP/2 uploads use dedicated connections, in milliseconds since
+    /// `created`.
     dedicated_until: AtomicU64,
 }
 
@@ -122,7 +127,8 @@ impl<C> Pool<C> {
 }
 
 struct Http1Pool<C> {
-    /// Boxed, because connections move into and out of bodies, and a shrinking `Vec` would move them again.
+    /// Boxed, because connections move into and out of bodies, and a shrinking `Vec` would move
+    /// them again.
     #[allow(clippy::vec_box)]
     idle: Vec<Box<C>>,
     /// Requests that are opening a connection, oldest first.
@@ -159,7 +165,9 @@ impl<C: Reusable> Pools<C> {
         })
     }
 
-    /// Returns this worker's pools for one PROXY protocol client. `max_idle` is divided equally among clients. At capacity, a new client evicts the least recently used one, whose connections close once their requests finish.
+    /// Returns this worker's pools for one PROXY protocol client. `max_idle` is divided equally
+    /// among clients. At capacity, a new client evicts the least recently used one, whose
+    /// connections close once their requests finish.
     pub(super) fn for_client(&self, client: Option<Addresses>) -> Arc<Self> {
         let mut clients = self.worker_pool().clients.lock();
         if let Some((at, _, known)) = clients.get_full(&client) {
@@ -185,13 +193,14 @@ impl<C: Reusable> Pools<C> {
         new
     }
 
-    /// Disables HTTP/2 for `QUIRK_TTL`. The downgrade expires because an upstream may require HTTP/1.1 only for some paths.
+    /// Disables HTTP/2 for `QUIRK_TTL`. The downgrade expires because an upstream may require
+    /// HTTP/1.1 only for some paths.
     pub(super) fn prefer_http1(&self) {
         self.quirks.http1_until.store(self.quirk_expiry(), Relaxed);
     }
 
-    /// Records that the endpoint closes HTTP/2 connections after one request. An upload on a shared connection could
-    /// then not be repeated.
+    /// Records that the endpoint closes HTTP/2 connections after one request. An upload on a shared
+    /// connection could then not be repeated.
     pub(super) fn prefer_dedicated_connections(&self) {
         self.quirks
             .dedicated_until
@@ -231,9 +240,9 @@ impl<C: Reusable> Pools<C> {
         self.workers.iter().filter_map(|slot| Some(&**slot.get()?))
     }
 
-    /// Takes the client's own connection, or the most recently used idle one that is still open. Pass the time as
-    /// `check_at` for a request that cannot be sent twice. A system call then checks that the upstream has not closed the
-    /// connection.
+    /// Takes the client's own connection, or the most recently used idle one that is still open.
+    /// Pass the time as `check_at` for a request that cannot be sent twice. A system call then
+    /// checks that the upstream has not closed the connection.
     pub(super) fn take(
         self: &Arc<Self>,
         owner: Option<&Connection>,
@@ -254,7 +263,8 @@ impl<C: Reusable> Pools<C> {
         }
     }
 
-    /// Queues for the next HTTP/1.1 connection released on this worker. Also returns whether enough spare connections are being opened to serve this waiter.
+    /// Queues for the next HTTP/1.1 connection released on this worker. Also returns whether enough
+    /// spare connections are being opened to serve this waiter.
     pub(super) fn next_free(&self) -> (oneshot::Receiver<Box<C>>, bool) {
         let (sender, receiver) = oneshot::channel();
         let waiting = &mut self.worker_pool().h1.lock().waiting;
@@ -266,7 +276,8 @@ impl<C: Reusable> Pools<C> {
         (receiver, has_spare)
     }
 
-    /// Counts a connection that is being opened although its request no longer needs it. `None` above the limit.
+    /// Counts a connection that is being opened although its request no longer needs it. `None`
+    /// above the limit.
     pub(super) fn count_spare(&self) -> Option<Arc<()>> {
         let spare = &self.worker_pool().spare;
         (Arc::strong_count(spare) <= MAX_SPARE).then(|| spare.clone())
@@ -311,8 +322,8 @@ impl<C: Reusable> Pools<C> {
         }
     }
 
-    /// Starts the task that closes connections that were idle for too long or were closed by the upstream. It ends when
-    /// no connections are left or the pools are dropped.
+    /// Starts the task that closes connections that were idle for too long or were closed by the
+    /// upstream. It ends when no connections are left or the pools are dropped.
     fn sweep(self: &Arc<Self>) {
         let pools = Arc::downgrade(self);
         let idle_timeout = self.limits.idle_timeout;
@@ -333,7 +344,8 @@ impl<C: Reusable> Pools<C> {
                 }
                 if remaining == 0 {
                     pools.sweeping.store(false, SeqCst);
-                    // A connection added since the count did not start a sweep, because this one was still running.
+                    // A connection added since the count did not start a sweep, because this one
+                    // was still running.
                     let has_connections =
                         |pool: &Pool<C>| !pool.h1.lock().idle.is_empty() || !pool.http2.is_empty();
                     if pools.pools().any(has_connections) {

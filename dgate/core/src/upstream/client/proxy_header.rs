@@ -1,13 +1,17 @@
-//! Builds the PROXY protocol header that passes the client's IP address and TLS version to an upstream.
+//! Builds the PROXY protocol header that passes the client's IP address and TLS version to an
+//! upstream.
 //!
-//! The header is sent once per connection, so connections cannot be shared between clients. Each client therefore has [its own pools](super::pool), which an attempt uses through a per-client [`Peer`](super::Peer).
+//! The header is sent once per connection, so connections cannot be shared between clients. Each
+//! client therefore has [its own pools](super::pool), which an attempt uses through a per-client
+//! [`Peer`](super::Peer).
 
 use crate::exchange::{Client, Connection};
 use crate::proxy_protocol::{Addresses, TlsVersion, write_v1, write_v2};
 use crate::upstream::config::ProxyProtocol;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Returns the source and destination addresses for a client, or `None` for the gateway's own requests.
+/// Returns the source and destination addresses for a client, or `None` for the gateway's own
+/// requests.
 pub(super) fn client_addresses(client: &Client) -> Option<Addresses> {
     let source = match (client.ip, client.peer) {
         (Some(ip), Some(peer)) if ip == peer.ip() => peer,
@@ -33,8 +37,9 @@ fn tls_version(client: &Client) -> TlsVersion {
     }
 }
 
-/// Returns the key under which connections are pooled. The client's port is omitted, because a client that opens
-/// a connection for each request would otherwise leave an idle upstream connection behind each time.
+/// Returns the key under which connections are pooled. The client's port is omitted, because a
+/// client that opens a connection for each request would otherwise leave an idle upstream
+/// connection behind each time.
 pub(super) fn pool_key(mut addresses: Addresses) -> Addresses {
     addresses.source.set_port(0);
     addresses

@@ -1,4 +1,6 @@
-//! Relays bytes between a client and a `tcp://` endpoint. Unlike a [tunnel](mod@super::tunnel), a relay distinguishes a reset from an orderly close, and propagates either one after delivering the preceding bytes.
+//! Relays bytes between a client and a `tcp://` endpoint. Unlike a [tunnel](mod@super::tunnel), a
+//! relay distinguishes a reset from an orderly close, and propagates either one after delivering
+//! the preceding bytes.
 
 use super::direction::{CopyOutcome, Direction, Stage};
 use crate::wire::alive::{DELIVERY_TIMEOUT, delivered};
@@ -15,7 +17,8 @@ use tokio::time::sleep;
 
 /// Maximum size of a read, and thus of the data buffered for a slow receiver.
 const BUFFER_SIZE: usize = 128 * 1024;
-/// The number of idle checks per timeout period. Periodic checks avoid a timer reset or clock read per message, but the timeout may fire up to an eighth late.
+/// The number of idle checks per timeout period. Periodic checks avoid a timer reset or clock read
+/// per message, but the timeout may fire up to an eighth late.
 const CHECKS_PER_LIMIT: u32 = 8;
 
 thread_local! {
@@ -70,7 +73,8 @@ pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
         () = abort => RelayEnd::Aborted,
         end = relay.run(idle_timeout) => end,
     };
-    // Send a reset, because after an orderly close the upstream would mistake truncated data for a complete stream.
+    // Send a reset, because after an orderly close the upstream would mistake truncated data for a
+    // complete stream.
     if matches!(end, RelayEnd::ClientReset | RelayEnd::Aborted) || relay.client.unsent() > 0 {
         let socket = SockRef::from(relay.upstream.io.as_ref());
         // This only fails if the connection has ended already.
@@ -116,7 +120,8 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
         is_broken || (self.client.is_closed() && self.upstream.is_closed())
     }
 
-    /// Returns whether the bytes received before a reset have been forwarded or can no longer be delivered.
+    /// Returns whether the bytes received before a reset have been forwarded or can no longer be
+    /// delivered.
     fn is_drained(&self) -> bool {
         match (self.client.is_broken, self.upstream.is_broken) {
             (true, false) => self.client.is_closed(),
@@ -125,13 +130,15 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
         }
     }
 
-    /// Copies in both directions until `is_done` returns true or the connection has been idle for `limit`.
+    /// Copies in both directions until `is_done` returns true or the connection has been idle for
+    /// `limit`.
     async fn copy_until(&mut self, is_done: impl Fn(&Self) -> bool, limit: Option<Duration>) {
         let check_interval = limit.map(|limit| limit / CHECKS_PER_LIMIT);
         let mut timer = pin!(check_interval.map(sleep));
         let mut idle_checks = 0;
         poll_fn(|cx| {
-            // Poll the timer first, because a busy direction exhausts the task's cooperative budget.
+            // Poll the timer first, because a busy direction exhausts the task's cooperative
+            // budget.
             while let Some(check) = timer.as_mut().as_pin_mut()
                 && check.poll(cx).is_ready()
             {
@@ -156,7 +163,8 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Relay<'_, C> {
         .await
     }
 
-    /// Advances each direction by one step so that neither starves the other. Returns whether either made progress.
+    /// Advances each direction by one step so that neither starves the other. Returns whether
+    /// either made progress.
     fn copy_both_ways(&mut self, scratch: &mut [MaybeUninit<u8>], cx: &mut Context<'_>) -> bool {
         let client_progressed = self.client.copy_to(&mut self.upstream, scratch, cx);
         if self.client.output.stage != Stage::Open {
@@ -177,7 +185,8 @@ struct Side<'a, T> {
     output: Direction,
     /// The number of bytes read from this side.
     read: u64,
-    /// Whether a read or write has failed. The kernel reports a reset only once, so a read after a failed write sees a normal EOF.
+    /// Whether a read or write has failed. The kernel reports a reset only once, so a read after a
+    /// failed write sees a normal EOF.
     is_broken: bool,
 }
 
@@ -243,7 +252,8 @@ impl<'a, T: AsyncRead + Unpin> Side<'a, T> {
         true
     }
 
-    /// Reads and discards bytes after the other side has failed. This peer might not read the data sent to it until its own writes complete.
+    /// Reads and discards bytes after the other side has failed. This peer might not read the data
+    /// sent to it until its own writes complete.
     fn discard(&mut self, scratch: &mut [MaybeUninit<u8>], cx: &mut Context<'_>) -> bool {
         let mut sink = tokio::io::sink();
         let outcome = Direction::default().copy_once(self.io, &mut sink, scratch, cx, |_| ());

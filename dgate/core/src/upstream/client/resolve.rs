@@ -18,7 +18,8 @@ pub trait Resolve: Send + Sync + 'static {
     /// does nothing.
     fn outdated(&self, _host: &str) {}
 
-    /// Returns the lookup error if the host's last result contained stale addresses. Defaults to `None`. Used only within `dgate-core`.
+    /// Returns the lookup error if the host's last result contained stale addresses. Defaults to
+    /// `None`. Used only within `dgate-core`.
     #[doc(hidden)]
     fn lookup_failure(&self, _host: &str) -> Option<String> {
         None
@@ -30,13 +31,15 @@ pub trait Resolve: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Returns the strings of each TXT record for a fully qualified name. Defaults to an empty list. Used by DGate's own resolvers.
+    /// Returns the strings of each TXT record for a fully qualified name. Defaults to an empty
+    /// list. Used by DGate's own resolvers.
     #[doc(hidden)]
     fn txt(&self, _name: &str) -> BoxFuture<Result<Vec<Vec<String>>, BoxError>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Completes when all earlier results become stale. The default future never completes. Used only within `dgate-core`.
+    /// Completes when all earlier results become stale. The default future never completes. Used
+    /// only within `dgate-core`.
     #[doc(hidden)]
     fn servers_changed(&self) -> BoxFuture<()> {
         Box::pin(std::future::pending())

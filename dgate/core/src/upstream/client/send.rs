@@ -1,9 +1,10 @@
 //! Sends a request to an endpoint, switching to another connection if the first one turns out to be
 //! closed.
 //!
-//! An upstream may close an idle connection while the next request is on its way, or a firewall may have dropped the
-//! connection. A request that may be repeated is then sent again on a new connection (RFC 9112 §9.3.1). The same
-//! applies to every request that the upstream reports as not processed. None of this counts as a retry.
+//! An upstream may close an idle connection while the next request is on its way, or a firewall may
+//! have dropped the connection. A request that may be repeated is then sent again on a new
+//! connection (RFC 9112 §9.3.1). The same applies to every request that the upstream reports as not
+//! processed. None of this counts as a retry.
 
 use super::connection_auth::{self, Owner};
 use super::http2::{self, ConnectionRequirements, Reuse, Sharing};
@@ -23,7 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A failure within this time of sending is attributed to a pooled connection that was already closed.
+/// A failure within this time of sending is attributed to a pooled connection that was already
+/// closed.
 const STALE_CONNECTION_WINDOW: Duration = Duration::from_secs(1);
 
 /// The number of body bytes buffered for resending on another connection, unless the retry layer
@@ -49,7 +51,8 @@ struct ConnectionConstraints {
     is_grpc: bool,
     reuse: Reuse,
     sharing: Sharing,
-    /// Whether the method and the body allow sending the request again after the upstream may have seen it.
+    /// Whether the method and the body allow sending the request again after the upstream may have
+    /// seen it.
     can_resend: bool,
     was_refused: bool,
 }
@@ -60,7 +63,8 @@ impl ConnectionConstraints {
         self.reuse == Reuse::Any && !(self.http2 && self.is_grpc)
     }
 
-    /// Requires a fresh connection for the next send and returns the body to resend, or `None` if the request must not be repeated.
+    /// Requires a fresh connection for the next send and returns the body to resend, or `None` if
+    /// the request must not be repeated.
     fn resend(&mut self, source: &mut RequestBody) -> Option<Body> {
         if !self.can_resend {
             return None;
@@ -98,8 +102,8 @@ impl Sender<'_> {
         loop {
             let (connection, is_new) = match self.idle_connection(&constraints) {
                 Some(connection) => (connection, false),
-                // Opening a connection is rare and its future is large. It is boxed, so that the futures of all other
-                // requests stay small.
+                // Opening a connection is rare and its future is large. It is boxed, so that the
+                // futures of all other requests stay small.
                 None => Box::pin(self.open(&constraints)).await?,
             };
             self.stage.set(if is_new {
@@ -232,7 +236,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Returns whether the result indicates that the connection was already closed when the request was sent.
+    /// Returns whether the result indicates that the connection was already closed when the request
+    /// was sent.
     #[inline]
     fn was_connection_stale(
         &self,
@@ -254,7 +259,8 @@ impl Sender<'_> {
         self.begun.elapsed() <= STALE_CONNECTION_WINDOW || has_timed_out(error)
     }
 
-    /// Adjusts the constraints after the upstream declined to process the request. Returns whether to send it again.
+    /// Adjusts the constraints after the upstream declined to process the request. Returns whether
+    /// to send it again.
     fn adapt_to_refusal(&self, constraints: &mut ConnectionConstraints, refusal: Refusal) -> bool {
         let pools = &self.peer.pools;
         match refusal {
@@ -278,8 +284,8 @@ impl Sender<'_> {
         true
     }
 
-    /// Opens a connection or, if the constraints allow, takes an HTTP/1.1 connection that is released in the meantime.
-    /// Also returns whether the connection is new.
+    /// Opens a connection or, if the constraints allow, takes an HTTP/1.1 connection that is
+    /// released in the meantime. Also returns whether the connection is new.
     async fn open(&self, constraints: &ConnectionConstraints) -> Result<(Opened, bool), Error> {
         let ConnectionConstraints { reuse, sharing, .. } = *constraints;
         let http2 = constraints
@@ -330,8 +336,8 @@ impl Sender<'_> {
     }
 }
 
-/// Whether a result on an idle connection may have been sent before the request: the 408 with which some servers close
-/// the connection, or extra bytes after the previous response.
+/// Whether a result on an idle connection may have been sent before the request: the 408 with which
+/// some servers close the connection, or extra bytes after the previous response.
 fn is_leftover(result: &Result<UpstreamReply, Failure>) -> bool {
     match result {
         Ok(UpstreamReply::Response(response, _)) => {

@@ -1,4 +1,5 @@
-//! Tracks an attempt's progress through DNS, connect, TLS and send, so that an outer timeout can report which phase it interrupted.
+//! Tracks an attempt's progress through DNS, connect, TLS and send, so that an outer timeout can
+//! report which phase it interrupted.
 
 use crate::error::{Error, ErrorKind};
 use parking_lot::Mutex;

@@ -1,4 +1,5 @@
-//! Hands the upgraded connection of a 101 response to the code that sent the request, instead of tunneling it to a client.
+//! Hands the upgraded connection of a 101 response to the code that sent the request, instead of
+//! tunneling it to a client.
 
 use super::connect::Stream;
 use bytes::Bytes;
@@ -16,7 +17,8 @@ impl SwitchedConnection {
         *self.0.lock() = Some(connection);
     }
 
-    /// Takes the connection and any bytes read after the response head. Returns `None` if the upstream did not switch protocols.
+    /// Takes the connection and any bytes read after the response head. Returns `None` if the
+    /// upstream did not switch protocols.
     pub fn take(&self) -> Option<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Bytes)> {
         let (stream, early) = self.0.lock().take()?;
         Some((stream.prepare_for_sharing().ok()?, early))

@@ -1,4 +1,5 @@
-//! Types shared by the HTTP/1.1 and HTTP/2 clients: request context, results and the response body's idle timer.
+//! Types shared by the HTTP/1.1 and HTTP/2 clients: request context, results and the response
+//! body's idle timer.
 
 use super::connect::Stream;
 use crate::body::{Body, BoxError, Response, Upload};
@@ -48,7 +49,8 @@ impl HeadReceived {
 
 /// Why a request failed.
 pub(crate) enum Failure {
-    /// The upstream did not process the request. Includes the full request body if it can still be resent.
+    /// The upstream did not process the request. Includes the full request body if it can still be
+    /// resent.
     Refused(Refusal, Option<Body>, Error),
     /// The HTTP/2 connection closed after it had served other requests.
     Ended(Error),
@@ -96,7 +98,9 @@ impl TransferContext<'_> {
         }
     }
 
-    /// Marks the request as forwarded, so that the listener knows that it was delivered if the client disconnects. Call this on every poll while a fully sent request awaits its response. The first call does nothing, which keeps the fast path free of this cost.
+    /// Marks the request as forwarded, so that the listener knows that it was delivered if the
+    /// client disconnects. Call this on every poll while a fully sent request awaits its response.
+    /// The first call does nothing, which keeps the fast path free of this cost.
     pub(crate) fn note_awaiting_response(&self, has_waited: &mut bool) {
         if std::mem::replace(has_waited, true)
             && let Some(client) = self.client
@@ -105,8 +109,8 @@ impl TransferContext<'_> {
         }
     }
 
-    /// Sends an interim response to the client, such as `103 Early Hints`. Ignores 100, which the listener sends if a
-    /// client asks for it.
+    /// Sends an interim response to the client, such as `103 Early Hints`. Ignores 100, which the
+    /// listener sends if a client asks for it.
     pub(crate) fn send_interim(&self, head: http::Response<()>) {
         let status = head.status();
         let mut response = head.map(|()| Body::empty());
@@ -131,7 +135,8 @@ pub(crate) struct BodyError {
 }
 
 impl BodyError {
-    /// Uses an [`Error`] from the source chain, such as an exceeded limit, and otherwise assumes a client disconnect.
+    /// Uses an [`Error`] from the source chain, such as an exceeded limit, and otherwise assumes a
+    /// client disconnect.
     pub(crate) fn classify(error: &(dyn std::error::Error + 'static)) -> Self {
         for link in chain(Some(error)) {
             if let Some(own) = link.downcast_ref::<Error>() {
@@ -160,7 +165,8 @@ pub(crate) fn request_body_error(error: BodyError, cause: impl Into<BoxError>) -
         .with_cause(cause)
 }
 
-/// Enforces a maximum time without a frame in either direction. The timer is created on the first wait and reset only when it fires, so a body that is immediately available incurs no cost.
+/// Enforces a maximum time without a frame in either direction. The timer is created on the first
+/// wait and reset only when it fires, so a body that is immediately available incurs no cost.
 pub(crate) struct IdleTimer {
     limit: Option<Duration>,
     upload: Upload,

@@ -1,4 +1,5 @@
-//! Upgraded connections such as WebSockets: copies bytes in both directions until one side has finished.
+//! Upgraded connections such as WebSockets: copies bytes in both directions until one side has
+//! finished.
 //!
 //! The bytes are not changed. For WebSockets, the frame headers are parsed (RFC 6455 §5.2) to log
 //! who sent the first close frame, and to know where a frame ends. When the gateway shuts down, it
@@ -28,12 +29,13 @@ const GOING_AWAY: [u8; 4] = [0x88, 0x02, 0x03, 0xe9];
 const CLOSE_OPCODE: u8 = 0x8;
 /// How long the other side may take to respond to a close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The idle timeout for a half-closed tunnel. A full close is indistinguishable from a half-close until data is sent, and must not tie up two sockets indefinitely.
+/// The idle timeout for a half-closed tunnel. A full close is indistinguishable from a half-close
+/// until data is sent, and must not tie up two sockets indefinitely.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a read, equal to the maximum TLS record size.
 const BUFFER_SIZE: usize = 16 * 1024;
-/// Considers an upstream dead after 90 s without a response. The listener sets the same options for the
-/// client's side.
+/// Considers an upstream dead after 90 s without a response. The listener sets the same options for
+/// the client's side.
 pub(super) const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
@@ -70,7 +72,8 @@ impl TunnelGuard {
         }))
     }
 
-    /// Registers a tunnel. Without a guard, the shutdown future never completes. Used by `dgate-js`.
+    /// Registers a tunnel. Without a guard, the shutdown future never completes. Used by
+    /// `dgate-js`.
     #[doc(hidden)]
     pub fn register(guard: Option<Self>) -> Registration {
         match guard {
@@ -83,7 +86,8 @@ impl TunnelGuard {
     }
 }
 
-/// Spawns a task that tunnels between client and upstream once the 101 response is written. The task holds `load` until either connection ends or `guard` signals a shutdown.
+/// Spawns a task that tunnels between client and upstream once the 101 response is written. The
+/// task holds `load` until either connection ends or `guard` signals a shutdown.
 pub(crate) fn tunnel(
     client: OnUpgrade,
     (upstream_io, prefetched): (Stream, Bytes),
@@ -91,7 +95,8 @@ pub(crate) fn tunnel(
     guard: Option<TunnelGuard>,
     load: impl Send + 'static,
 ) {
-    // Detect a dead upstream by missing acknowledgements, so that a slow reader is not disconnected.
+    // Detect a dead upstream by missing acknowledgements, so that a slow reader is not
+    // disconnected.
     let upstream_io = match upstream_io.prepare_for_sharing() {
         Ok(io) => io,
         Err(error) => return tracing::debug!(%error, "cannot set up the tunnel to the upstream"),
@@ -112,8 +117,8 @@ pub(crate) fn tunnel(
                     websocket.is_some(),
                     shutdown,
                 ));
-                // Each side flushes its writes completely, because after the other direction has ended, nothing else
-                // would send the rest.
+                // Each side flushes its writes completely, because after the other direction has
+                // ended, nothing else would send the rest.
                 let closure = poll_fn(|cx| batch::strictly(|| tunnel.as_mut().poll(cx))).await;
                 if let Some(log) = &websocket
                     && let Some(closure) = closure
@@ -211,7 +216,8 @@ where
         {
             deadline.as_mut().reset(Instant::now() + limit);
         }
-        // A busy direction exhausts the task's cooperative budget, which would keep the timer from firing.
+        // A busy direction exhausts the task's cooperative budget, which would keep the timer from
+        // firing.
         let expired = pin!(tokio::task::unconstrained(deadline)).poll(cx);
         if expired.is_ready() && limit == HALF_CLOSED_TIMEOUT {
             report_half_closed();

@@ -1,4 +1,5 @@
-//! The state of one attempt to send a request to an endpoint, shared by the layers between the load balancer and the HTTP client.
+//! The state of one attempt to send a request to an endpoint, shared by the layers between the load
+//! balancer and the HTTP client.
 
 use super::Endpoint;
 use super::record::Recorder;
@@ -19,10 +20,12 @@ pub(crate) struct Attempt {
     /// Whether the service has other endpoints.
     pub(crate) has_alternatives: bool,
     pub(crate) classifier: OutcomeClassifier,
-    /// The request to send, built by the forwarding layer. A retry starts with the previous attempt's request.
+    /// The request to send, built by the forwarding layer. A retry starts with the previous
+    /// attempt's request.
     pub(crate) request: Option<OutgoingRequest>,
     pub(crate) stage: StageCell,
-    /// Set if the response comes directly from the HTTP client rather than from an application's layer.
+    /// Set if the response comes directly from the HTTP client rather than from an application's
+    /// layer.
     pub(super) head: Option<HeadReceived>,
     /// The connection of a 101 response, with the bytes that were read after the head.
     pub(super) switched: Option<Box<(Stream, Bytes)>>,
@@ -90,7 +93,8 @@ impl Attempt {
         outcome.waited >= Duration::from_micros(self.unanswered_threshold.into())
     }
 
-    /// Records an attempt that ended without a response head, unless its outcome is already recorded.
+    /// Records an attempt that ended without a response head, unless its outcome is already
+    /// recorded.
     #[cold]
     pub(super) fn end_without_response(&mut self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         self.waiting = None;

@@ -1,9 +1,11 @@
 //! Selects the endpoint for each attempt of a request.
 //!
-//! An endpoint qualifies if this request has not tried it, it accepts connections, it is healthy, and its circuit is
-//! not open. If none qualifies, the next best endpoint is tried anyway, unless its circuit is open or it is a `tcp://` endpoint that has not passed its HTTP health check.
+//! An endpoint qualifies if this request has not tried it, it accepts connections, it is healthy,
+//! and its circuit is not open. If none qualifies, the next best endpoint is tried anyway, unless
+//! its circuit is open or it is a `tcp://` endpoint that has not passed its HTTP health check.
 //!
-//! A sticky session cookie takes precedence over the load balancing policy. Backups, SRV priorities and slow start restrict the policy's candidates.
+//! A sticky session cookie takes precedence over the load balancing policy. Backups, SRV priorities
+//! and slow start restrict the policy's candidates.
 
 use super::Endpoint;
 use super::health::Health;
@@ -20,7 +22,8 @@ use std::sync::Arc;
 /// The ids of the endpoints that a request has tried.
 pub(super) type TriedEndpoints = SmallVec<[usize; 4]>;
 
-/// The maximum number of picks that slow start may reject. Each pick is accepted with a probability of at least 0.1.
+/// The maximum number of picks that slow start may reject. Each pick is accepted with a probability
+/// of at least 0.1.
 const MAX_SLOW_START_PICKS: usize = 64;
 
 /// The endpoint selected for an attempt.
@@ -132,7 +135,8 @@ impl EndpointSet {
         }
     }
 
-    /// Returns the endpoint that session or connection affinity selects. For retries, affinity applies only to backups.
+    /// Returns the endpoint that session or connection affinity selects. For retries, affinity
+    /// applies only to backups.
     pub(super) fn affinity_endpoint(
         &self,
         ctx: &Exchange,
@@ -151,7 +155,8 @@ impl EndpointSet {
         Some(endpoint)
     }
 
-    /// Returns the backup named by the client's cookie once the request has exhausted the primaries.
+    /// Returns the backup named by the client's cookie once the request has exhausted the
+    /// primaries.
     #[cold]
     fn sticky_backup(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
         if !self.is_backup_next(ctx, tried) {
@@ -167,7 +172,9 @@ impl EndpointSet {
             .filter(|endpoint| !endpoint.reachability.is_deprioritized())
     }
 
-    /// Returns the endpoint named by the client's cookie if it is healthy. Weight and priority are ignored because they apply only to new sessions. Sessions on a backup end as soon as a primary is available.
+    /// Returns the endpoint named by the client's cookie if it is healthy. Weight and priority are
+    /// ignored because they apply only to new sessions. Sessions on a backup end as soon as a
+    /// primary is available.
     fn session_endpoint(&self, ctx: &Exchange, tried: &[usize]) -> Option<&Arc<Endpoint>> {
         let index = self.sticky.as_ref()?.endpoint(ctx)?;
         let endpoint = &self.list[index];
@@ -187,7 +194,8 @@ impl EndpointSet {
         state.admits(ctx.is_shadow()).then_some(endpoint)
     }
 
-    /// Sets the sticky cookie to the endpoint that responded. Does nothing for a 5xx response, or if the session's endpoint is still healthy, even if a retry went elsewhere.
+    /// Sets the sticky cookie to the endpoint that responded. Does nothing for a 5xx response, or
+    /// if the session's endpoint is still healthy, even if a retry went elsewhere.
     pub(super) fn set_sticky_cookie(
         &self,
         ctx: &Exchange,
@@ -203,7 +211,8 @@ impl EndpointSet {
         }
     }
 
-    /// Returns the endpoint to which the client has a dedicated connection, because connection-based authentication is valid only there.
+    /// Returns the endpoint to which the client has a dedicated connection, because
+    /// connection-based authentication is valid only there.
     fn connected_endpoint(&self, ctx: &Exchange) -> Option<&Arc<Endpoint>> {
         let client = ctx.client().connection.as_ref().filter(|c| c.had_state())?;
         self.list
@@ -217,7 +226,8 @@ impl EndpointSet {
             .any(|index| self.is_available(index, ctx, tried))
     }
 
-    /// Returns whether at least half of the endpoint's tier would stay in rotation if its `Retry-After` were honored. One paused endpoint is always allowed.
+    /// Returns whether at least half of the endpoint's tier would stay in rotation if its
+    /// `Retry-After` were honored. One paused endpoint is always allowed.
     pub(super) fn is_below_pause_limit(&self, endpoint: &Endpoint) -> bool {
         let Some(own) = self
             .list
@@ -255,7 +265,8 @@ impl EndpointSet {
             && self.has_untried_endpoint(ctx, tried)
     }
 
-    /// Returns whether the endpoint is reachable, healthy, admitted by its breaker and not in `tried`.
+    /// Returns whether the endpoint is reachable, healthy, admitted by its breaker and not in
+    /// `tried`.
     pub(super) fn is_available(&self, index: usize, ctx: &Exchange, tried: &[usize]) -> bool {
         let endpoint = &self.list[index];
         !endpoint.reachability.is_deprioritized()
@@ -274,7 +285,8 @@ impl EndpointSet {
         let ignores_health = self.has_state && !self.has_healthy_endpoint();
         // Shadow requests must not affect the load balancing of real requests.
         let is_shadow = ctx.is_shadow();
-        // Endpoints whose half-open breaker rejected this attempt because concurrent requests took the probe permits first.
+        // Endpoints whose half-open breaker rejected this attempt because concurrent requests took
+        // the probe permits first.
         let mut rejected: SmallVec<[usize; 4]> = SmallVec::new();
         loop {
             let rank = |index: usize| {
@@ -298,7 +310,8 @@ impl EndpointSet {
             {
                 choice = self.pick(ctx, parts, true, |index| rank(index) == Some(best));
                 if best == Rank::Deprioritized && !is_out_of_turn {
-                    // Otherwise the first endpoint to recover would receive all requests for a while.
+                    // Otherwise the first endpoint to recover would receive all requests for a
+                    // while.
                     for endpoint in endpoints.iter() {
                         endpoint.reachability.end_cooldown();
                     }
@@ -337,7 +350,8 @@ impl EndpointSet {
         }
     }
 
-    /// Chooses within the lowest tier that has an eligible endpoint. Slow start randomly rejects some picks of a warming endpoint, which works with every policy.
+    /// Chooses within the lowest tier that has an eligible endpoint. Slow start randomly rejects
+    /// some picks of a warming endpoint, which works with every policy.
     #[inline(never)]
     fn pick_in_tier(
         &self,
@@ -370,7 +384,8 @@ impl EndpointSet {
         let mut skipped: SmallVec<[usize; 4]> = SmallVec::new();
         for _ in 0..MAX_SLOW_START_PICKS {
             let index = pick_except(&skipped)?;
-            // An endpoint that is down has no share and receives only occasional probe requests, which are never rejected.
+            // An endpoint that is down has no share and receives only occasional probe requests,
+            // which are never rejected.
             if shares[index].is_none_or(|share| fastrand::f32() * largest <= share) {
                 return Some(index);
             }
@@ -418,7 +433,8 @@ impl EndpointSet {
                 .all(|index| self.is_backup(index) || self.is_excluded(index))
     }
 
-    /// Builds the error for when no endpoint admits an attempt. `Retry-After` comes from the circuit breaker that will accept a call soonest.
+    /// Builds the error for when no endpoint admits an attempt. `Retry-After` comes from the
+    /// circuit breaker that will accept a call soonest.
     fn no_endpoint_error(&self) -> Error {
         if self.weighted_indexes().all(|index| self.is_excluded(index)) {
             return Error::new(ErrorKind::NoEndpoint)

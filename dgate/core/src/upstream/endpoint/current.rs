@@ -1,8 +1,11 @@
-//! Keeps a service's endpoints up to date. Host names are resolved in the background, and each IP address becomes an endpoint.
+//! Keeps a service's endpoints up to date. Host names are resolved in the background, and each IP
+//! address becomes an endpoint.
 //!
-//! A task resolves the names again when their records expire (within bounds), or when an endpoint accepts no
-//! connections. If the addresses change, it replaces the endpoints; unchanged ones keep their connections and state. If
-//! a refresh fails, the previous addresses stay in use. Until the first lookup completes, each new connection resolves the name itself. SRV names and sticky cookies need the endpoint list, so their requests wait for that lookup.
+//! A task resolves the names again when their records expire (within bounds), or when an endpoint
+//! accepts no connections. If the addresses change, it replaces the endpoints; unchanged ones keep
+//! their connections and state. If a refresh fails, the previous addresses stay in use. Until the
+//! first lookup completes, each new connection resolves the name itself. SRV names and sticky
+//! cookies need the endpoint list, so their requests wait for that lookup.
 
 use super::Endpoint;
 use super::dns::{MAX_TTL, MIN_TTL, RETRY_DELAY};
@@ -40,7 +43,8 @@ pub(crate) struct Endpoints {
     replacing: Mutex<()>,
     /// The endpoints for targets from hooks.
     hook_endpoints: Arc<Mutex<HashMap<Target, Arc<Endpoint>>>>,
-    /// The metrics for `hook_endpoints`. All versions of the service share them so that a reload does not reset the counters.
+    /// The metrics for `hook_endpoints`. All versions of the service share them so that a reload
+    /// does not reset the counters.
     hook_metrics: Arc<OnceLock<Option<Arc<EndpointMetrics>>>>,
     /// The task that resolves the names.
     task: OnceLock<AbortHandle>,
@@ -62,7 +66,8 @@ impl Drop for Endpoints {
 }
 
 impl Endpoints {
-    /// Creates the endpoints, reusing the unchanged parts of `older`. Outside a tokio runtime, each new connection resolves its host name itself.
+    /// Creates the endpoints, reusing the unchanged parts of `older`. Outside a tokio runtime, each
+    /// new connection resolves its host name itself.
     ///
     /// # Errors
     /// Fails if a host is not a valid header value.
@@ -79,7 +84,8 @@ impl Endpoints {
         let older_with_same_limits =
             older.filter(|older| older.client().limits == config.client.limits);
         let set = config.build_set(urls.into(), lookup_results, older_set.as_deref())?;
-        // After a restart, sticky cookies cannot be mapped to endpoints until the IP addresses are known.
+        // After a restart, sticky cookies cannot be mapped to endpoints until the IP addresses are
+        // known.
         let needs_addresses = set.sticky.is_some() && older.is_none_or(Self::is_pending);
         let has_no_primary = (0..set.list.len()).all(|index| set.is_backup(index));
         let is_pending = urls_to_resolve(&set.urls).any(|url| {
@@ -111,7 +117,8 @@ impl Endpoints {
         Ok(this)
     }
 
-    /// Starts the DNS refresh task if there are names to resolve and a runtime is available. Idempotent.
+    /// Starts the DNS refresh task if there are names to resolve and a runtime is available.
+    /// Idempotent.
     fn start(self: &Arc<Self>) {
         if urls_to_resolve(&self.current().urls).next().is_some()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -125,7 +132,8 @@ impl Endpoints {
         }
     }
 
-    /// Stops DNS refreshes, status reporting, and any health checks that no other version of the service shares.
+    /// Stops DNS refreshes, status reporting, and any health checks that no other version of the
+    /// service shares.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::SeqCst);
         self.current().retire();
@@ -157,7 +165,8 @@ impl Endpoints {
         }
     }
 
-    /// Waits until the first health checks have found a `tcp://` endpoint that may be chosen, or have all failed.
+    /// Waits until the first health checks have found a `tcp://` endpoint that may be chosen, or
+    /// have all failed.
     pub(crate) async fn wait_for_first_checks(self: &Arc<Self>) {
         let Some(active) = self
             .config
@@ -281,7 +290,8 @@ impl Endpoints {
         Ok(endpoint)
     }
 
-    /// Records a connection failure, which deprioritizes the endpoint and triggers a new DNS lookup.
+    /// Records a connection failure, which deprioritizes the endpoint and triggers a new DNS
+    /// lookup.
     pub(super) fn record_connect_failure(&self, endpoint: &Endpoint, error: &Error) {
         endpoint.reachability.record_connect_failure(error);
         if !endpoint.peer.target.is_address() {
@@ -309,7 +319,8 @@ impl Endpoints {
             .collect()
     }
 
-    /// Runs `task` until the endpoints are dropped. Without primaries, requests wait for its first list.
+    /// Runs `task` until the endpoints are dropped. Without primaries, requests wait for its first
+    /// list.
     pub(crate) fn start_discovery(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
@@ -325,7 +336,8 @@ impl Endpoints {
         Ok(())
     }
 
-    /// Replaces the URLs. A different order is not a change, because registries shuffle their lists.
+    /// Replaces the URLs. A different order is not a change, because registries shuffle their
+    /// lists.
     pub(crate) fn set_urls(self: &Arc<Self>, urls: Vec<EndpointUrl>) -> Result<(), BoxError> {
         let _replacing = self.replacing.lock();
         let older = self.set.load_full();
@@ -379,7 +391,8 @@ impl Endpoints {
     }
 }
 
-/// Looks up the host names of a service whenever their records expire, until the service is retired.
+/// Looks up the host names of a service whenever their records expire, until the service is
+/// retired.
 async fn refresh_addresses(
     weak: Weak<Endpoints>,
     config: Arc<EndpointsConfig>,

@@ -1,6 +1,7 @@
 //! Reports the state of an upstream's endpoints, and changes of their health, to the application.
 //!
-//! The event stream polls the state. Requests therefore send no notifications, no queue can grow, and an expired ejection is noticed without a timer of its own.
+//! The event stream polls the state. Requests therefore send no notifications, no queue can grow,
+//! and an expired ejection is noticed without a timer of its own.
 
 use super::current::Endpoints;
 use super::status::{EndpointStatus, failure};

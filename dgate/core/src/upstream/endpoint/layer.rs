@@ -1,4 +1,5 @@
-//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in that endpoint's metrics and health state.
+//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in
+//! that endpoint's metrics and health state.
 
 use super::Endpoint;
 use super::attempt::Attempt;
@@ -34,14 +35,16 @@ pub(crate) struct BalanceLayer {
     endpoints: Arc<Endpoints>,
     /// The outer retry layer's policy.
     retry: Option<Arc<RetryPolicy>>,
-    /// How long a dropped attempt must have waited to count as unanswered. A `u32` keeps the request future small.
+    /// How long a dropped attempt must have waited to count as unanswered. A `u32` keeps the
+    /// request future small.
     unanswered_threshold: u32,
     has_sticky_cookie: bool,
     custom_policy: Option<Arc<CustomPolicy>>,
     require_auth: Option<Arc<AuthRequirement>>,
 }
 
-/// The services in which this client request has paused an endpoint through `Retry-After`, identified by memory address.
+/// The services in which this client request has paused an endpoint through `Retry-After`,
+/// identified by memory address.
 #[derive(Clone, Default)]
 struct PausedServices(Vec<usize>);
 
@@ -223,7 +226,8 @@ impl BalanceLayer {
             ProxyProtocol::None => endpoint,
             _ => endpoint.for_client(ctx.client()),
         };
-        // Check the path before the attempt starts, so that a rejected request counts against neither a quota nor the endpoint.
+        // Check the path before the attempt starts, so that a rejected request counts against
+        // neither a quota nor the endpoint.
         if ctx.is_path_checked() {
             let base_path = endpoint.peer.target.base_path();
             let forwarded =
@@ -275,7 +279,8 @@ impl BalanceLayer {
         }
     }
 
-    /// Returns whether the status means that the endpoint is temporarily unavailable. A 429 is attributed to the client unless the service retries that status.
+    /// Returns whether the status means that the endpoint is temporarily unavailable. A 429 is
+    /// attributed to the client unless the service retries that status.
     fn is_busy(&self, status: StatusCode) -> bool {
         status == StatusCode::SERVICE_UNAVAILABLE
             || self
@@ -302,8 +307,8 @@ impl BalanceLayer {
     }
 
     /// Returns whether this is a backup and no other endpoint is available. Such an endpoint is
-    /// never paused, because a maintenance page always sends `Retry-After`, which would send traffic
-    /// to the failed primaries.
+    /// never paused, because a maintenance page always sends `Retry-After`, which would send
+    /// traffic to the failed primaries.
     #[cold]
     fn is_last_resort(&self, ctx: &Exchange, tried: &TriedEndpoints, endpoint: &Endpoint) -> bool {
         let state = endpoint.state.as_ref();

@@ -1,6 +1,7 @@
 //! Tracks whether an endpoint is still listed in its service's configuration.
 //!
-//! Requests in flight keep a removed endpoint in memory until their streams end. Health checks and status reporting must stop sooner, so they run only while a [`Listing`] exists.
+//! Requests in flight keep a removed endpoint in memory until their streams end. Health checks and
+//! status reporting must stop sooner, so they run only while a [`Listing`] exists.
 
 use super::Endpoint;
 use crate::metrics::{self, Names, Seen, Watched};
@@ -27,7 +28,8 @@ impl Listing {
         listing
     }
 
-    /// Returns the reference counts in the endpoint's health state and metrics, which service versions share.
+    /// Returns the reference counts in the endpoint's health state and metrics, which service
+    /// versions share.
     fn counts(&self) -> impl Iterator<Item = &AtomicUsize> {
         let health = self.0.state.iter().flat_map(|state| &state.health);
         let metrics = self.0.metrics.iter().map(|metrics| &metrics.listings);

@@ -1,4 +1,5 @@
-//! Resolves a service's host names and stores their IP addresses and SRV records. A failed or empty lookup keeps the previous result.
+//! Resolves a service's host names and stores their IP addresses and SRV records. A failed or empty
+//! lookup keeps the previous result.
 
 use super::dns::{MAX_TTL, PRIVATE_TTL, is_private};
 use crate::target::Target;
@@ -59,7 +60,8 @@ impl LookupResults {
         self.addresses(url).is_some() || self.instances(url).is_some()
     }
 
-    /// Returns whether the URL is an SRV name that has not been looked up yet, so even its port is unknown.
+    /// Returns whether the URL is an SRV name that has not been looked up yet, so even its port is
+    /// unknown.
     pub(super) fn awaits_srv_lookup(&self, url: &Target) -> bool {
         url.is_srv() && !self.instances.contains_key(url.host())
     }
@@ -84,7 +86,8 @@ impl LookupResults {
         }
     }
 
-    /// Resolves the URL's host. An SRV name that has never returned records is resolved as an ordinary host name if the scheme has a default port.
+    /// Resolves the URL's host. An SRV name that has never returned records is resolved as an
+    /// ordinary host name if the scheme has a default port.
     pub(super) async fn look_up(&self, url: &Target, resolver: &dyn Resolve) -> LookupOutcome {
         if !url.is_srv() {
             return addresses(url.host(), resolver).await;
@@ -137,7 +140,8 @@ async fn addresses(host: &str, resolver: &dyn Resolve) -> LookupOutcome {
     }
 }
 
-/// Returns the IP addresses of an SRV target, resolving it only if the SRV response did not include them.
+/// Returns the IP addresses of an SRV target, resolving it only if the SRV response did not include
+/// them.
 async fn record_addresses(
     record: &SrvRecord,
     resolver: &dyn Resolve,
@@ -159,7 +163,8 @@ async fn record_addresses(
     }
 }
 
-/// Resolves the targets of SRV records. A target that fails to resolve keeps its addresses from `last` and does not block the other targets.
+/// Resolves the targets of SRV records. A target that fails to resolve keeps its addresses from
+/// `last` and does not block the other targets.
 async fn instances(
     mut records: Vec<SrvRecord>,
     last: Option<&[SrvInstance]>,
@@ -167,7 +172,8 @@ async fn instances(
 ) -> LookupOutcome {
     records.retain(|record| record.host != "." && record.port != 0);
     if records.is_empty() {
-        // Unlike an empty response, a target of "." explicitly declares the service unavailable (RFC 2782).
+        // Unlike an empty response, a target of "." explicitly declares the service unavailable
+        // (RFC 2782).
         let reason = "the SRV record indicates that the service is not available";
         return LookupOutcome {
             instances: Some(Vec::new()),
@@ -214,7 +220,8 @@ async fn instances(
     }
 }
 
-/// Sorts, deduplicates and limits the addresses, so that a reordered response is not treated as a change.
+/// Sorts, deduplicates and limits the addresses, so that a reordered response is not treated as a
+/// change.
 fn normalize_addresses(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses.sort_unstable();
     addresses.dedup();

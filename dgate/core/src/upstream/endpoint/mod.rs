@@ -84,7 +84,8 @@ impl Endpoint {
         self.state.as_ref()?.health.as_deref()
     }
 
-    /// Returns the fraction of its weight that the endpoint currently gets under slow start, or `None` while it is down.
+    /// Returns the fraction of its weight that the endpoint currently gets under slow start, or
+    /// `None` while it is down.
     fn share(&self) -> Option<f32> {
         let state = self.state.as_ref()?;
         let is_down = self.reachability.is_down() || !state.is_healthy() || !state.admits(true);
@@ -99,7 +100,8 @@ impl Endpoint {
         warmup.observe(is_down)
     }
 
-    /// Returns a copy of the endpoint with a per-client connection pool, as the PROXY protocol requires.
+    /// Returns a copy of the endpoint with a per-client connection pool, as the PROXY protocol
+    /// requires.
     #[cold]
     fn for_client(self: Arc<Self>, client: &crate::exchange::Client) -> Arc<Self> {
         // TCP streams never share connections.

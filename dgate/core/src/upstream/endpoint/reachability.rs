@@ -1,6 +1,9 @@
 //! Tracks whether an endpoint accepts connections and responds, based on normal requests.
 //!
-//! An endpoint is temporarily deprioritized if it refuses connections, fails to respond to several consecutive requests, or reports that it is busy with `Retry-After`. As in nginx (`max_fails=1 fail_timeout=10s`), this needs no configuration. After a cooldown, a single request probes the endpoint. If all endpoints are deprioritized, requests use them anyway.
+//! An endpoint is temporarily deprioritized if it refuses connections, fails to respond to several
+//! consecutive requests, or reports that it is busy with `Retry-After`. As in nginx
+//! (`max_fails=1 fail_timeout=10s`), this needs no configuration. After a cooldown, a single
+//! request probes the endpoint. If all endpoints are deprioritized, requests use them anyway.
 
 use crate::error::Error;
 use crate::metrics::Names;
@@ -11,17 +14,23 @@ use tokio::time::Instant;
 
 /// How long an endpoint is deprioritized after a connection failure.
 pub(super) const COOLDOWN: Duration = Duration::from_secs(10);
-/// The longest `Retry-After` that is honored. The header may apply only to some URLs, and the other endpoints cannot absorb all traffic for long.
+/// The longest `Retry-After` that is honored. The header may apply only to some URLs, and the other
+/// endpoints cannot absorb all traffic for long.
 const MAX_BUSY_TIME: Duration = COOLDOWN;
-/// The number of consecutive unanswered requests that mark an endpoint unresponsive. One slow path must not be enough.
+/// The number of consecutive unanswered requests that mark an endpoint unresponsive. One slow path
+/// must not be enough.
 const UNRESPONSIVE_STREAK: u32 = 3;
-/// The number of consecutive `Retry-After` responses after which the whole endpoint, rather than one path, is considered busy.
+/// The number of consecutive `Retry-After` responses after which the whole endpoint, rather than
+/// one path, is considered busy.
 const BUSY_THRESHOLD: u32 = 10;
-/// A request whose client gives up after this time counts as unanswered, unless `slow_call` is shorter.
+/// A request whose client gives up after this time counts as unanswered, unless `slow_call` is
+/// shorter.
 const UNANSWERED_THRESHOLD: Duration = Duration::from_millis(900);
-/// The resolution of the last response time. It is coarse so that workers rarely write to the shared atomic.
+/// The resolution of the last response time. It is coarse so that workers rarely write to the
+/// shared atomic.
 const TICK_MS: u64 = 128;
-/// The delay between requests that probe an unresponsive endpoint. It grows because each probe is a real request that may be lost.
+/// The delay between requests that probe an unresponsive endpoint. It grows because each probe is a
+/// real request that may be lost.
 const PROBE_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(COOLDOWN, Duration::from_secs(60));
 
@@ -63,13 +72,15 @@ impl Reachability {
         self.names.as_ref()
     }
 
-    /// Returns whether other endpoints are currently preferred. Reads the clock only if the endpoint was deprioritized.
+    /// Returns whether other endpoints are currently preferred. Reads the clock only if the
+    /// endpoint was deprioritized.
     pub(super) fn is_deprioritized(&self) -> bool {
         let until = self.cooldown_until.load(Relaxed);
         until != 0 && self.now() < until
     }
 
-    /// Records the start of an attempt. The first attempt after a cooldown is a probe, and extends the cooldown so that other requests avoid the endpoint until it succeeds.
+    /// Records the start of an attempt. The first attempt after a cooldown is a probe, and extends
+    /// the cooldown so that other requests avoid the endpoint until it succeeds.
     pub(super) fn note_attempt(&self) {
         let until = self.cooldown_until.load(Relaxed);
         if until != 0 {
@@ -84,7 +95,8 @@ impl Reachability {
         }
     }
 
-    /// Records a successful connection. An unresponsive endpoint must also respond before it is restored.
+    /// Records a successful connection. An unresponsive endpoint must also respond before it is
+    /// restored.
     pub(super) fn note_connected(&self) {
         if !self.is_unresponsive() {
             self.mark_reachable();
@@ -116,7 +128,9 @@ impl Reachability {
         millis(at.saturating_duration_since(self.epoch)) / TICK_MS
     }
 
-    /// Records a request that the endpoint accepted but did not respond to. It counts only if the endpoint has sent no other response since `sent`, because clients often cancel several slow requests together.
+    /// Records a request that the endpoint accepted but did not respond to. It counts only if the
+    /// endpoint has sent no other response since `sent`, because clients often cancel several slow
+    /// requests together.
     #[cold]
     pub(super) fn note_unanswered(&self, sent: Instant) {
         if self.last_response_tick.load(Relaxed) > self.tick(sent) {
@@ -133,7 +147,8 @@ impl Reachability {
         }
     }
 
-    /// Returns whether the endpoint refused connections or became unresponsive and has not yet recovered.
+    /// Returns whether the endpoint refused connections or became unresponsive and has not yet
+    /// recovered.
     pub(super) fn is_down(&self) -> bool {
         self.has_connect_failure.load(Relaxed) || self.is_unresponsive()
     }
@@ -208,7 +223,9 @@ impl Reachability {
     }
 }
 
-/// Returns how long a dropped attempt must have waited to count as unanswered. The threshold is higher with session affinity (`is_sticky`), so that abandoned long polls do not move clients to another endpoint.
+/// Returns how long a dropped attempt must have waited to count as unanswered. The threshold is
+/// higher with session affinity (`is_sticky`), so that abandoned long polls do not move clients to
+/// another endpoint.
 pub(super) fn unanswered_threshold(
     request_timeout: Option<Duration>,
     slow_call: Option<Duration>,

@@ -14,7 +14,8 @@ pub(super) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    /// Records an attempt that received a response head. `siblings` lists all of the service's endpoints.
+    /// Records an attempt that received a response head. `siblings` lists all of the service's
+    /// endpoints.
     #[inline]
     pub(super) fn after_response(self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         if let Some(metrics) = self.metrics {
@@ -33,7 +34,8 @@ impl Recorder<'_> {
         }
     }
 
-    /// Records an attempt that received no response head. `is_unanswered` means that the endpoint received the request and had enough time to respond.
+    /// Records an attempt that received no response head. `is_unanswered` means that the endpoint
+    /// received the request and had enough time to respond.
     pub(super) fn without_response(
         self,
         outcome: &Outcome,
@@ -41,7 +43,8 @@ impl Recorder<'_> {
         siblings: &[Arc<Endpoint>],
     ) {
         if let Some(metrics) = self.metrics {
-            // Early client disconnects are common and are not counted, because an alert would mistake them for an unresponsive endpoint.
+            // Early client disconnects are common and are not counted, because an alert would
+            // mistake them for an unresponsive endpoint.
             let has_left_early = outcome.ending == Ending::Abandoned && !is_unanswered;
             if outcome.is_failure() {
                 metrics.record_failure(outcome.waited);

@@ -47,7 +47,8 @@ impl Exchange {
 }
 
 impl EndpointSet {
-    /// Returns the available endpoints in the best tier, preferring tiers that contain an untried endpoint.
+    /// Returns the available endpoints in the best tier, preferring tiers that contain an untried
+    /// endpoint.
     fn offered(&self, ctx: &Exchange, tried: &[usize]) -> Vec<EndpointStatus> {
         let available = || {
             self.weighted_indexes()

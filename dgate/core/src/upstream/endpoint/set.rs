@@ -1,5 +1,5 @@
-//! Creates the endpoints of a service: one per URL, or one per resolved address of a URL. This runs when the upstream
-//! is built, and again whenever the addresses change.
+//! Creates the endpoints of a service: one per URL, or one per resolved address of a URL. This runs
+//! when the upstream is built, and again whenever the addresses change.
 
 use super::Endpoint;
 use super::balance::{Balancer, LoadBalancerConfig};
@@ -31,9 +31,11 @@ pub(super) struct EndpointSet {
     pub(super) has_state: bool,
     /// The DNS results from which the endpoints were created.
     pub(super) lookups: LookupResults,
-    /// Each endpoint's priority tier. A higher tier is used only if all lower tiers are unavailable.
+    /// Each endpoint's priority tier. A higher tier is used only if all lower tiers are
+    /// unavailable.
     pub(super) tiers: Box<[usize]>,
-    /// Whether there is only one tier and no slow start, so the policy's candidates need no filtering.
+    /// Whether there is only one tier and no slow start, so the policy's candidates need no
+    /// filtering.
     pub(super) is_unfiltered: bool,
     pub(super) has_backups: bool,
     pub(super) failovers: FailoverLog,
@@ -49,7 +51,8 @@ impl EndpointSet {
         self.tiers[index] >= BACKUP_TIER
     }
 
-    /// Drops the endpoints' [listings](Listing), which keep health checks and status reporting active. Requests in flight can still use the endpoints.
+    /// Drops the endpoints' [listings](Listing), which keep health checks and status reporting
+    /// active. Requests in flight can still use the endpoints.
     pub(super) fn retire(&self) {
         self.listings.lock().clear();
     }

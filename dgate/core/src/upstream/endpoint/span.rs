@@ -1,4 +1,5 @@
-//! Records the trace span for an upstream attempt or a `fetch`. The span ends when the response head arrives or an error occurs.
+//! Records the trace span for an upstream attempt or a `fetch`. The span ends when the response
+//! head arrives or an error occurs.
 
 use super::attempt::Attempt;
 use crate::body::Response;
@@ -44,7 +45,8 @@ pub(super) fn begin(
     let span = timing.span();
     span.kind = Kind::Client;
     span.set_method(method);
-    // As in the log, record only the configured base path. Other paths may contain a webhook secret or a query value.
+    // As in the log, record only the configured base path. Other paths may contain a webhook secret
+    // or a query value.
     let base = is_configured.then(|| target.base_path());
     span.add_text("url.full", &(origin + base.unwrap_or_default()));
     span.add_text("server.address", target.host());

@@ -1,6 +1,7 @@
 //! Optional per-endpoint state: circuit breaker, health, load and slow start.
 //!
-//! Each attempt at an endpoint with such state holds an [`Admission`], which acquires a circuit breaker permit and later records the outcome.
+//! Each attempt at an endpoint with such state holds an [`Admission`], which acquires a circuit
+//! breaker permit and later records the outcome.
 
 use super::Endpoint;
 use super::balance::{Load, LoadGuard};
@@ -42,7 +43,8 @@ pub(super) struct EndpointState {
 }
 
 impl EndpointState {
-    /// Creates the state, reusing the unchanged parts of `older`. Returns `None` if no setting requires state. `is_new` begins a slow start.
+    /// Creates the state, reusing the unchanged parts of `older`. Returns `None` if no setting
+    /// requires state. `is_new` begins a slow start.
     pub(super) fn new(
         config: &StateConfig,
         older: Option<&Self>,
@@ -95,7 +97,8 @@ impl EndpointState {
             .is_none_or(|health| health.is_healthy())
     }
 
-    /// Returns whether the circuit breaker would admit a request now. Shadow requests are never used as half-open probes.
+    /// Returns whether the circuit breaker would admit a request now. Shadow requests are never
+    /// used as half-open probes.
     pub(super) fn admits(&self, is_shadow: bool) -> bool {
         self.breaker.as_ref().is_none_or(|breaker| {
             if is_shadow {
@@ -137,7 +140,8 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Starts an attempt, or fails with the time until the circuit breaker may admit one. Returns `None` for shadow requests, which are not recorded.
+    /// Starts an attempt, or fails with the time until the circuit breaker may admit one. Returns
+    /// `None` for shadow requests, which are not recorded.
     pub(super) fn begin(
         state: &Arc<EndpointState>,
         ctx: &Exchange,

@@ -130,7 +130,8 @@ pub(super) fn failure(endpoint: &Endpoint) -> Option<String> {
         let reason = health.unhealthy_reason();
         return Some(reason.unwrap_or_else(|| "ejected after failed requests".to_owned()));
     }
-    // Only a request clears `is_down`, so passing active checks override it once the cooldown has expired.
+    // Only a request clears `is_down`, so passing active checks override it once the cooldown has
+    // expired.
     let has_active_checks = health.is_some_and(|health| health.config().active.is_some());
     if endpoint.reachability.is_down()
         && (endpoint.reachability.is_deprioritized() || !has_active_checks)

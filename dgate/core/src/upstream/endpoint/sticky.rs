@@ -1,6 +1,9 @@
 //! Cookie-based sticky sessions (session affinity).
 //!
-//! The cookie value lists keyed digests of endpoints, newest first: `index=5f0c…e1.9a41…07`. A service uses the first digest that it recognizes and preserves unknown ones, so services on the same host, and both versions of a rollout, can share a cookie name. Digests are computed when the endpoints are built, so requests only compare them.
+//! The cookie value lists keyed digests of endpoints, newest first: `index=5f0c…e1.9a41…07`. A
+//! service uses the first digest that it recognizes and preserves unknown ones, so services on the
+//! same host, and both versions of a rollout, can share a cookie name. Digests are computed when
+//! the endpoints are built, so requests only compare them.
 
 use super::balance::{LoadBalancerConfig, StickyCookieConfig};
 use crate::cookie::{self, Cookie};
@@ -28,7 +31,8 @@ pub(super) struct StickySessions {
     digests: Box<[u64]>,
 }
 
-/// The digests that the client sent, by cookie name. They are stored for retries because the first attempt removes the cookie from the headers.
+/// The digests that the client sent, by cookie name. They are stored for retries because the first
+/// attempt removes the cookie from the headers.
 #[derive(Clone, Default)]
 struct SentDigests(SmallVec<[(Arc<str>, Digests); 1]>);
 
@@ -57,8 +61,8 @@ impl HoldCookies {
 }
 
 impl StickySessions {
-    /// `labels` identify the endpoints on all nodes. Without a `key`, the digests are valid in this process only.
-    /// Returns `None` for a service without `sticky`.
+    /// `labels` identify the endpoints on all nodes. Without a `key`, the digests are valid in this
+    /// process only. Returns `None` for a service without `sticky`.
     pub(super) fn new(
         balancing: &LoadBalancerConfig,
         key: Option<&[u8]>,
@@ -84,7 +88,8 @@ impl StickySessions {
         })
     }
 
-    /// Removes the cookie from the request headers and stores its digests in the exchange. A browser may send several cookies with the same name.
+    /// Removes the cookie from the request headers and stores its digests in the exchange. A
+    /// browser may send several cookies with the same name.
     pub(super) fn take(&self, ctx: &Exchange, headers: &mut HeaderMap) {
         let mut digests = Digests::new();
         let mut other_cookies: SmallVec<[Cookie<'_>; 16]> = SmallVec::new();
@@ -158,7 +163,8 @@ impl StickySessions {
     }
 }
 
-/// Adds the cookie and marks the response private, because a CDN that cached the cookie would pin all its clients to one endpoint.
+/// Adds the cookie and marks the response private, because a CDN that cached the cookie would pin
+/// all its clients to one endpoint.
 fn add_cookie(headers: &mut HeaderMap, cookie: HeaderValue) {
     crate::content::make_private(headers);
     headers.append(SET_COOKIE, cookie);

@@ -1,6 +1,8 @@
 //! Slow start: a new or recovered endpoint ramps up from a tenth of its weight to its full weight.
 //!
-//! The load balancer reports whether the endpoint is down on every selection. One mechanism therefore covers health checks, circuit breakers and connection failures, and the ramp after a recovery begins only when there is traffic.
+//! The load balancer reports whether the endpoint is down on every selection. One mechanism
+//! therefore covers health checks, circuit breakers and connection failures, and the ramp after a
+//! recovery begins only when there is traffic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -29,7 +31,8 @@ impl Warmup {
         let (epoch, since) = match older {
             _ if is_new => (Instant::now(), 0),
             Some(older) if older.time == time => return older.clone(),
-            // Check `percent`, because a slow start that finished without traffic has not been set to `WARM`.
+            // Check `percent`, because a slow start that finished without traffic has not been set
+            // to `WARM`.
             Some(older) if older.percent().is_some() => (older.epoch, older.since.load(Relaxed)),
             _ => (Instant::now(), WARM),
         };
@@ -40,8 +43,8 @@ impl Warmup {
         })
     }
 
-    /// Records whether the endpoint is down and returns the current fraction of its weight, or `None` while it is down.
-    /// Reads the clock only during a slow start.
+    /// Records whether the endpoint is down and returns the current fraction of its weight, or
+    /// `None` while it is down. Reads the clock only during a slow start.
     pub(super) fn observe(&self, is_down: bool) -> Option<f32> {
         let since = self.since.load(Relaxed);
         let (next, share) = match since {

@@ -1,4 +1,5 @@
-//! Expands a service's URLs into weighted targets by dividing each URL's weight among its IP addresses or SRV records.
+//! Expands a service's URLs into weighted targets by dividing each URL's weight among its IP
+//! addresses or SRV records.
 
 use super::lookup_results::{LookupResults, MAX_ENDPOINTS, SrvInstance};
 use crate::metrics::SrvStatus;
@@ -8,7 +9,8 @@ use std::net::IpAddr;
 
 /// All weights are multiplied by this number, so that they can be divided among addresses.
 const WEIGHT_SCALE: u32 = 720;
-/// The scale used with SRV records, which need more precision because they have weights of their own.
+/// The scale used with SRV records, which need more precision because they have weights of their
+/// own.
 const SRV_WEIGHT_SCALE: u32 = 720_720;
 
 /// The first backup tier, which ranks after every possible SRV priority tier.
@@ -36,8 +38,8 @@ pub(super) struct WeightedTarget<'a> {
     pub(super) weight: u32,
     /// The weight of its URL or SRV record, before scaling.
     pub(super) declared_weight: u32,
-    /// 0 for the first priority of an SRV name and for other URLs, 1 for the second priority, and so on. Backups
-    /// count from [`BACKUP_TIER`].
+    /// 0 for the first priority of an SRV name and for other URLs, 1 for the second priority, and
+    /// so on. Backups count from [`BACKUP_TIER`].
     pub(super) tier: usize,
     pub(super) record: Option<SrvStatus>,
 }
@@ -48,7 +50,8 @@ impl WeightedTarget<'_> {
     }
 }
 
-/// Returns one weighted target per resolved IP address, or one for the URL itself if it is unresolved.
+/// Returns one weighted target per resolved IP address, or one for the URL itself if it is
+/// unresolved.
 pub(super) fn distribute<'a>(
     urls: &'a [EndpointUrl],
     lookup_results: &LookupResults,
@@ -99,7 +102,8 @@ pub(super) fn distribute<'a>(
     shares
 }
 
-/// Divides the URL's full weight among the records of each priority. A record with weight 0 gets a minimal share unless all records of its priority have weight 0 (RFC 2782).
+/// Divides the URL's full weight among the records of each priority. A record with weight 0 gets a
+/// minimal share unless all records of its priority have weight 0 (RFC 2782).
 fn distribute_among_records<'a>(
     url: &'a Target,
     weight: u32,

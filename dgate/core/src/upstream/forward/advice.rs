@@ -1,4 +1,5 @@
-//! Logs a hint to enable `preserve_host` when an upstream's responses suggest that it needs the client's `Host` header.
+//! Logs a hint to enable `preserve_host` when an upstream's responses suggest that it needs the
+//! client's `Host` header.
 
 use http::StatusCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -21,7 +22,8 @@ impl HostAdvice {
         }
     }
 
-    /// Reports a redirect to the requested URL. WordPress sends one when `Host` is not its configured address.
+    /// Reports a redirect to the requested URL. WordPress sends one when `Host` is not its
+    /// configured address.
     pub(crate) fn report_redirect_loop(&self) {
         if self.has_reported_loop.swap(true, Relaxed) {
             return;
@@ -35,7 +37,8 @@ impl HostAdvice {
         );
     }
 
-    /// Warns if the upstream responded with 400 or 403 to a same-origin request whose `Host` was rewritten.
+    /// Warns if the upstream responded with 400 or 403 to a same-origin request whose `Host` was
+    /// rewritten.
     pub(crate) fn observe(&self, status: StatusCode) {
         let rejected = matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN);
         if !rejected || self.has_reported_origin_mismatch.swap(true, Relaxed) {

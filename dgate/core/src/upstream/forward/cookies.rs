@@ -1,4 +1,5 @@
-//! Rewrites the `Path` and `Domain` attributes in `Set-Cookie`, for applications that do not know their public URL.
+//! Rewrites the `Path` and `Domain` attributes in `Set-Cookie`, for applications that do not know
+//! their public URL.
 
 use http::header::{Entry, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};

@@ -1,4 +1,5 @@
-//! Implements `hide_client`, which removes request headers that identify the client or reveal intermediate proxies.
+//! Implements `hide_client`, which removes request headers that identify the client or reveal
+//! intermediate proxies.
 
 use crate::authenticate::{claims_identity, drop_all, retain_values};
 use crate::exchange::{Exchange, carries_trace, is_origin_header, is_variant_of};
@@ -40,7 +41,8 @@ pub struct ClientHeaders {
     exempt: Vec<ExemptHeader>,
 }
 
-/// A header value set by a service's own plugin, which is exempt from removal for that service only.
+/// A header value set by a service's own plugin, which is exempt from removal for that service
+/// only.
 #[derive(Clone)]
 struct ExemptHeader {
     service: Box<str>,
@@ -72,7 +74,8 @@ impl ClientHeaders {
         }
     }
 
-    /// Removes client-identifying headers, considering only names for which `affected` returns true.
+    /// Removes client-identifying headers, considering only names for which `affected` returns
+    /// true.
     pub fn remove(
         ctx: &Exchange,
         service: &str,

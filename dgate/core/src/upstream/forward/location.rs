@@ -1,16 +1,19 @@
-//! Rewrites response header URLs that point to the endpoint's internal address, which clients usually cannot reach.
+//! Rewrites response header URLs that point to the endpoint's internal address, which clients
+//! usually cannot reach.
 //!
 //! With the route `/app/**`, `strip_path` and the endpoint `http://10.0.0.7/base`, a redirect to
 //! `http://10.0.0.7/base/login` becomes one to `https://example.com/app/login`.
 //!
-//! An application that ignores `X-Forwarded-Proto` redirects to the public host with `http://`. For HTTPS clients, such URLs are upgraded to `https://`.
+//! An application that ignores `X-Forwarded-Proto` redirects to the public host with `http://`. For
+//! HTTPS clients, such URLs are upgraded to `https://`.
 
 use crate::exchange::PublicAddress;
 use crate::target::Target;
 use http::header::{CONTENT_LOCATION, LOCATION, REFRESH};
 use http::{HeaderMap, HeaderValue, Uri};
 
-/// Rewrites `Location`, `Content-Location` and `Refresh`. `stripped` is the prefix that `strip_path` has removed.
+/// Rewrites `Location`, `Content-Location` and `Refresh`. `stripped` is the prefix that
+/// `strip_path` has removed.
 pub(super) fn rewrite(
     headers: &mut HeaderMap,
     endpoint: &Target,
@@ -61,7 +64,8 @@ pub(super) fn is_requested_url(headers: &HeaderMap, public: &PublicAddress, targ
         && url.rest.strip_prefix(prefix.as_bytes()) == Some(target.as_bytes())
 }
 
-/// Returns the URL's offset in a `Refresh` value such as `3; url='…'`. `url=` and the quotes are optional.
+/// Returns the URL's offset in a `Refresh` value such as `3; url='…'`. `url=` and the quotes are
+/// optional.
 fn start_in_refresh(value: &[u8]) -> usize {
     let skip = |from: usize, bytes: &[u8]| {
         from + value[from..]
@@ -103,7 +107,8 @@ fn ends_part(byte: &u8) -> bool {
     b"/?#".contains(byte)
 }
 
-/// Upgrades an `http://` URL for the public host to `https://` if the client uses HTTPS. Otherwise returns `None`.
+/// Upgrades an `http://` URL for the public host to `https://` if the client uses HTTPS. Otherwise
+/// returns `None`.
 fn https_url(url: &UrlParts<'_>, public: &PublicAddress) -> Option<Vec<u8>> {
     if !public.https || !url.scheme.eq_ignore_ascii_case(b"http:") {
         return None;
@@ -115,7 +120,8 @@ fn https_url(url: &UrlParts<'_>, public: &PublicAddress) -> Option<Vec<u8>> {
     Some([b"https://", host, url.rest].concat())
 }
 
-/// Strips `:80` and `:443`, which applications derive from their own scheme or from `X-Forwarded-Port`. Other ports are kept because they may identify a different server.
+/// Strips `:80` and `:443`, which applications derive from their own scheme or from
+/// `X-Forwarded-Port`. Other ports are kept because they may identify a different server.
 fn without_default_port(authority: &[u8]) -> &[u8] {
     authority
         .strip_suffix(b":80")
@@ -123,7 +129,8 @@ fn without_default_port(authority: &[u8]) -> &[u8] {
         .unwrap_or(authority)
 }
 
-/// Maps a URL under the endpoint's base URL to its public equivalent. Returns `None` for other URLs.
+/// Maps a URL under the endpoint's base URL to its public equivalent. Returns `None` for other
+/// URLs.
 fn public_url(
     url: &UrlParts<'_>,
     endpoint: &Target,
@@ -159,7 +166,8 @@ fn public_url(
     Some([base.as_bytes(), rest].concat())
 }
 
-/// Compares hosts and ports. The scheme may differ, because applications take it from `X-Forwarded-Proto`.
+/// Compares hosts and ports. The scheme may differ, because applications take it from
+/// `X-Forwarded-Proto`.
 fn is_same_server(origin: &Target, endpoint: &Target) -> bool {
     let is_same_address = endpoint
         .addresses()

@@ -1,4 +1,6 @@
-//! The forwarding layer, which applies the proxy rules of [RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6) to the request path, request headers and response headers.
+//! The forwarding layer, which applies the proxy rules of [RFC 9110
+//! §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6) to the request path, request headers
+//! and response headers.
 
 mod advice;
 mod assigned;
@@ -35,7 +37,8 @@ pub(super) struct ForwardLayer {
     pub(super) hide_client_from: Option<Arc<str>>,
     pub(super) rewrite_location: bool,
     pub(super) cookies: Option<Arc<CookieRules>>,
-    /// Whether a retry needs the original headers. If not, they are moved into the first attempt rather than copied.
+    /// Whether a retry needs the original headers. If not, they are moved into the first attempt
+    /// rather than copied.
     pub(super) keeps_headers: bool,
     pub(super) host_advice: Arc<HostAdvice>,
 }

@@ -68,7 +68,8 @@ pub(super) fn outgoing(
                 upgrade = Some(value.clone());
             }
             header::AUTHORIZATION => has_connection_auth |= is_connection_auth(value),
-            // Forward these credentials: the gateway never sends this challenge, so it came from an upstream.
+            // Forward these credentials: the gateway never sends this challenge, so it came from an
+            // upstream.
             header::PROXY_AUTHORIZATION if is_connection_auth(value) => has_connection_auth = true,
             header::PROXY_AUTHORIZATION if has_marker::<PassProxyAuthorization>(ctx) => {}
             header::EXPECT if crate::content::signs_expect(&headers) => {}
@@ -172,8 +173,9 @@ fn add_prefix(headers: &mut HeaderMap, stripped: &str, ctx: &Exchange) {
     }
 }
 
-/// Returns whether the upgraded protocol carries HTTP (`h2c`, `HTTP/2.0`, `TLS/1.0`). Tunneled requests would bypass routes, hooks and
-/// limits. Clients must accept that an upgrade is ignored (RFC 9110 §7.8).
+/// Returns whether the upgraded protocol carries HTTP (`h2c`, `HTTP/2.0`, `TLS/1.0`). Tunneled
+/// requests would bypass routes, hooks and limits. Clients must accept that an upgrade is ignored
+/// (RFC 9110 §7.8).
 fn tunnels_http(protocol: &HeaderValue) -> bool {
     options(protocol).any(|p| {
         let name = p.split(|b| *b == b'/').next().unwrap_or(p);

@@ -8,12 +8,14 @@ use std::fmt;
 use std::ops::Deref;
 use std::str::FromStr;
 
-/// A duration such as `250ms`, `1.5s` or `1m30s`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d`.
+/// A duration such as `250ms`, `1.5s` or `1m30s`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and
+/// `d`.
 ///
-/// This is the type of configuration *fields*. Methods take a [`std::time::Duration`], which converts with `.into()`.
+/// This is the type of configuration *fields*. Methods take a [`std::time::Duration`], which
+/// converts with `.into()`.
 ///
-/// Derefs to [`std::time::Duration`]. Parsed values are at most 36500 days, so that adding one to an instant cannot
-/// overflow.
+/// Derefs to [`std::time::Duration`]. Parsed values are at most 36500 days, so that adding one to
+/// an instant cannot overflow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 #[schemars(
     with = "String",
@@ -22,7 +24,8 @@ use std::str::FromStr;
 )]
 pub struct Duration(std::time::Duration);
 
-/// Nanoseconds per unit, largest first. The flag says whether the output may use decimals of the unit.
+/// Nanoseconds per unit, largest first. The flag says whether the output may use decimals of the
+/// unit.
 const TIME_UNITS: [(&str, u128, bool); 7] = [
     ("d", 86_400_000_000_000, false),
     ("h", 3_600_000_000_000, false),
@@ -147,7 +150,8 @@ impl fmt::Display for Duration {
                 let fraction = format!("{:0width$}", nanos % unit);
                 format!("{}.{}{name}", nanos / unit, fraction.trim_end_matches('0'))
             });
-        // Ties go to the first form: integers before decimals, and larger units before smaller ones.
+        // Ties go to the first form: integers before decimals, and larger units before smaller
+        // ones.
         let shortest = whole
             .chain(decimal)
             .min_by_key(String::len)

@@ -74,7 +74,8 @@ impl<T: Serialize> Serialize for Limit<T> {
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Limit<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Deserialized through a `Value` instead of an untagged enum, which would hide the error message of `T`.
+        // Deserialized through a `Value` instead of an untagged enum, which would hide the error
+        // message of `T`.
         match serde_json::Value::deserialize(deserializer)? {
             serde_json::Value::Null => Ok(Self::None),
             serde_json::Value::String(text) if text == "none" => Ok(Self::None),

@@ -1,8 +1,9 @@
 //! The units of configuration values: [`Duration`], [`Size`], [`Limit`] and [`Statuses`].
 //!
-//! Every config struct uses them instead of plain numbers, so that `5s` and `64KiB` mean the same everywhere. The JSON
-//! Schemas contain the `format` keywords [`DURATION_FORMAT`], [`SIZE_FORMAT`] and [`STATUS_FORMAT`]. A validator that
-//! knows them checks the text with [`FromStr`](std::str::FromStr) and reports errors with their positions.
+//! Every config struct uses them instead of plain numbers, so that `5s` and `64KiB` mean the same
+//! everywhere. The JSON Schemas contain the `format` keywords [`DURATION_FORMAT`], [`SIZE_FORMAT`]
+//! and [`STATUS_FORMAT`]. A validator that knows them checks the text with
+//! [`FromStr`](std::str::FromStr) and reports errors with their positions.
 //!
 //! ```
 //! use dgate_core::units::{Duration, Limit, Size};
@@ -51,7 +52,8 @@ impl UnitError {
     }
 }
 
-/// Multiplies the decimal `number` by `factor` exactly. The outer `None` means an invalid number or a fractional result, and the inner `None` means overflow.
+/// Multiplies the decimal `number` by `factor` exactly. The outer `None` means an invalid number or
+/// a fractional result, and the inner `None` means overflow.
 fn scaled(number: &str, factor: u128) -> Option<Option<u128>> {
     let (whole, decimals) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());

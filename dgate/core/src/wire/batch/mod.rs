@@ -62,7 +62,8 @@ pub fn start() {
         spare: Vec::with_capacity(MAX_SENDS),
         task: None,
     }));
-    // The first waiting connection wakes this task, so it runs after all tasks that were ready at that time.
+    // The first waiting connection wakes this task, so it runs after all tasks that were ready at
+    // that time.
     let flush_task = poll_fn(move |cx| {
         let _ = &guard;
         flush();
@@ -117,7 +118,8 @@ impl Drop for BatchingGuard {
     }
 }
 
-/// Adds a connection to the batch and returns whether the batch is full. `None` if this thread does not batch.
+/// Adds a connection to the batch and returns whether the batch is full. `None` if this thread does
+/// not batch.
 fn enqueue(writer: &Arc<SharedWriter>) -> Option<bool> {
     BATCH.with_borrow_mut(|batch| {
         let batch = batch.as_mut().filter(|b| b.task.is_some())?;

@@ -35,7 +35,8 @@ fn check(input: &[u8]) {
                 needs_more_input(early) || early == whole,
                 "the result depends on read boundaries"
             );
-            // The listener consumes the bytes after a `Partial` result, so they must all belong to the header.
+            // The listener consumes the bytes after a `Partial` result, so they must all belong to
+            // the header.
             if early == Ok(Parsed::Partial) {
                 assert!(!matches!(whole, Ok(Parsed::Absent | Parsed::Undecided)));
                 assert!(!matches!(whole, Ok(Parsed::Header(_, length)) if length <= seen));

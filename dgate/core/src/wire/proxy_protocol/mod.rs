@@ -1,5 +1,7 @@
-//! Reads and writes the header of the [PROXY protocol](https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt),
-//! which a proxy sends at the start of a connection to pass on the client's address. Version 1 is a line of text, and version 2 is binary.
+//! Reads and writes the header of the [PROXY
+//! protocol](https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt), which a proxy sends at
+//! the start of a connection to pass on the client's address. Version 1 is a line of text, and
+//! version 2 is binary.
 //!
 //! ```
 //! use dgate_core::internal::proxy_protocol::{Parsed, parse, write_v1};
@@ -30,7 +32,8 @@ const LOCAL: u8 = 0x20;
 const PROXY: u8 = 0x21;
 /// The TLV type for the checksum.
 const CRC32C: u8 = 0x03;
-/// The TLV type for the client's TLS session. Its value contains flags, a four-byte certificate verification result, and nested TLVs.
+/// The TLV type for the client's TLS session. Its value contains flags, a four-byte certificate
+/// verification result, and nested TLVs.
 const SSL: u8 = 0x20;
 const SSL_FIXED: usize = 5;
 /// The flag set if the client connected over TLS. HAProxy sends the TLV for plaintext clients too.
@@ -92,7 +95,8 @@ impl Addresses {
         }
     }
 
-    /// Converts the destination to the source's address family, since a header allows only one. The source is unchanged because some servers reject an IPv4-mapped source.
+    /// Converts the destination to the source's address family, since a header allows only one. The
+    /// source is unchanged because some servers reject an IPv4-mapped source.
     fn with_matching_families(mut self) -> Self {
         match (self.source.ip(), self.destination.ip()) {
             (IpAddr::V4(_), IpAddr::V6(_)) => self.destination.set_ip(Ipv4Addr::UNSPECIFIED.into()),
@@ -192,7 +196,8 @@ fn parse_v2(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
     let Some(header) = bytes.get(..length) else {
         return Ok(Parsed::Partial);
     };
-    // The high nibble is the address family. The low nibble is the transport: unspecified, stream or datagram.
+    // The high nibble is the address family. The low nibble is the transport: unspecified, stream
+    // or datagram.
     let (mut addresses, fields) = match (family >> 4, family & 0xf) {
         // AWS health checks specify a family but no addresses.
         _ if command == LOCAL => return Ok(Parsed::Header(None, length)),
@@ -221,7 +226,8 @@ where
     Some((addresses, rest))
 }
 
-/// Validates the lengths of the trailing TLV fields and the checksum, if present. Returns the client's TLS version.
+/// Validates the lengths of the trailing TLV fields and the checksum, if present. Returns the
+/// client's TLS version.
 fn read_fields(header: &[u8], mut fields: &[u8]) -> Result<Option<TlsVersion>, InvalidHeader> {
     let mut tls = None;
     while !fields.is_empty() {

@@ -7,7 +7,8 @@ use dgate_model::config::{AdminUser, Diagnostic, Span};
 use http::HeaderMap;
 use std::collections::HashMap;
 
-/// Concurrency limits for password verification. There is no per-client limit, because all clients may be behind the same load balancer.
+/// Concurrency limits for password verification. There is no per-client limit, because all clients
+/// may be behind the same load balancer.
 const LIMITS: Limits = Limits {
     at_once: 2,
     waiting: 64,

@@ -1,4 +1,6 @@
-//! The identity and permissions of an authenticated Admin API client. The router checks the [role](crate::endpoint::RoleRule) that an endpoint requires, and handlers use [`Caller`] to authorize access to individual resources.
+//! The identity and permissions of an authenticated Admin API client. The router checks the
+//! [role](crate::endpoint::RoleRule) that an endpoint requires, and handlers use [`Caller`] to
+//! authorize access to individual resources.
 
 use super::{redact, secrets};
 use crate::problem::ApiError;
@@ -134,7 +136,8 @@ impl Caller {
         }
     }
 
-    /// Requires read access to the namespace, or write access if the request is a write. `target` names the target in the error message.
+    /// Requires read access to the namespace, or write access if the request is a write. `target`
+    /// names the target in the error message.
     pub(crate) fn require_namespace(
         &self,
         namespace: &str,
@@ -188,7 +191,8 @@ impl Caller {
         }
     }
 
-    /// Rejects a dry run that would let a read-only caller execute its own code with access to secrets. This check can be slow.
+    /// Rejects a dry run that would let a read-only caller execute its own code with access to
+    /// secrets. This check can be slow.
     pub(crate) fn reject_secret_access<'a>(
         &self,
         specs: impl IntoIterator<Item = &'a Spec>,
@@ -199,7 +203,8 @@ impl Caller {
                 |grant: &Grant| grant.role > AdminRole::Viewer && grant.covers(namespace);
             !self.is_watch_only && self.grants.iter().any(is_editor)
         };
-        // Skip modules in hidden namespaces. The scope check rejects them later, and the response must not depend on their secrets.
+        // Skip modules in hidden namespaces. The scope check rejects them later, and the response
+        // must not depend on their secrets.
         let specs: Vec<_> = specs.into_iter().collect();
         let modules = specs.iter().copied().filter_map(|spec| match spec {
             Spec::Module(module) => Some(&**module),

@@ -1,5 +1,5 @@
-//! Authentication by JSON Web Token. The configuration sets the algorithm, so a token cannot select `none`, and a public key
-//! is never used as a shared secret (RFC 8725 §3.1).
+//! Authentication by JSON Web Token. The configuration sets the algorithm, so a token cannot select
+//! `none`, and a public key is never used as a shared secret (RFC 8725 §3.1).
 
 use super::{Caller, Denied, credential};
 use dgate_core::jwt::{Algorithm, Issuer, Key, Refresh, Refused, Rules};
@@ -23,12 +23,14 @@ const MAX_NAME_BYTES: usize = 256;
 /// Verifies bearer tokens and maps their claims to grants.
 pub(crate) struct JwtAuth {
     issuer: Issuer,
-    /// Each grant with the claim that it requires. With `None`, every valid token gets the `admin` role.
+    /// Each grant with the claim that it requires. With `None`, every valid token gets the `admin`
+    /// role.
     grants: Option<Vec<(AdminGrant, Grant)>>,
 }
 
 impl JwtAuth {
-    /// Creates the verifier. `grants` contains one grant per entry of `config.grants`, in the same order.
+    /// Creates the verifier. `grants` contains one grant per entry of `config.grants`, in the same
+    /// order.
     pub(super) fn new(config: &Jwt, grants: Vec<Grant>) -> Result<Self, Diagnostic> {
         let invalid = |field: &str, detail: &str| {
             Diagnostic::new(format!("/admin/auth/{field}"), Span::NONE, detail)
@@ -97,7 +99,8 @@ impl JwtAuth {
     }
 }
 
-/// Whether a token carries the claim that a grant requires. The literal name is tried before a dotted path, because claim names can contain dots, such as Auth0's URLs.
+/// Whether a token carries the claim that a grant requires. The literal name is tried before a
+/// dotted path, because claim names can contain dots, such as Auth0's URLs.
 fn has_claim(claims: &Map<String, Value>, AdminGrant { claim, value, .. }: &AdminGrant) -> bool {
     let nested = || {
         let mut steps = claim.split('.');

@@ -1,4 +1,5 @@
-//! API key authentication for the Admin API, using `X-DGate-Key` or a bearer token. The key is compared with all configured keys in constant time to prevent timing attacks.
+//! API key authentication for the Admin API, using `X-DGate-Key` or a bearer token. The key is
+//! compared with all configured keys in constant time to prevent timing attacks.
 
 use super::{Caller, Denied, credential};
 use aws_lc_rs::constant_time::verify_slices_are_equal;

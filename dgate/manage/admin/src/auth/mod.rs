@@ -1,6 +1,8 @@
 //! Authentication of the Admin API (`admin.auth`).
 //!
-//! [`Auth::check`] authenticates a request and returns the [`Caller`], whose name becomes the author of any revision. Handlers retrieve it with [`caller()`]. The exact reason for a rejection appears only in the audit log.
+//! [`Auth::check`] authenticates a request and returns the [`Caller`], whose name becomes the
+//! author of any revision. Handlers retrieve it with [`caller()`]. The exact reason for a rejection
+//! appears only in the audit log.
 
 mod basic;
 mod caller;
@@ -24,7 +26,8 @@ tokio::task_local! {
     pub(super) static CALLER: Caller;
 }
 
-/// Returns the current request's caller. Outside the request's task, returns a caller with no grants.
+/// Returns the current request's caller. Outside the request's task, returns a caller with no
+/// grants.
 pub(super) fn caller() -> Caller {
     CALLER
         .try_with(Caller::clone)
@@ -115,7 +118,8 @@ impl Auth {
                     Self::Basic(_) => (
                         "basic",
                         if client.is_some_and(|client| client == "dgate-dashboard") {
-                            // A `Basic` challenge would open the browser's password dialog over the dashboard's login form.
+                            // A `Basic` challenge would open the browser's password dialog over the
+                            // dashboard's login form.
                             r#"Form realm="DGate Admin API""#
                         } else {
                             r#"Basic realm="DGate Admin API", charset="UTF-8""#
@@ -145,7 +149,8 @@ impl Auth {
     }
 }
 
-/// Returns the credentials that follow `scheme` in the `Authorization` header, or `None` if the header is repeated.
+/// Returns the credentials that follow `scheme` in the `Authorization` header, or `None` if the
+/// header is repeated.
 fn credential<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let value = values.next()?;

@@ -2,7 +2,9 @@
 
 use dgate_model::resource::Kind;
 
-/// Replaces each [`Key`](dgate_model::resource::Key) from a hidden namespace with a generic phrase. A message that starts with such a key describes that resource, so the entire message is replaced.
+/// Replaces each [`Key`](dgate_model::resource::Key) from a hidden namespace with a generic phrase.
+/// A message that starts with such a key describes that resource, so the entire message is
+/// replaced.
 pub(super) fn redact_hidden_namespaces(text: &str, can_read: impl Fn(&str) -> bool) -> String {
     let mut redacted = String::new();
     let mut rest = text;

@@ -1,6 +1,9 @@
 //! Finds modules that could reveal a secret in a dry run.
 //!
-//! A dry run executes a changed module's top-level code with the secrets in its `env`, and returns any error to the caller. Modules that import each other share an engine, so each can reach the others' secrets. A `configSchema` can also use `pattern` to probe the secrets in a plugin's configuration.
+//! A dry run executes a changed module's top-level code with the secrets in its `env`, and returns
+//! any error to the caller. Modules that import each other share an engine, so each can reach the
+//! others' secrets. A `configSchema` can also use `pattern` to probe the secrets in a plugin's
+//! configuration.
 
 use dgate_model::resource::{EnvValue, Key, Kind, Module, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +50,8 @@ pub(super) fn first_exposing_module<'a>(
     })
 }
 
-/// Returns the namespace's modules that are used as plugins with a secret in their configuration. Searches the input, the stored state and active rollouts.
+/// Returns the namespace's modules that are used as plugins with a secret in their configuration.
+/// Searches the input, the stored state and active rollouts.
 fn configured_with_secrets<'a>(
     namespace: &str,
     input: &[&'a Spec],
@@ -73,7 +77,8 @@ fn configured_with_secrets<'a>(
     names
 }
 
-/// Returns the modules that receive a secret, and all modules connected to them by imports in either direction.
+/// Returns the modules that receive a secret, and all modules connected to them by imports in
+/// either direction.
 fn with_access_to_secrets<'a>(all: &[&'a Module], configured: Vec<&'a str>) -> BTreeSet<&'a str> {
     let is_secret = |value: &EnvValue| value.secret().is_some();
     let with_secret = all

@@ -15,7 +15,8 @@ const MAX_DESCRIBED: usize = 3;
 pub(crate) const INCOMPLETE_AUDIT_WARNING: &str =
     "the audit stopped after finding too many authentication bypasses: others may be missing here";
 
-/// Returns the bypasses for which the caller can read both the public route and the protected route.
+/// Returns the bypasses for which the caller can read both the public route and the protected
+/// route.
 pub(crate) fn visible_bypasses<'a>(
     snapshot: &'a Snapshot,
     caller: &'a Caller,

@@ -1,4 +1,6 @@
-//! Finds the certificate alerts for `GET /api/v1/status`. Manually configured certificates are listed 30 days before they expire. Automatic certificates are listed only after expiry or a failed order, because some have a lifetime of less than 30 days.
+//! Finds the certificate alerts for `GET /api/v1/status`. Manually configured certificates are
+//! listed 30 days before they expire. Automatic certificates are listed only after expiry or a
+//! failed order, because some have a lifetime of less than 30 days.
 
 use super::Components;
 use crate::auth::Caller;

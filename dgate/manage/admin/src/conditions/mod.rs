@@ -1,6 +1,9 @@
 //! Connects the gateway's components to its [registry of conditions](dgate_core::condition).
 //!
-//! Conditions that can be derived from a component's state are computed by checks in the submodules, so they clear automatically. `monitor` registers these checks alongside the flags that plugins raise. The status endpoint, the log and the `dgate_condition` metric read only the registry.
+//! Conditions that can be derived from a component's state are computed by checks in the
+//! submodules, so they clear automatically. `monitor` registers these checks alongside the flags
+//! that plugins raise. The status endpoint, the log and the `dgate_condition` metric read only the
+//! registry.
 
 pub(crate) mod bypasses;
 #[cfg(feature = "tls")]

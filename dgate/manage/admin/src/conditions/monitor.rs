@@ -18,7 +18,8 @@ const NOTICE_TARGET: &str = "dgate::condition::notice";
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval is this multiple of the checks' run time, which limits their CPU use on a large configuration.
+/// The interval is this multiple of the checks' run time, which limits their CPU use on a large
+/// configuration.
 const INTERVAL_FACTOR: u32 = 200;
 
 /// Owns the monitoring task. The built-in checks stay registered until the last clone is dropped.

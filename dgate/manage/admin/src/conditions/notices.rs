@@ -1,5 +1,5 @@
-//! Finds the notices of `GET /api/v1/status`. A notice reports a condition that may be intended, so it affects neither
-//! `health` nor the exit code of `dgate status`.
+//! Finds the notices of `GET /api/v1/status`. A notice reports a condition that may be intended, so
+//! it affects neither `health` nor the exit code of `dgate status`.
 
 use super::{Check, Components, MAX_LISTED, format_count};
 use crate::auth::Caller;

@@ -1,4 +1,5 @@
-//! Computes and caches the health of endpoints, circuit breakers and certificates. These are the parts of the status response that get more expensive as the configuration grows.
+//! Computes and caches the health of endpoints, circuit breakers and certificates. These are the
+//! parts of the status response that get more expensive as the configuration grows.
 
 use super::{Components, resources, shortened, truncate_detail};
 use crate::auth::Caller;
@@ -12,7 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Above this number of resources, the result is cached for [`MAX_AGE`], so that the cost does not grow with the number of open dashboards.
+/// Above this number of resources, the result is cached for [`MAX_AGE`], so that the cost does not
+/// grow with the number of open dashboards.
 const CACHE_THRESHOLD: usize = 500;
 const MAX_AGE: Duration = Duration::from_secs(5);
 
@@ -88,7 +90,8 @@ fn unserved_redirects(node: &Components, state: &State, caller: &Caller) -> Vec<
     unserved.map(|(key, _)| key.clone()).collect()
 }
 
-/// Lists the endpoints that are down, alphabetically. A health check result takes precedence over `unreachable`.
+/// Lists the endpoints that are down, alphabetically. A health check result takes precedence over
+/// `unreachable`.
 pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
     let mut down = BTreeMap::new();
     for failure in unreachable_endpoints() {
@@ -131,7 +134,8 @@ pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
     items.collect()
 }
 
-/// Replaces the endpoint label in a metric key with its hostname. The label is the URL, followed by any resolved IP address.
+/// Replaces the endpoint label in a metric key with its hostname. The label is the URL, followed by
+/// any resolved IP address.
 fn host_names([namespace, service, label]: &Names) -> Option<Names> {
     let target = Target::service_endpoint(label.split(' ').next()?).ok()?;
     Some([namespace.clone(), service.clone(), target.host().into()])

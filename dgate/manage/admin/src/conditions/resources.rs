@@ -6,7 +6,8 @@ use dgate_core::condition::{Condition, Severity};
 use dgate_model::problem::Warning;
 use dgate_model::resource::Key;
 
-/// Reports HTTPS redirects without an HTTPS listener. This is only a warning, because another server may handle HTTPS.
+/// Reports HTTPS redirects without an HTTPS listener. This is only a warning, because another
+/// server may handle HTTPS.
 pub(super) fn check_redirects(domains: &[Key]) -> Option<Condition> {
     let count = format_count(domains.len(), "domain redirects", "domains redirect")?;
     let summary = format!("{count} to HTTPS, but the gateway has no HTTPS listener");
@@ -23,7 +24,8 @@ pub(super) fn check_redirects(domains: &[Key]) -> Option<Condition> {
     )
 }
 
-/// Reports streams without a listener. This is only a warning, because another node may listen on the port.
+/// Reports streams without a listener. This is only a warning, because another node may listen on
+/// the port.
 pub(super) fn check_stream_ports(warnings: &[Warning]) -> Option<Condition> {
     let count = format_count(warnings.len(), "stream lacks", "streams lack")?;
     let summary = format!("{count} a listener on this node");

@@ -13,7 +13,8 @@ const MIN_SILENCE: Duration = Duration::from_secs(10);
 /// Fewer hanging requests are only a notice, because they may be uploads or long polls.
 const MIN_REQUESTS_FOR_WARNING: u64 = 5;
 
-/// Reports routes with a high error rate. Routes are evaluated separately, because a busy route would mask a failing route in the total.
+/// Reports routes with a high error rate. Routes are evaluated separately, because a busy route
+/// would mask a failing route in the total.
 pub(super) fn check_errors(node: &Components, caller: &Caller) -> Option<Condition> {
     let report = node.status.history().ok()?.report(caller);
     let broken = &report.broken;
@@ -37,7 +38,8 @@ pub(super) fn check_errors(node: &Components, caller: &Caller) -> Option<Conditi
     )
 }
 
-/// Reports unresponsive endpoints. Error rates miss them, because requests are counted only on completion.
+/// Reports unresponsive endpoints. Error rates miss them, because requests are counted only on
+/// completion.
 pub(super) fn check_hanging(node: &Components, caller: &Caller) -> Option<Condition> {
     let state = node.gateway.control().state();
     let mut total = 0;

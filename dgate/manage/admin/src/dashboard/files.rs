@@ -1,4 +1,5 @@
-//! Embeds the dashboard's static files from the `page` directory. `tests/node/dashboard.test.js` checks that the list is complete.
+//! Embeds the dashboard's static files from the `page` directory. `tests/node/dashboard.test.js`
+//! checks that the list is complete.
 
 macro_rules! files {
     ($($name:literal,)*) => { &[$(($name, include_str!(concat!("page/", $name))),)*] };

@@ -1,6 +1,8 @@
 //! Serves the dashboard's HTML page at `/` and its static [files] under `/dashboard/{build}/`.
 //!
-//! `build` is a hash of all sources, so browsers can cache the files indefinitely and never mix versions after an upgrade. Each file is compiled and compressed on first request, so an unused dashboard costs no memory or CPU time.
+//! `build` is a hash of all sources, so browsers can cache the files indefinitely and never mix
+//! versions after an upgrade. Each file is compiled and compressed on first request, so an unused
+//! dashboard costs no memory or CPU time.
 
 mod files;
 
@@ -24,12 +26,14 @@ const LOG_TARGET: &str = "dgate::admin::dashboard";
 /// The routes of the dashboard.
 pub(super) const PATHS: [&str; 2] = ["/", "/dashboard/{*file}"];
 
-/// Restricts the page to its own origin, blocks HTML injection with Trusted Types, and forbids framing.
+/// Restricts the page to its own origin, blocks HTML injection with Trusted Types, and forbids
+/// framing.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 static BUILD: LazyLock<String> = LazyLock::new(|| {
-    // Include the crate version, because the TypeScript compiler's output can change between releases.
+    // Include the crate version, because the TypeScript compiler's output can change between
+    // releases.
     let mut hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
     for (name, source) in FILES {
         hash.update(name);
@@ -101,7 +105,8 @@ pub(super) async fn file(path: &str, headers: &HeaderMap) -> ApiResult {
     Ok((response_headers, coding, prepared.gzip.clone()).into_response())
 }
 
-/// Extracts the name from `{build}/{name}`. Returns `None` for another build, and for the HTML page, which browsers must not cache.
+/// Extracts the name from `{build}/{name}`. Returns `None` for another build, and for the HTML
+/// page, which browsers must not cache.
 fn asset_name(path: &str) -> Option<&str> {
     let name = path.strip_prefix(BUILD.as_str())?.strip_prefix('/')?;
     if name == PAGE {

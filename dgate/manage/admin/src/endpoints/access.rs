@@ -1,6 +1,8 @@
-//! `GET /api/v1/access`: the access audit, which lists who can reach each route and stream. The search, references and status endpoints reuse parts of the result.
+//! `GET /api/v1/access`: the access audit, which lists who can reach each route and stream. The
+//! search, references and status endpoints reuse parts of the result.
 //!
-//! The first query on a snapshot scans it for authentication bypasses, so the work must run on a blocking thread.
+//! The first query on a snapshot scans it for authentication bypasses, so the work must run on a
+//! blocking thread.
 
 use super::lists::{is_in_namespaces, namespaces};
 use crate::auth::{Caller, caller};
@@ -74,7 +76,8 @@ fn parse_cursor(cursor: &str) -> ApiResult<Key> {
     }
 }
 
-/// Returns the audit result for a route or stream, redacted for the caller. Returns `None` for other kinds.
+/// Returns the audit result for a route or stream, redacted for the caller. Returns `None` for
+/// other kinds.
 pub(super) fn visible_item(snapshot: &Snapshot, caller: &Caller, key: &Key) -> Option<AccessItem> {
     if !matches!(key.kind, Kind::Route | Kind::Stream) {
         return None;

@@ -1,4 +1,5 @@
-//! `POST /api/v1/apply`: applies a bundle of resources atomically, or previews the changes from a bundle or a reload.
+//! `POST /api/v1/apply`: applies a bundle of resources atomically, or previews the changes from a
+//! bundle or a reload.
 
 use super::deletions;
 use super::restore::{self, Restore};
@@ -80,7 +81,8 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
         return Ok(None);
     }
     let mut identity = restore::read_identity(&call.bytes)?;
-    // Clusters do not support `--domain`, and all nodes must plan the restore identically, regardless of their release.
+    // Clusters do not support `--domain`, and all nodes must plan the restore identically,
+    // regardless of their release.
     if call.control().ledger().log().is_some() {
         identity.site_hosts.clear();
     }
@@ -95,7 +97,8 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
 
 /// Reads the bundle and the keys that it deletes.
 fn read(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
-    // Avoid building a syntax tree for all documents, which would be as large as the bundle. Other formats and invalid syntax fall back to the general parser.
+    // Avoid building a syntax tree for all documents, which would be as large as the bundle. Other
+    // formats and invalid syntax fall back to the general parser.
     if call.format() == Format::Json
         && call.query.part != Some(Part::Changes)
         && !call.alias.as_ref().is_some_and(SiteAlias::applies_to_body)

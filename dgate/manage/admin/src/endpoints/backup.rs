@@ -13,7 +13,8 @@ use dgate_ledger::BackupError;
 use http::header;
 use zeroize::Zeroizing;
 
-/// Creates a backup. Although it changes nothing, it is treated as a write, so it is audited, rejected under `watch_only` and never cached.
+/// Creates a backup. Although it changes nothing, it is treated as a write, so it is audited,
+/// rejected under `watch_only` and never cached.
 pub(super) async fn backup(call: Call<BackupQuery, messages::Backup>) -> ApiResult {
     let passphrase = Zeroizing::new(call.body()?.passphrase);
     let Ok(permit) = BACKUP_PERMIT.try_acquire() else {

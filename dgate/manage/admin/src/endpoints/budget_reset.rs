@@ -1,4 +1,5 @@
-//! The `reset-budgets` endpoint: resets a consumer's balance in every budget and quota that applies to its namespace.
+//! The `reset-budgets` endpoint: resets a consumer's balance in every budget and quota that applies
+//! to its namespace.
 
 use super::usage::current_sources;
 use crate::call::{ApiResult, Call, json_response};
@@ -57,7 +58,8 @@ pub(super) async fn reset(call: Call<ResetQuery>) -> ApiResult {
     Ok(json_response(&BudgetsReset { budgets }))
 }
 
-/// Infers an undeclared consumer's identity source from recorded usage. Fails if several sources use the name.
+/// Infers an undeclared consumer's identity source from recorded usage. Fails if several sources
+/// use the name.
 async fn infer_source(
     control: &Arc<Control>,
     views: &[Arc<dyn BudgetView>],

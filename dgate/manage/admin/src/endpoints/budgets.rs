@@ -1,6 +1,8 @@
-//! `GET /api/v1/budgets`: lists each client's remaining balance in the `rate-limit` plugin's budgets.
+//! `GET /api/v1/budgets`: lists each client's remaining balance in the `rate-limit` plugin's
+//! budgets.
 //!
-//! Accounts are paginated by name, and balances are fetched only for the selected page. Most unused accounts are then omitted, so a page can contain fewer items than the limit.
+//! Accounts are paginated by name, and balances are fetched only for the selected page. Most unused
+//! accounts are then omitted, so a page can contain fewer items than the limit.
 
 use super::lists::namespaces;
 use crate::blocking::run_blocking;
@@ -95,7 +97,8 @@ struct AccountEntry {
 }
 
 impl AccountEntry {
-    /// Creates an entry, taking the holder's name from the account if it belongs to a consumer or route.
+    /// Creates an entry, taking the holder's name from the account if it belongs to a consumer or
+    /// route.
     fn new(budget: &Arc<ListedBudget>, account: BudgetAccount, is_always_listed: bool) -> Self {
         let named = match &account {
             BudgetAccount::Consumer(namespace, consumer) => {
@@ -131,7 +134,8 @@ impl AccountEntry {
         format!("{namespace} {} {name}\0{source}", self.holder.by)
     }
 
-    /// The identity source, if it is part of the account's key. Calendar quotas distinguish all sources, but window-based budgets distinguish only modules.
+    /// The identity source, if it is part of the account's key. Calendar quotas distinguish all
+    /// sources, but window-based budgets distinguish only modules.
     fn source(&self) -> Option<String> {
         let source = self.holder.source.as_ref()?;
         let is_separate =
@@ -220,7 +224,8 @@ impl AccountFilter {
 
     /// Returns a budget's matching accounts by sort key.
     fn accounts(&self, budget: &Arc<ListedBudget>) -> BTreeMap<String, AccountEntry> {
-        // Later rows overwrite earlier rows for the same holder, because their limits are more accurate.
+        // Later rows overwrite earlier rows for the same holder, because their limits are more
+        // accurate.
         let mut rows = self.requested_consumer(budget);
         for (holder, key) in budget.view.recent_holders() {
             rows.push(AccountEntry {
@@ -241,7 +246,8 @@ impl AccountFilter {
         rows.into_iter().map(|row| (row.sort_key(), row)).collect()
     }
 
-    /// Returns the possible accounts of the consumer named in the query. Users of an external identity provider are not declared, and may have sent requests only to other nodes.
+    /// Returns the possible accounts of the consumer named in the query. Users of an external
+    /// identity provider are not declared, and may have sent requests only to other nodes.
     fn requested_consumer(&self, budget: &Arc<ListedBudget>) -> Vec<AccountEntry> {
         let (Some(name), "consumer") = (&self.consumer, budget.terms.by) else {
             return Vec::new();
@@ -272,7 +278,8 @@ impl AccountFilter {
             .collect()
     }
 
-    /// Returns the per-route accounts. A service's budget includes all routes, because any route can call the service through a module.
+    /// Returns the per-route accounts. A service's budget includes all routes, because any route
+    /// can call the service through a module.
     fn routes(&self, budget: &Arc<ListedBudget>) -> Vec<AccountEntry> {
         let owner = budget.terms.place.strip_prefix("route/");
         self.snapshot

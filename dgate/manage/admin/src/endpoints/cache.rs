@@ -1,4 +1,5 @@
-//! `DELETE /api/v1/cache/…`: checks that the namespace or route exists, and forwards the purge to the `cache` plugin.
+//! `DELETE /api/v1/cache/…`: checks that the namespace or route exists, and forwards the purge to
+//! the `cache` plugin.
 
 use super::plugins;
 use crate::call::{ApiResult, Call};

@@ -1,4 +1,5 @@
-//! Discovery endpoints: the JSON Schemas for resources and files, the available plugins, and the OpenAPI document.
+//! Discovery endpoints: the JSON Schemas for resources and files, the available plugins, and the
+//! OpenAPI document.
 
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call, json_response, raw_json};

@@ -1,4 +1,5 @@
-//! `/api/v1/check/{kind}`: validates one resource with a dry run, and reports each error's line and column for display in a text editor.
+//! `/api/v1/check/{kind}`: validates one resource with a dry run, and reports each error's line and
+//! column for display in a text editor.
 
 use super::resources::kind;
 use crate::auth::{Caller, caller};
@@ -14,12 +15,14 @@ use dgate_snapshot::Snapshot;
 use http::StatusCode;
 use tokio::sync::Semaphore;
 
-/// Allows one check at a time. Checks hold the write lock and run as users type, so writes could otherwise queue behind many of them.
+/// Allows one check at a time. Checks hold the write lock and run as users type, so writes could
+/// otherwise queue behind many of them.
 static CHECK_PERMIT: Semaphore = Semaphore::const_new(1);
 
 pub(super) async fn check(call: Call<CheckQuery>) -> ApiResult<Checked> {
     let kind = kind(call.parameter("kind"))?;
-    // A module's top-level code runs with the secrets in its `env`, so read-only callers must not supply that code.
+    // A module's top-level code runs with the secrets in its `env`, so read-only callers must not
+    // supply that code.
     if kind == Kind::Module && call.shared.policy.load().config.watch_only {
         let detail = "this Admin API is read-only (admin.watch_only), and a check runs the module";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "watch_only", detail));
@@ -86,7 +89,8 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
         }
     };
     let apply = || control.apply_and_inspect(ChangeSet::put(spec), &options, &mut inspect);
-    // Suppress console output, because an unfinished module might log a secret from its `env` on every check.
+    // Suppress console output, because an unfinished module might log a secret from its `env` on
+    // every check.
     #[cfg(feature = "js")]
     let apply = || dgate_js::quietly(apply);
     match redacted(caller, apply()) {

@@ -1,4 +1,5 @@
-//! Lists, adds and removes a consumer's individual credentials, without requiring the caller to resend the other credentials.
+//! Lists, adds and removes a consumer's individual credentials, without requiring the caller to
+//! resend the other credentials.
 
 use super::resources::precondition_options;
 use super::warning_headers::warning_headers;
@@ -13,8 +14,8 @@ use dgate_core::password;
 use dgate_model::resource::{Consumer, Key, Kind, Spec, State, rfc3339};
 use http::StatusCode;
 
-/// Maximum number of attempts if other writers change the same consumer. Each failed attempt means that another writer
-/// succeeded.
+/// Maximum number of attempts if other writers change the same consumer. Each failed attempt means
+/// that another writer succeeded.
 const MAX_ATTEMPTS: usize = 1000;
 
 fn consumer_key<Q>(call: &Call<Q>) -> Key {
@@ -136,7 +137,8 @@ fn find_credential(
     }
 }
 
-/// Updates a consumer with optimistic concurrency control: after a conflict, `edit` runs again, so no update is lost. The request's preconditions apply to the consumer.
+/// Updates a consumer with optimistic concurrency control: after a conflict, `edit` runs again, so
+/// no update is lost. The request's preconditions apply to the consumer.
 async fn change<Q>(
     call: &Call<Q>,
     dry_run: bool,

@@ -1,4 +1,5 @@
-//! Parses a list of resources to delete, such as `[{"kind": "route", "key": "default/old"}]`. The list appears in a bundle's `x-delete` field or a rollout's `delete` field.
+//! Parses a list of resources to delete, such as `[{"kind": "route", "key": "default/old"}]`. The
+//! list appears in a bundle's `x-delete` field or a rollout's `delete` field.
 
 use crate::call::ApiResult;
 use crate::problem::ApiError;
@@ -7,7 +8,8 @@ use dgate_model::config::{Diagnostic, Node, Span, typed_at};
 use dgate_model::resource::{Bundle, Key, Kind};
 use std::collections::BTreeSet;
 
-/// Returns the keys in `x-delete`, in order. `tree` is the request body that `bundle` was parsed from.
+/// Returns the keys in `x-delete`, in order. `tree` is the request body that `bundle` was parsed
+/// from.
 pub(super) fn read(tree: &Node, part: Option<Part>, bundle: &Bundle) -> ApiResult<Vec<Key>> {
     let Some(list) = tree.get(Deletion::FIELD) else {
         return Ok(Vec::new());

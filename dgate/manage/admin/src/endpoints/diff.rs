@@ -1,4 +1,5 @@
-//! `GET /api/v1/rollout/{id}/diff`: reports how the live and candidate responses differed during a rollout's `shadow` step.
+//! `GET /api/v1/rollout/{id}/diff`: reports how the live and candidate responses differed during a
+//! rollout's `shadow` step.
 
 use super::rollouts;
 use crate::auth::caller;
@@ -93,7 +94,8 @@ fn route(name: &str, diff: &RouteDiff, ignored: &[IgnoreRule]) -> RouteDifferenc
     route
 }
 
-/// An item of the `ignore` parameter: a header name, or a JSON path including its descendants. A path without `$` matches at any depth, and `*` matches any key.
+/// An item of the `ignore` parameter: a header name, or a JSON path including its descendants. A
+/// path without `$` matches at any depth, and `*` matches any key.
 struct IgnoreRule<'a> {
     text: &'a str,
     keys: Vec<&'a str>,

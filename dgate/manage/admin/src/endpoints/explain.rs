@@ -1,4 +1,5 @@
-//! `POST /api/v1/explain`: explains how the gateway would handle a request. This module builds the request from a URL, as a client would, and redacts the result.
+//! `POST /api/v1/explain`: explains how the gateway would handle a request. This module builds the
+//! request from a URL, as a client would, and redacts the result.
 
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
@@ -43,7 +44,8 @@ pub(super) async fn explain(call: Call<NoQuery, Explain>) -> ApiResult<Explanati
     without_secrets(restrict_to_caller(report, &caller())?, &snapshot)
 }
 
-/// Redacts secrets. An explanation omits plugin settings, but includes the paths that plugins serve.
+/// Redacts secrets. An explanation omits plugin settings, but includes the paths that plugins
+/// serve.
 fn without_secrets(report: Explanation, snapshot: &Snapshot) -> ApiResult<Explanation> {
     if !secrets::exist() {
         return Ok(report);
@@ -71,7 +73,8 @@ fn hide_in_json(value: &mut Value, scope: Scope<'_>) {
     }
 }
 
-/// Rejects the request if the host belongs to a namespace that the caller cannot read, and removes routes in such namespaces.
+/// Rejects the request if the host belongs to a namespace that the caller cannot read, and removes
+/// routes in such namespaces.
 fn restrict_to_caller(mut report: Explanation, caller: &Caller) -> ApiResult<Explanation> {
     if let Some(namespace) = &report.namespace {
         let host = format!("the host `{}`", report.request.host);
@@ -127,7 +130,8 @@ impl Url {
     }
 }
 
-/// Returns whether the scheme uses TLS, and the rest of the URL. The scheme defaults to `http`, and the host to `localhost`.
+/// Returns whether the scheme uses TLS, and the rest of the URL. The scheme defaults to `http`, and
+/// the host to `localhost`.
 fn split_scheme(url: &str) -> Result<(bool, String), &'static str> {
     if url.starts_with('/') {
         return Ok((false, format!("localhost{url}")));

@@ -1,5 +1,5 @@
-//! Exports the namespaces that the caller can see, as a bundle without sensitive fields. [`ExportReader`] reads the
-//! documents in pages, so that a large response needs little memory.
+//! Exports the namespaces that the caller can see, as a bundle without sensitive fields.
+//! [`ExportReader`] reads the documents in pages, so that a large response needs little memory.
 
 use super::lists::{documents_in, is_in_namespaces, namespaces};
 use crate::blocking::run_blocking;
@@ -57,7 +57,8 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
     Ok(([(header::CONTENT_TYPE, media)], body).into_response())
 }
 
-/// Creates a streaming body that produces each chunk on demand on a blocking thread. An error aborts the response, so the client can detect the truncation.
+/// Creates a streaming body that produces each chunk on demand on a blocking thread. An error
+/// aborts the response, so the client can detect the truncation.
 pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static, E: Error + Send + Sync + 'static>(
     chunks: impl Iterator<Item = Result<T, E>> + Send + 'static,
 ) -> Body {

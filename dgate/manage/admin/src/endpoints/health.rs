@@ -1,4 +1,5 @@
-//! The liveness (`/healthz`) and readiness (`/readyz`) probes for load balancers and container orchestrators.
+//! The liveness (`/healthz`) and readiness (`/readyz`) probes for load balancers and container
+//! orchestrators.
 
 use crate::call::{ApiResult, Call, json_response};
 use axum::response::IntoResponse;
@@ -15,7 +16,8 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
     let draining = shared.status.draining.load(Relaxed);
     let awaiting_config = shared.status.awaiting_config.load(Relaxed);
     let control = shared.gateway.control();
-    // This endpoint is public, so it returns details only if the entire Admin API is unauthenticated.
+    // This endpoint is public, so it returns details only if the entire Admin API is
+    // unauthenticated.
     let shows_details = !shared.is_public && shared.policy.load().auth.is_none();
     let redact = |reason: String| {
         if shows_details {
@@ -31,7 +33,8 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> ApiResult {
     } else {
         "ok"
     };
-    // The gateway stays ready after a failed reload or while serving an older revision, because removing it from service would make things worse.
+    // The gateway stays ready after a failed reload or while serving an older revision, because
+    // removing it from service would make things worse.
     let reload = shared.status.reload.lock().clone();
     let configuration = match control.stale() {
         Some(stale) if shows_details => stale.to_string(),

@@ -1,4 +1,5 @@
-//! Collects health, certificate and traffic data for one page of search results. The dashboard's lists poll this data, so its size depends on the page rather than on the entire configuration.
+//! Collects health, certificate and traffic data for one page of search results. The dashboard's
+//! lists poll this data, so its size depends on the page rather than on the entire configuration.
 
 use super::stats::endpoint_rows;
 use crate::Shared;
@@ -13,7 +14,8 @@ use std::collections::BTreeSet;
 /// Maximum number of hosts listed per namespace.
 const MAX_NAMESPACE_HOSTS: usize = 100;
 
-/// Collects the runtime state for `items`, which must already be filtered by the caller's permissions.
+/// Collects the runtime state for `items`, which must already be filtered by the caller's
+/// permissions.
 #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
 pub(super) fn collect(
     shared: &Shared,

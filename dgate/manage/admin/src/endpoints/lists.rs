@@ -73,7 +73,8 @@ fn owner(query: &ListQuery) -> Option<Option<&str>> {
     Some((name != "none").then_some(name))
 }
 
-/// Returns the namespaces to list: the requested namespace, or every namespace that the caller can read. `None` means all namespaces.
+/// Returns the namespaces to list: the requested namespace, or every namespace that the caller can
+/// read. `None` means all namespaces.
 pub(super) fn namespaces(requested: Option<String>) -> Option<BTreeSet<String>> {
     let caller = caller();
     match requested {
@@ -88,7 +89,8 @@ pub(super) fn is_in_namespaces(key: &Key, namespaces: Option<&BTreeSet<String>>)
     namespaces.is_none_or(|all| all.contains(&key.namespace))
 }
 
-/// Reads a page of documents from the selected namespaces. Other namespaces are never scanned, so the cursor cannot leak their names.
+/// Reads a page of documents from the selected namespaces. Other namespaces are never scanned, so
+/// the cursor cannot leak their names.
 pub(super) fn documents_in(
     ledger: &Ledger,
     namespaces: Option<&BTreeSet<String>>,

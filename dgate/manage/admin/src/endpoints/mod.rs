@@ -1,10 +1,14 @@
-//! The endpoint table, which assigns a handler and access rules to each endpoint in [`dgate_api::endpoints`]. The router and the OpenAPI document are built from this table. The submodules contain the handlers.
+//! The endpoint table, which assigns a handler and access rules to each endpoint in
+//! [`dgate_api::endpoints`]. The router and the OpenAPI document are built from this table. The
+//! submodules contain the handlers.
 //!
 //! ```text
 //! NAME = Access(RoleRule), handler(Body) -> Response { .more() };
 //! ```
 //!
-//! The [`RoleRule`] determines which roles may use the endpoint. `Body` and `Response` are types from [`dgate_api::messages`]. Other content is declared with the `with_request_body` and `with_response` methods of [`Operation`].
+//! The [`RoleRule`] determines which roles may use the endpoint. `Body` and `Response` are types
+//! from [`dgate_api::messages`]. Other content is declared with the `with_request_body` and
+//! `with_response` methods of [`Operation`].
 
 mod access;
 mod apply;
@@ -218,7 +222,8 @@ operations! {
 mod tests {
     use super::*;
 
-    /// `tests/it/admin/roles/table.rs` tests every documented endpoint with every role, but must list undocumented endpoints by hand.
+    /// `tests/it/admin/roles/table.rs` tests every documented endpoint with every role, but must
+    /// list undocumented endpoints by hand.
     #[test]
     fn only_known_endpoints_are_undocumented() {
         let all = operations().into_iter();

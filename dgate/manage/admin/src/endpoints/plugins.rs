@@ -1,5 +1,5 @@
-//! `/api/v1/plugin/{name}/…`: the endpoints that plugins declare with `Setup::admin`. Access rules, authentication, the
-//! audit log and the body limit apply as for any other endpoint.
+//! `/api/v1/plugin/{name}/…`: the endpoints that plugins declare with `Setup::admin`. Access rules,
+//! authentication, the audit log and the body limit apply as for any other endpoint.
 
 use crate::call::{ApiResult, Call};
 use crate::problem::ApiError;
@@ -58,7 +58,8 @@ fn uri_within_plugin(uri: &Uri) -> Option<Uri> {
     name_and_rest[name_end..].parse().ok()
 }
 
-/// Converts a handler error. Client errors are returned with their message, while the causes of other errors are only logged.
+/// Converts a handler error. Client errors are returned with their message, while the causes of
+/// other errors are only logged.
 fn error_response(plugin: &str, error: BoxError) -> ApiError {
     if let Some(field) = error.downcast_ref::<FieldError>() {
         return ApiError::invalid_at(field.pointer(), field.to_string());

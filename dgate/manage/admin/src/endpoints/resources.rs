@@ -18,7 +18,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of attempts to merge a patch if other writers change the resource at the same time.
+/// Maximum number of attempts to merge a patch if other writers change the resource at the same
+/// time.
 const MAX_PATCH_ATTEMPTS: usize = 16;
 
 /// How long a `DELETE` request waits for the deleted documents to be removed from storage.
@@ -98,7 +99,8 @@ impl StoredItem {
         }
     }
 
-    /// The value that `If-Match` compares: the revision of a resource, or the version of a document.
+    /// The value that `If-Match` compares: the revision of a resource, or the version of a
+    /// document.
     fn tag(&self) -> u64 {
         match self {
             Self::Resource(stored) => stored.revision,
@@ -193,8 +195,8 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
         return Ok(dry_run_response(&applied));
     }
     let created = !patched && applied.changes.iter().any(|c| c.op == "create");
-    // The response contains the resource as written by this request, even if others have changed it since. The `ETag`
-    // must belong to the resource that the client sees.
+    // The response contains the resource as written by this request, even if others have changed it
+    // since. The `ETag` must belong to the resource that the client sees.
     let found = StoredItem::written(&applied, &key).ok_or_else(|| not_found_error(&key))?;
     let status = if created {
         StatusCode::CREATED
@@ -240,7 +242,8 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
         merge(&mut merged, patch.clone());
         let spec = Spec::read_at(&key, &Node::from_json(&merged)).map_err(ApiError::invalid)?;
         let mut options = options.clone();
-        // The resource must not change between the merge and the write. Without `If-Match`, the merge is repeated.
+        // The resource must not change between the merge and the write. Without `If-Match`, the
+        // merge is repeated.
         let if_match = options.if_match;
         options.if_match = if_match.or(Some(found.tag()));
         match write(&call, key.clone(), spec, options).await {

@@ -14,7 +14,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, HashSet};
 
-/// Parses a backup item by item, because a syntax tree of the entire body would use more memory than the running gateway. Returns `None` unless the body is a valid backup, so that the general parser can report errors with their positions.
+/// Parses a backup item by item, because a syntax tree of the entire body would use more memory
+/// than the running gateway. Returns `None` unless the body is a valid backup, so that the general
+/// parser can report errors with their positions.
 pub(super) async fn read_by_item(
     call: &Call<ApplyQuery>,
     is_backup: bool,
@@ -89,7 +91,8 @@ impl Restore {
         let mut keeps_own_keys = false;
         if has_resources || has_certificates {
             if let Some(log) = ledger.log() {
-                // This node may have missed a certificate renewal. The error is ignored, because the restore itself fails without a quorum.
+                // This node may have missed a certificate renewal. The error is ignored, because
+                // the restore itself fails without a quorum.
                 let _ = log.catch_up();
             }
             let state = ledger.committed();
@@ -159,7 +162,9 @@ impl Restore {
     }
 }
 
-/// Returns the resources created by `dgate serve --domain` that must be deleted to restore the backup's site. An earlier release stored the site in the `app` namespace, and two domains cannot share a host.
+/// Returns the resources created by `dgate serve --domain` that must be deleted to restore the
+/// backup's site. An earlier release stored the site in the `app` namespace, and two domains cannot
+/// share a host.
 pub(super) fn conflicting_site_resources(state: &State, bundle: &Bundle) -> Vec<Key> {
     let restored = |key: Key| {
         let mut specs = bundle.iter().map(|(spec, _)| spec);
@@ -179,13 +184,15 @@ pub(super) fn conflicting_site_resources(state: &State, bundle: &Bundle) -> Vec<
     {
         return Vec::new();
     }
-    // Deleting only the domain would leave the old route serving its hosts without the restored route's authentication.
+    // Deleting only the domain would leave the old route serving its hosts without the restored
+    // route's authentication.
     let mut keys = site::removable(state);
     keys.retain(|key| restored(key.clone()).is_none());
     keys
 }
 
-/// Like [`conflicting_site_resources`], for a bundle applied with `prune`. Such a bundle defines the entire `app` namespace, so `app` is created as a real namespace instead of being an alias.
+/// Like [`conflicting_site_resources`], for a bundle applied with `prune`. Such a bundle defines
+/// the entire `app` namespace, so `app` is created as a real namespace instead of being an alias.
 pub(super) fn prepare_site_for_prune(state: &State, bundle: &mut Bundle) -> Vec<Key> {
     let replaced = conflicting_site_resources(state, bundle);
     if replaced.is_empty() {

@@ -51,7 +51,8 @@ pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
         control.start_rollout(change, settings, options)
     })
     .await?;
-    // Starting a rollout changes no resources, so the dry run previews the completed rollout instead.
+    // Starting a rollout changes no resources, so the dry run previews the completed rollout
+    // instead.
     if let Some((change, options)) = dry_run {
         let completed = commit(&call.shared, change, options).await?;
         return Ok(dry_run_response(&completed));
@@ -64,7 +65,8 @@ pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
     Ok((StatusCode::CREATED, location, Json(json)).into_response())
 }
 
-/// Converts `delete` into operations. Missing resources are rejected here, because starting the rollout would silently skip them.
+/// Converts `delete` into operations. Missing resources are rejected here, because starting the
+/// rollout would silently skip them.
 async fn deletion_ops(call: &Call<WriteQuery>, mut keys: Vec<Key>) -> ApiResult<Vec<Op>> {
     catch_up_if_consistent(&call.shared, !keys.is_empty()).await?;
     let state = call.control().committed();
@@ -77,7 +79,8 @@ async fn deletion_ops(call: &Call<WriteQuery>, mut keys: Vec<Key>) -> ApiResult<
             ));
         }
     }
-    // A dry run deletes one by one, so routes must go before the services and modules that they use.
+    // A dry run deletes one by one, so routes must go before the services and modules that they
+    // use.
     keys.sort_by_key(|key| (std::cmp::Reverse(key.kind), key.path()));
     keys.dedup();
     Ok(keys.into_iter().map(Op::Delete).collect())
@@ -133,7 +136,8 @@ fn applied_message(applied: &dgate_control::Applied) -> Applied {
     }
 }
 
-/// Rejects a bundle with resources outside the caller's namespaces, or a dry run that could reveal a secret to a read-only caller.
+/// Rejects a bundle with resources outside the caller's namespaces, or a dry run that could reveal
+/// a secret to a read-only caller.
 async fn authorize_bundle<Q>(call: &Call<Q>, bundle: Bundle) -> ApiResult<Bundle> {
     let caller = caller();
     let state = call.control().state();
@@ -328,7 +332,8 @@ pub(super) fn id<Q>(call: &Call<Q>) -> ApiResult<u64> {
         .map_err(|_| ApiError::not_found(format!("invalid rollout id `{id}`: expected a number")))
 }
 
-/// Finds a rollout and checks that the caller may access it. This may block while the node catches up with the cluster.
+/// Finds a rollout and checks that the caller may access it. This may block while the node catches
+/// up with the cluster.
 pub(super) fn find(control: &Control, caller: &Caller, id: u64) -> ApiResult<Arc<Rollout>> {
     let is_known = control.state().rollouts().contains_key(&id);
     if !is_known && let Some(log) = control.ledger().log() {

@@ -9,7 +9,8 @@ use dgate_model::resource::{Key, Kind, Spec};
 use http::StatusCode;
 use tokio::sync::Semaphore;
 
-/// Limits concurrent runs, because each occupies a thread in the blocking pool shared with other endpoints.
+/// Limits concurrent runs, because each occupies a thread in the blocking pool shared with other
+/// endpoints.
 static RUN_PERMITS: Semaphore = Semaphore::const_new(16);
 
 pub(super) async fn run(call: Call) -> ApiResult {

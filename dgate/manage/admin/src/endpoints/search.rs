@@ -111,7 +111,8 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
         let used_by: Vec<_> = first.map(|(key, stored)| summary(key, stored)).collect();
         let access = visible_item(&snapshot, &caller, &key);
         let mut side_doors = Vec::new();
-        // Skip public routes, because `around` can also name a module, and a public route often shares its module's name.
+        // Skip public routes, because `around` can also name a module, and a public route often
+        // shares its module's name.
         let is_open = |item: &AccessItem| ["everyone", "code"].contains(&item.access.as_str());
         if key.kind == Kind::Route && !access.as_ref().is_some_and(is_open) {
             let bypasses = visible_bypasses(&snapshot, &caller);

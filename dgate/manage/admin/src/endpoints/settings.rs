@@ -1,4 +1,5 @@
-//! Lists the server settings of this node, and previews or performs a reload of its configuration file.
+//! Lists the server settings of this node, and previews or performs a reload of its configuration
+//! file.
 
 use super::deletions;
 use super::warning_headers::warning_headers;
@@ -82,7 +83,8 @@ pub(super) async fn preview_reload(call: Call<ApplyQuery>) -> ApiResult {
     .await?;
     let mut text = run_blocking(move || Ok::<_, ApiError>(applied.to_text())).await?;
     if let Some(changes) = changes {
-        // The field is added to the serialized object, because parsing a large preview would double its memory.
+        // The field is added to the serialized object, because parsing a large preview would double
+        // its memory.
         text.insert_str(
             text.len() - 1,
             &format!(r#","settings":{}"#, json!(changes)),

@@ -1,4 +1,7 @@
-//! `GET /api/v1/stats`: request counts since startup, latency quantiles and endpoint health. The data plane already collects these values ([`dgate_core::metrics::tallies`], [`dgate_core::metrics::watched`]), so reading them adds no overhead to it. Statistics for recent traffic come from the [`TrafficHistory`].
+//! `GET /api/v1/stats`: request counts since startup, latency quantiles and endpoint health. The
+//! data plane already collects these values ([`dgate_core::metrics::tallies`],
+//! [`dgate_core::metrics::watched`]), so reading them adds no overhead to it. Statistics for recent
+//! traffic come from the [`TrafficHistory`].
 
 use crate::auth::{Caller, caller};
 use crate::blocking::run_blocking;
@@ -138,7 +141,8 @@ pub(super) fn module_memory() -> BTreeMap<[Arc<str>; 2], u64> {
     BTreeMap::new()
 }
 
-/// Builds a row for each endpoint that has received requests or has a health or circuit breaker state.
+/// Builds a row for each endpoint that has received requests or has a health or circuit breaker
+/// state.
 pub(super) fn endpoint_rows(
     endpoints: Vec<(Names, Counts)>,
     states: &BTreeMap<Names, Seen>,

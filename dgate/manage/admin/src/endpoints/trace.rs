@@ -137,7 +137,8 @@ fn filter(request: TraceRequest) -> ApiResult<Filter> {
     })
 }
 
-/// Records the trace's filters in the audit log. Header values are omitted, because they may be secret.
+/// Records the trace's filters in the audit log. Header values are omitted, because they may be
+/// secret.
 fn audit(subscription: &Subscription, duration: Duration) {
     let filter = &subscription.filter;
     let caller = caller();

@@ -1,4 +1,5 @@
-//! `/api/v1/module/{namespace}/{name}/try`: validates a test request and runs it against a possibly unsaved module in the [sandbox](crate::sandbox).
+//! `/api/v1/module/{namespace}/{name}/try`: validates a test request and runs it against a possibly
+//! unsaved module in the [sandbox](crate::sandbox).
 
 use super::resources::not_found_error;
 use crate::blocking::run_blocking;

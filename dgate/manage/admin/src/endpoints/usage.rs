@@ -1,7 +1,7 @@
 //! `GET /api/v1/usage`: reports each consumer's daily and monthly quota usage.
 //!
-//! Usage is stored in partitions by a hash of the consumer's name. A page reads only the partitions that it needs, so the
-//! rows are sorted within a page, but not across pages.
+//! Usage is stored in partitions by a hash of the consumer's name. A page reads only the partitions
+//! that it needs, so the rows are sorted within a page, but not across pages.
 
 use super::lists::namespaces;
 use crate::blocking::run_blocking;
@@ -220,7 +220,8 @@ fn item(position: Position, total: &Total) -> UsageItem {
     }
 }
 
-/// Converts an amount to an integer if it is whole. Otherwise, rounds away accumulated floating-point error.
+/// Converts an amount to an integer if it is whole. Otherwise, rounds away accumulated
+/// floating-point error.
 fn number(amount: f64) -> Number {
     match Number::from_f64((amount * 1e9).round() / 1e9) {
         Some(cost) if amount.fract() != 0.0 => cost,

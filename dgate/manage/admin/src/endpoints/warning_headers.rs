@@ -1,4 +1,5 @@
-//! Encodes a change's warnings as `X-DGate-Warning` headers, for responses that cannot carry them in the body.
+//! Encodes a change's warnings as `X-DGate-Warning` headers, for responses that cannot carry them
+//! in the body.
 
 use dgate_api::WARNING_HEADER;
 use dgate_model::problem::Warning;
@@ -7,12 +8,14 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 const MAX_WARNINGS: usize = 10;
 
-/// Maximum size of all warnings. A proxy may reject a response head above 4 KiB, after the change has been made.
+/// Maximum size of all warnings. A proxy may reject a response head above 4 KiB, after the change
+/// has been made.
 const MAX_BYTES: usize = 3 * 1024;
 
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// Returns one header per warning up to the limits, plus a final header with the number of omitted warnings.
+/// Returns one header per warning up to the limits, plus a final header with the number of omitted
+/// warnings.
 pub(super) fn warning_headers(warnings: &[Warning]) -> HeaderMap {
     let mut texts = Vec::new();
     let mut bytes = 0;

@@ -1,6 +1,6 @@
-//! Describes the Admin API as OpenAPI 3.1, from the [table of endpoints](super::endpoints) and the JSON Schemas of the
-//! kinds and messages. A test compares the document with `docs/openapi.json`, and `tests/node/clients.test.js`
-//! generates clients from it.
+//! Describes the Admin API as OpenAPI 3.1, from the [table of endpoints](super::endpoints) and the
+//! JSON Schemas of the kinds and messages. A test compares the document with `docs/openapi.json`,
+//! and `tests/node/clients.test.js` generates clients from it.
 
 mod components;
 mod operation;

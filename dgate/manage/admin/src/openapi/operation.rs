@@ -1,4 +1,5 @@
-//! Describes one Admin API endpoint in the OpenAPI document: its parameters, its body and its responses.
+//! Describes one Admin API endpoint in the OpenAPI document: its parameters, its body and its
+//! responses.
 
 use super::components::{names, reference};
 use super::portable;
@@ -18,7 +19,8 @@ const JSON: &str = "application/json";
 /// The default error status codes for write endpoints.
 const WRITE_ERRORS: &[u16] = &[400, 403, 404, 409, 412, 413, 422, 503, 507];
 
-/// Builds OpenAPI operations and collects the schemas that they reference. Requests and responses use separate generators, because a field with a default is optional only in requests.
+/// Builds OpenAPI operations and collects the schemas that they reference. Requests and responses
+/// use separate generators, because a field with a default is optional only in requests.
 pub(super) struct OperationDescriber {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
@@ -42,7 +44,8 @@ impl OperationDescriber {
         all
     }
 
-    /// Returns an operation's path and OpenAPI object. `kind` is substituted into paths that start with `{kind}`.
+    /// Returns an operation's path and OpenAPI object. `kind` is substituted into paths that start
+    /// with `{kind}`.
     pub(super) fn operation(
         &mut self,
         operation: &Operation,
@@ -151,7 +154,8 @@ impl OperationDescriber {
     }
 }
 
-/// Returns an operation's tag, based on the first path segment. Client generators create one module per tag.
+/// Returns an operation's tag, based on the first path segment. Client generators create one module
+/// per tag.
 fn tag(path: &str) -> &'static str {
     let subject = path
         .strip_prefix(API)
@@ -165,7 +169,9 @@ fn tag(path: &str) -> &'static str {
     }
 }
 
-/// Adds content to a request body or response. If JSON is supported, other formats appear only in the description, because client generators would warn about them or type every result as "object or string".
+/// Adds content to a request body or response. If JSON is supported, other formats appear only in
+/// the description, because client generators would warn about them or type every result as "object
+/// or string".
 fn add_content(to: &mut Value, content: Content, kind: Option<Kind>, types: &mut SchemaGenerator) {
     let mention = |to: &mut Value, media: &str| {
         let description = to["description"]
@@ -210,7 +216,8 @@ fn add_dry_run(response: &mut Value, content: Content) {
     if *schema == applied {
         return;
     }
-    // Order matters: clients pick the first alternative that has all its required fields, and some kinds require none.
+    // Order matters: clients pick the first alternative that has all its required fields, and some
+    // kinds require none.
     *schema = match content {
         Content::Json(BodySchema::Resource) => json!({"anyOf": [applied, schema]}),
         _ => json!({"anyOf": [schema, applied]}),

@@ -1,6 +1,8 @@
 //! Rewrites the OpenAPI document's schemas into forms that client generators support.
 //!
-//! The validator's schemas describe exactly one release and use the full JSON Schema language. A generated client must also accept responses from later releases, and send only the fields that the application sets.
+//! The validator's schemas describe exactly one release and use the full JSON Schema language. A
+//! generated client must also accept responses from later releases, and send only the fields that
+//! the application sets.
 
 use super::components::reference;
 use dgate_model::config::schema::{type_name, types, walk};
@@ -29,7 +31,8 @@ pub(super) fn schema(schema: &mut Value) {
     });
 }
 
-/// Moves `default` into the description, because generated clients would send the value or make the field required.
+/// Moves `default` into the description, because generated clients would send the value or make the
+/// field required.
 fn describe_default(rules: &mut Map<String, Value>) {
     let is_empty = |value: &Value| [json!(null), json!(""), json!([]), json!({})].contains(value);
     match rules.remove("default") {
@@ -48,7 +51,8 @@ fn describe(rules: &mut Map<String, Value>, more: &str) {
     rules.insert("description".to_owned(), description.into());
 }
 
-/// Allows fields added by later releases. An object without declared properties must explicitly allow additional ones.
+/// Allows fields added by later releases. An object without declared properties must explicitly
+/// allow additional ones.
 fn allow_unknown_fields(rules: &mut Map<String, Value>) {
     let keywords = ["additionalProperties", "unevaluatedProperties"];
     rules.retain(|keyword, value| !keywords.contains(&keyword.as_str()) || *value != false);
@@ -62,7 +66,8 @@ fn allow_unknown_fields(rules: &mut Map<String, Value>) {
     }
 }
 
-/// Merges string constants into one `enum`, because openapi-python-client reads only the first of several `const` alternatives.
+/// Merges string constants into one `enum`, because openapi-python-client reads only the first of
+/// several `const` alternatives.
 fn join_constants(rules: &mut Map<String, Value>) {
     if let Some(text) = rules.get("const").filter(|value| value.is_string()) {
         rules.insert("enum".to_owned(), json!([text]));
@@ -103,7 +108,8 @@ fn split_short_form(rules: &mut Map<String, Value>) {
     rules.insert("anyOf".to_owned(), json!([{"type": "string"}, long]));
 }
 
-/// Extracts each inline object in a component's `anyOf` into a named component. Generators would otherwise number the objects, and openapi-python-client fails if they contain nested objects.
+/// Extracts each inline object in a component's `anyOf` into a named component. Generators would
+/// otherwise number the objects, and openapi-python-client fails if they contain nested objects.
 fn extract_alternatives(name: &str, component: &mut Value, named: &mut Map<String, Value>) {
     let choices = component.get_mut("anyOf").and_then(Value::as_array_mut);
     let objects = choices.into_iter().flatten();

@@ -1,4 +1,5 @@
-//! Builds the OpenAPI schemas for rollout requests and responses, which both include the rollout's settings.
+//! Builds the OpenAPI schemas for rollout requests and responses, which both include the rollout's
+//! settings.
 
 use super::components::reference;
 use dgate_api::messages::Deletion;
@@ -7,7 +8,8 @@ use dgate_model::config::schema_of;
 use dgate_model::resource::rollout::Settings;
 use serde_json::{Value, json};
 
-/// Adds `NewRollout` and `Rollout`. `response` is the generated `Rollout` schema, which lacks the settings.
+/// Adds `NewRollout` and `Rollout`. `response` is the generated `Rollout` schema, which lacks the
+/// settings.
 pub(super) fn add_schemas(all: &mut Definitions, mut response: Value) {
     let mut request = all.hoist("NewRollout", &schema_of::<Settings>());
 

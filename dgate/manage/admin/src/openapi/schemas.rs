@@ -1,4 +1,5 @@
-//! Collects the JSON Schemas of resources, messages and plugins for `components` of the OpenAPI document.
+//! Collects the JSON Schemas of resources, messages and plugins for `components` of the OpenAPI
+//! document.
 
 use super::components::{SCHEMAS, list_of, names, reference};
 use dgate_core::Registry;
@@ -48,9 +49,11 @@ pub(super) fn schemas(mut messages: Map<String, Value>, plugins: &Registry) -> M
     all.into_map()
 }
 
-/// Adds the schema for a `plugins` entry. It covers only the `{name, config}` form, which responses always use.
+/// Adds the schema for a `plugins` entry. It covers only the `{name, config}` form, which responses
+/// always use.
 fn add_plugins(all: &mut Definitions, plugins: &Registry) {
-    // The first alternative matches every plugin, including custom plugins and plugins from later releases. Clients select it, so they never decode a configuration as the wrong plugin's type.
+    // The first alternative matches every plugin, including custom plugins and plugins from later
+    // releases. Clients select it, so they never decode a configuration as the wrong plugin's type.
     let any = json!({"type": "object", "description": "The configuration of any plugin."});
     let mut choices = vec![all.insert("PluginConfig", any)];
     choices.extend(

@@ -1,6 +1,9 @@
-//! Runs an unsaved module against one test request. Like `dgate module run`, it uses a dedicated JavaScript engine.
+//! Runs an unsaved module against one test request. Like `dgate module run`, it uses a dedicated
+//! JavaScript engine.
 //!
-//! The live router selects the route, but nothing else is shared with live traffic. [`stack`] builds the request pipeline, [`stores`] provides documents and secrets, and [`record`] captures the log and mocks the network.
+//! The live router selects the route, but nothing else is shared with live traffic. [`stack`]
+//! builds the request pipeline, [`stores`] provides documents and secrets, and [`record`] captures
+//! the log and mocks the network.
 
 mod placement;
 mod record;
@@ -38,7 +41,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum size of the response body that is returned.
 const MAX_SHOWN_BYTES: usize = 256 * 1024;
 
-/// A separate runtime for the timers, connections and background tasks of test runs, so that a module cannot block the Admin API. It is never shut down, because the process-wide DNS resolver may keep tasks on it.
+/// A separate runtime for the timers, connections and background tasks of test runs, so that a
+/// module cannot block the Admin API. It is never shut down, because the process-wide DNS resolver
+/// may keep tasks on it.
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
         .worker_threads(1)

@@ -1,4 +1,5 @@
-//! Captures the log of a sandboxed test run. Unless network access is enabled, outgoing requests receive a mock response that echoes the request.
+//! Captures the log of a sandboxed test run. Unless network access is enabled, outgoing requests
+//! receive a mock response that echoes the request.
 
 use dgate_api::messages::{Position, TriedEvent};
 use dgate_core::pipeline::Answer;
@@ -16,7 +17,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use url::Url;
 
-/// Maximum number of log entries. Ten extra slots are reserved for exceptions, because they explain the result.
+/// Maximum number of log entries. Ten extra slots are reserved for exceptions, because they explain
+/// the result.
 const MAX_ENTRIES: usize = 200;
 
 /// Maximum length of an entry in bytes.
@@ -81,7 +83,8 @@ impl SandboxLog {
         std::mem::take(&mut *self.log.lock())
     }
 
-    /// Finds the tested module's topmost frame in a stack trace: `at run (orders.ts:7:25)` or `at orders.ts:7:25`.
+    /// Finds the tested module's topmost frame in a stack trace: `at run (orders.ts:7:25)` or
+    /// `at orders.ts:7:25`.
     fn position(&self, message: &str) -> Option<Position> {
         message.lines().find_map(|line| {
             let frame = line.strip_prefix("    at ")?.trim_end_matches(')');

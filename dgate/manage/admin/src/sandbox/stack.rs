@@ -1,6 +1,9 @@
-//! Builds the request pipeline for a sandboxed test run: the route's modules, followed by a client for its service.
+//! Builds the request pipeline for a sandboxed test run: the route's modules, followed by a client
+//! for its service.
 //!
-//! The snapshot compiler is not used, because it would share metrics with the live route. Other plugins are omitted because they update counters and store data. The upstream is unnamed and has no retries or health checks.
+//! The snapshot compiler is not used, because it would share metrics with the live route. Other
+//! plugins are omitted because they update counters and store data. The upstream is unnamed and has
+//! no retries or health checks.
 
 use super::TIME_LIMIT;
 use super::placement::Placement;
@@ -38,7 +41,8 @@ pub(super) struct MatchedRoute {
 }
 
 impl MatchedRoute {
-    /// Looks up the request in the live router. Returns `None` unless the matching route uses the module.
+    /// Looks up the request in the live router. Returns `None` unless the matching route uses the
+    /// module.
     pub(super) fn find(
         control: &Control,
         state: &State,

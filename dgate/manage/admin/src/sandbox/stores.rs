@@ -1,4 +1,6 @@
-//! Document and secret stores for sandboxed test runs. The module can read stored documents, but its writes go to an in-memory overlay. Secrets are replaced with placeholders, because the log or response could reveal their values.
+//! Document and secret stores for sandboxed test runs. The module can read stored documents, but
+//! its writes go to an in-memory overlay. Secrets are replaced with placeholders, because the log
+//! or response could reveal their values.
 
 use super::record::SandboxLog;
 use async_trait::async_trait;

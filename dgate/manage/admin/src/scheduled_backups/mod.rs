@@ -1,4 +1,6 @@
-//! Runs the scheduled backups configured in `backups`. A backup is due if the schedule has fired since the newest file was written, so the gateway catches up after downtime. Old files are pruned only after a new backup is complete.
+//! Runs the scheduled backups configured in `backups`. A backup is due if the schedule has fired
+//! since the newest file was written, so the gateway catches up after downtime. Old files are
+//! pruned only after a new backup is complete.
 
 mod series;
 
@@ -43,7 +45,8 @@ struct Settings {
 }
 
 impl ScheduledBackups {
-    /// Starts the scheduler, which is idle until [`Self::configure`] is called. `storage` is the gateway's storage directory.
+    /// Starts the scheduler, which is idle until [`Self::configure`] is called. `storage` is the
+    /// gateway's storage directory.
     pub fn start(gateway: Gateway, status: Arc<Status>, storage: PathBuf) -> Self {
         let (settings, changes) = watch::channel(None);
         let mut task = JoinSet::new();
@@ -61,7 +64,8 @@ impl ScheduledBackups {
         }
     }
 
-    /// Applies a configuration, resolving paths against `base_dir`. A failed backup is retried immediately.
+    /// Applies a configuration, resolving paths against `base_dir`. A failed backup is retried
+    /// immediately.
     pub fn configure(&self, config: &Config, base_dir: &Path) {
         let settings = config.backups.as_ref().and_then(|config| {
             Some(Settings {
@@ -106,7 +110,8 @@ impl Scheduler {
         }
     }
 
-    /// Creates a backup if one is due, and records any error. Returns the delay until the next check.
+    /// Creates a backup if one is due, and records any error. Returns the delay until the next
+    /// check.
     async fn tick(&self, settings: Settings, retry_delay: &mut Duration) -> Duration {
         let directory = settings.directory.clone();
         let scheduler = self.clone();
@@ -173,7 +178,8 @@ impl Scheduler {
         let may_stream = true;
         let backup = Backup::begin(&self.gateway, passphrase, may_stream, permit)
             .map_err(io::Error::other)?;
-        // An outdated backup would displace a good backup, and would hide that the node is partitioned.
+        // An outdated backup would displace a good backup, and would hide that the node is
+        // partitioned.
         if let Some(warning) = backup.warning {
             return Err(io::Error::other(warning));
         }
@@ -183,7 +189,8 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Publishes the newest backup's time to the status and metrics. Returns when the next backup is due.
+    /// Publishes the newest backup's time to the status and metrics. Returns when the next backup
+    /// is due.
     fn report(&self, settings: &Settings, newest: Option<OffsetDateTime>) -> OffsetDateTime {
         let next_at = newest
             .and_then(|time| settings.schedule.next_after(time.unix_timestamp()))

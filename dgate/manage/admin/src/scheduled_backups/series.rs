@@ -1,6 +1,10 @@
-//! Manages one gateway's scheduled backup files. There is no index, because the file names contain all the metadata.
+//! Manages one gateway's scheduled backup files. There is no index, because the file names contain
+//! all the metadata.
 //!
-//! Each name contains a timestamp and a series ID: `dgate-20260131T030000Z-1a2b3c4d.backup`. Other files are never modified. The ID is unique to a storage directory and is not backed up. Gateways can therefore share a backup directory, and a new or restored gateway never prunes its predecessor's backups.
+//! Each name contains a timestamp and a series ID: `dgate-20260131T030000Z-1a2b3c4d.backup`. Other
+//! files are never modified. The ID is unique to a storage directory and is not backed up. Gateways
+//! can therefore share a backup directory, and a new or restored gateway never prunes its
+//! predecessor's backups.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -81,7 +85,8 @@ impl BackupSeries {
         Ok(times)
     }
 
-    /// Adds a backup atomically. The temporary file is renamed only after `fill` succeeds and the data is synced.
+    /// Adds a backup atomically. The temporary file is renamed only after `fill` succeeds and the
+    /// data is synced.
     pub(super) fn add(
         &self,
         time: OffsetDateTime,
@@ -108,7 +113,8 @@ impl BackupSeries {
         Ok(path)
     }
 
-    /// Deletes all but the `keep` most recent backups up to `newest`. Future timestamps come from a clock that ran ahead, and are ignored until that time is reached.
+    /// Deletes all but the `keep` most recent backups up to `newest`. Future timestamps come from a
+    /// clock that ran ahead, and are ignored until that time is reached.
     pub(super) fn prune(&self, newest: OffsetDateTime, keep: usize) -> io::Result<()> {
         let mut times = self.times()?;
         times.retain(|time| *time <= newest);

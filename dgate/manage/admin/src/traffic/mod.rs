@@ -1,4 +1,6 @@
-//! Recent traffic statistics for the dashboard and the status endpoint. A background thread collects the workers' counters every few seconds and adds them to a [`Window`], so the history has no gaps even when no client is polling.
+//! Recent traffic statistics for the dashboard and the status endpoint. A background thread
+//! collects the workers' counters every few seconds and adds them to a [`Window`], so the history
+//! has no gaps even when no client is polling.
 
 mod tokens;
 mod window;
@@ -17,7 +19,8 @@ use std::time::Instant;
 use time::OffsetDateTime;
 use window::{STEP, Window};
 
-/// With more active routes than this, callers get the report cached at the last step, so the cost does not grow with the number of callers.
+/// With more active routes than this, callers get the report cached at the last step, so the cost
+/// does not grow with the number of callers.
 const CACHE_THRESHOLD: usize = 200;
 
 /// The process's recent traffic statistics. Collection stops when this value is dropped.
@@ -35,7 +38,8 @@ struct RecentRequests {
 }
 
 impl TrafficHistory {
-    /// Returns the process-wide instance, creating it if needed. All Admin APIs share it, because the counters are global.
+    /// Returns the process-wide instance, creating it if needed. All Admin APIs share it, because
+    /// the counters are global.
     ///
     /// # Errors
     /// The thread cannot start.
@@ -79,7 +83,8 @@ impl TrafficHistory {
         *report = Arc::new(window.report(now));
     }
 
-    /// Returns the current statistics for the caller's namespaces. This may block for a few milliseconds.
+    /// Returns the current statistics for the caller's namespaces. This may block for a few
+    /// milliseconds.
     pub(super) fn report(&self, caller: &Caller) -> Arc<Report> {
         let RecentRequests { window, report } = &mut *self.recent.lock();
         if window.active_routes() <= CACHE_THRESHOLD {

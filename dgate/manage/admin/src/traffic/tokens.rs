@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 const MAX_LISTED: usize = 100;
 
-/// Returns the totals for the caller's namespaces, highest cost first, or `None` if there is no usage.
+/// Returns the totals for the caller's namespaces, highest cost first, or `None` if there is no
+/// usage.
 pub(crate) fn token_stats(caller: &Caller) -> Option<Shortened<TokenFigures>> {
     let mut sums: BTreeMap<_, TokenUsage> = BTreeMap::new();
     for row in token_usage() {

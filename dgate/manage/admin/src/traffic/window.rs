@@ -1,6 +1,8 @@
-//! A five-minute sliding window of request statistics, in total and per route, plus the time series for the dashboard's charts.
+//! A five-minute sliding window of request statistics, in total and per route, plus the time series
+//! for the dashboard's charts.
 //!
-//! The window is a ring buffer of ten 30-second periods. The time series contains one point per five-second step, and covers 15 minutes. Callers supply the current time.
+//! The window is a ring buffer of ten 30-second periods. The time series contains one point per
+//! five-second step, and covers 15 minutes. Callers supply the current time.
 
 use dgate_api::messages::{
     HistoryStep, Percentiles, Rates, RecentFigures, RouteFigures, Shortened, WindowFigures,
@@ -21,12 +23,15 @@ const PERIODS: usize = 10;
 
 /// Maximum number of routes in a list.
 const MAX_LISTED_ROUTES: usize = 10;
-/// Latency histograms use far more memory than counters, so they are kept only for this many of the busiest routes and this many of the routes with the most errors.
+/// Latency histograms use far more memory than counters, so they are kept only for this many of the
+/// busiest routes and this many of the routes with the most errors.
 const MAX_TIMED_ROUTES: usize = 100;
 /// Each history step keeps latency histograms only for this many of the busiest namespaces.
 const MAX_TIMED_NAMESPACES: usize = 50;
 
-/// A route is reported as a problem if it has at least this many errors and more than one in `REQUESTS_PER_ERROR` requests fail. The `DGateErrors` alert in `examples/monitoring` uses the same thresholds.
+/// A route is reported as a problem if it has at least this many errors and more than one in
+/// `REQUESTS_PER_ERROR` requests fail. The `DGateErrors` alert in `examples/monitoring` uses the
+/// same thresholds.
 const MIN_PROBLEM_ERRORS: u64 = 5;
 const REQUESTS_PER_ERROR: u64 = 20;
 
@@ -126,7 +131,8 @@ impl Window {
         self.upstream_errors[period] += upstream_errors;
     }
 
-    /// Completes the current step. `time` is the wall-clock equivalent of `now`, and is used only as a label because the system clock may jump.
+    /// Completes the current step. `time` is the wall-clock equivalent of `now`, and is used only
+    /// as a label because the system clock may jump.
     pub(super) fn end_step(&mut self, now: Instant, time: OffsetDateTime) {
         if self.history.len() == STEPS_IN_HISTORY {
             self.history.pop_front();
@@ -195,7 +201,8 @@ impl Window {
         self.report_with(&self.sums(), total, history, now)
     }
 
-    /// Builds a report for specific namespaces. It omits upstream errors, which are counted only for the entire gateway.
+    /// Builds a report for specific namespaces. It omits upstream errors, which are counted only
+    /// for the entire gateway.
     pub(super) fn report_for_namespaces(
         &self,
         namespaces: &BTreeSet<String>,
@@ -387,7 +394,8 @@ impl Counts {
     }
 }
 
-/// Computes a rate over at least one second, so that a few requests just after startup do not produce a spike.
+/// Computes a rate over at least one second, so that a few requests just after startup do not
+/// produce a spike.
 fn per_second(count: u64, time: Duration) -> f64 {
     (count as f64 / time.as_secs_f64().max(1.0) * 1000.0).round() / 1000.0
 }

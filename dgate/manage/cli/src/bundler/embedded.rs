@@ -1,4 +1,6 @@
-//! Embeds files in a bundle as strings or bytes, regardless of their extension. esbuild selects loaders only by extension, so these files are marked as external and their imports are then rewritten to variable declarations.
+//! Embeds files in a bundle as strings or bytes, regardless of their extension. esbuild selects
+//! loaders only by extension, so these files are marked as external and their imports are then
+//! rewritten to variable declarations.
 
 use data_encoding::BASE64;
 use serde_json::Value;
@@ -27,7 +29,9 @@ impl Embedded {
             .collect()
     }
 
-    /// Replaces the imports of embedded files with their contents, resolving paths against `root`. Each replacement is a single line, so the source map stays valid. Returns the new code and the files used.
+    /// Replaces the imports of embedded files with their contents, resolving paths against `root`.
+    /// Each replacement is a single line, so the source map stays valid. Returns the new code and
+    /// the files used.
     pub(super) fn embed_in(&self, code: &str, root: &Path) -> io::Result<(String, Vec<PathBuf>)> {
         let mut changed = String::with_capacity(code.len());
         let mut used = Vec::new();

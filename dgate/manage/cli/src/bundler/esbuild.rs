@@ -1,7 +1,8 @@
 //! Locates and runs the esbuild executable, and parses its errors.
 //!
-//! A bundle takes two runs. esbuild writes a metafile only beside an output file, and paths in an output file are
-//! relative to its folder. So the first run writes the metafile to a temporary folder, and the second one prints the code.
+//! A bundle takes two runs. esbuild writes a metafile only beside an output file, and paths in an
+//! output file are relative to its folder. So the first run writes the metafile to a temporary
+//! folder, and the second one prints the code.
 
 use super::Entry;
 use super::graph::Graph;
@@ -46,14 +47,16 @@ const OPTIONS: &[&str] = &[
     "--color=false",
 ];
 
-/// The default `tsconfig.json`, which gives TypeScript the same semantics as in an unbundled module.
+/// The default `tsconfig.json`, which gives TypeScript the same semantics as in an unbundled
+/// module.
 const TSCONFIG: &str =
     r#"{"compilerOptions":{"experimentalDecorators":true,"useDefineForClassFields":true}}"#;
 
 /// The subfolder of the temporary folder that holds stubs for missing modules.
 const REPLACEMENTS_FOLDER: &str = "missing";
 
-/// Project folders that may contain esbuild. Some package managers do not hoist wrangler's copy to `node_modules/.bin`.
+/// Project folders that may contain esbuild. Some package managers do not hoist wrangler's copy to
+/// `node_modules/.bin`.
 const PROGRAM_FOLDERS: [&str; 3] = [
     "node_modules/.bin",
     "node_modules/wrangler/node_modules/.bin",
@@ -110,7 +113,8 @@ pub(super) struct Esbuild {
 }
 
 impl Esbuild {
-    /// Prepares the command line. For each name in `modules`, `./NAME` in the entry's folder is marked as external.
+    /// Prepares the command line. For each name in `modules`, `./NAME` in the entry's folder is
+    /// marked as external.
     pub(super) fn new(
         program: PathBuf,
         root: PathBuf,
@@ -169,13 +173,15 @@ impl Esbuild {
 
     /// Adds a Worker's options, which override the defaults.
     pub(super) fn configure_worker(&mut self, arguments: &[String]) {
-        // wrangler sets no TypeScript defaults, and the esbuild shipped with wrangler 3 lacks this option.
+        // wrangler sets no TypeScript defaults, and the esbuild shipped with wrangler 3 lacks this
+        // option.
         self.arguments
             .retain(|argument| !argument.starts_with("--tsconfig-raw="));
         self.arguments.extend_from_slice(arguments);
     }
 
-    /// Provides a stub for a missing import through `NODE_PATH`, which esbuild searches last. An alias or external would also override the `browser` field and other packages' dependencies.
+    /// Provides a stub for a missing import through `NODE_PATH`, which esbuild searches last. An
+    /// alias or external would also override the `browser` field and other packages' dependencies.
     pub(super) fn add_module(&self, import: &str, code: &str) -> Result<(), Vec<EsbuildError>> {
         if import.split('/').any(|part| part == "..") {
             return Ok(());
@@ -214,7 +220,8 @@ impl Esbuild {
         self.run(&["--sourcemap=inline", "--sources-content=false"])?;
         let code = std::fs::read_to_string(self.temp_dir.join("stdout"));
         let code = code.map_err(|error| self.failed(error))?;
-        // Input paths appear in comments and function names, so replace the random path to keep the output reproducible.
+        // Input paths appear in comments and function names, so replace the random path to keep the
+        // output reproducible.
         Ok(
             match graph.inputs().find_map(|input| self.temp_dir_prefix(input)) {
                 Some(path) => code.replace(path, "dgate"),
@@ -269,7 +276,8 @@ impl Esbuild {
         Err(found)
     }
 
-    /// Runs esbuild and waits for it to exit. Output is redirected to files, because a full pipe would block the process.
+    /// Runs esbuild and waits for it to exit. Output is redirected to files, because a full pipe
+    /// would block the process.
     fn wait_for(&self, arguments: &[&str], stdin: Option<&str>) -> io::Result<ExitStatus> {
         let stdin = match stdin {
             Some(source) => {
@@ -328,7 +336,8 @@ impl Drop for Esbuild {
     }
 }
 
-/// Whether esbuild can read the entry directly from its file. It cannot read pipes or UTF-16, and would resolve a symlink's imports in the wrong folder.
+/// Whether esbuild can read the entry directly from its file. It cannot read pipes or UTF-16, and
+/// would resolve a symlink's imports in the wrong folder.
 fn is_plain_file(entry: &Entry<'_>) -> bool {
     let is_source = ModuleFile::ENTRIES.contains(&extension(entry.file));
     let is_file = entry.file.symlink_metadata().is_ok_and(|m| m.is_file());
@@ -338,8 +347,8 @@ fn is_plain_file(entry: &Entry<'_>) -> bool {
     is_source && is_file && is_utf8() && is_same()
 }
 
-/// Reads the errors in esbuild's output. Each has a line with `[ERROR]`, an empty line, and then its position if it has
-/// one.
+/// Reads the errors in esbuild's output. Each has a line with `[ERROR]`, an empty line, and then
+/// its position if it has one.
 fn messages(stderr: &str) -> Vec<EsbuildError> {
     let lines: Vec<_> = stderr.lines().collect();
     let parse_position = |line: &&str| {

@@ -1,4 +1,5 @@
-//! A bundle's import graph, parsed from esbuild's metafile. Paths are relative to the entry's folder.
+//! A bundle's import graph, parsed from esbuild's metafile. Paths are relative to the entry's
+//! folder.
 
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +68,8 @@ impl Graph {
             .unwrap_or(0)
     }
 
-    /// Returns the number of bytes each input contributes to the bundle, which is zero for unused inputs.
+    /// Returns the number of bytes each input contributes to the bundle, which is zero for unused
+    /// inputs.
     fn input_sizes(&self) -> impl Iterator<Item = (&str, u64)> {
         let all = self.outputs.values().flat_map(|output| &output.inputs);
         all.map(|(file, input)| (file.as_str(), input.bytes_in_output))

@@ -1,4 +1,6 @@
-//! Decides whether a module must be bundled with esbuild, which is the case if it imports other files or npm packages. A module is sent unchanged if the gateway's JavaScript engine can load it or would give a better error message.
+//! Decides whether a module must be bundled with esbuild, which is the case if it imports other
+//! files or npm packages. A module is sent unchanged if the gateway's JavaScript engine can load it
+//! or would give a better error message.
 
 use super::{Entry, IsModule, problem};
 use dgate_js::{ModuleFile, file_name_problem, sibling_file};
@@ -56,7 +58,8 @@ impl BundleReason {
             let name = specifier.strip_prefix("./");
             let bundled = match name.filter(|name| !name.contains('/')) {
                 Some(name) => {
-                    // If no file exists, the import is either a stored module or a typo for which the engine suggests a correction.
+                    // If no file exists, the import is either a stored module or a typo for which
+                    // the engine suggests a correction.
                     let stays_import = !is_file(entry.folder(), name)
                         || is_module(stem(name))
                         || name != stem(name) && is_module(name);
@@ -74,7 +77,8 @@ impl BundleReason {
         reason.import.is_some().then_some(reason)
     }
 
-    /// Returns the gateway modules to keep external, because bundling one would duplicate its state.
+    /// Returns the gateway modules to keep external, because bundling one would duplicate its
+    /// state.
     pub(super) fn modules(
         &self,
         entry: &Entry<'_>,
@@ -113,7 +117,8 @@ impl BundleReason {
 /// Whether an import other than `./NAME` needs a bundle.
 fn is_bundled(folder: &Path, specifier: &str, is_static: bool) -> bool {
     if specifier.starts_with(['.', '/']) {
-        // Leave an unresolvable `import()` to throw at runtime, because the module may catch the error.
+        // Leave an unresolvable `import()` to throw at runtime, because the module may catch the
+        // error.
         return is_static || is_file(folder, specifier);
     }
     let first = specifier.split('/').next().unwrap_or_default();

@@ -1,7 +1,9 @@
-//! Splits the code of a large file that a bundled module loads with `import()`, so that the gateway can compile it.
+//! Splits the code of a large file that a bundled module loads with `import()`, so that the gateway
+//! can compile it.
 //!
-//! esbuild wraps such a file in one function, and the compiler limits the size of a top-level statement. The variables of the
-//! file are declared outside the wrapper. So its statements can continue in a second wrapper, which the first one calls:
+//! esbuild wraps such a file in one function, and the compiler limits the size of a top-level
+//! statement. The variables of the file are declared outside the wrapper. So its statements can
+//! continue in a second wrapper, which the first one calls:
 //!
 //! ```text
 //! var init_server = __esm({
@@ -16,7 +18,8 @@
 
 use dgate_typescript::{Language, transpile};
 
-/// The target size of a part, in bytes. The compiler's statement limit is several times higher, even for dense code.
+/// The target size of a part, in bytes. The compiler's statement limit is several times higher,
+/// even for dense code.
 pub(super) const PART_BYTES: usize = 256 * 1024;
 
 /// The markers in esbuild's output for a wrapper's start, each of its statements, and its end.
@@ -46,7 +49,8 @@ pub(super) fn split_large_wrappers(code: &str) -> String {
 
 /// Returns the offset at which to split a wrapper's body, or `None` if no split is needed.
 ///
-/// A template literal may contain text that looks like the end of a statement or wrapper, so each candidate is verified by parsing.
+/// A template literal may contain text that looks like the end of a statement or wrapper, so each
+/// candidate is verified by parsing.
 fn end_of_part(body: &str) -> Option<usize> {
     let are_statements = |end| transpile("part", &body[..end], Language::JavaScript).is_ok();
     let mut wrapper_ends = body.match_indices(END).map(|(at, _)| at).peekable();
@@ -65,7 +69,8 @@ fn end_of_part(body: &str) -> Option<usize> {
     }
 }
 
-/// Finds the first line break at or after `from` that appears to separate two of the wrapper's statements.
+/// Finds the first line break at or after `from` that appears to separate two of the wrapper's
+/// statements.
 fn statement_boundary(body: &str, from: usize) -> Option<usize> {
     let from = (from..body.len()).find(|at| body.is_char_boundary(*at))?;
     let mut line_breaks = body[from..].match_indices(INDENT).map(|(at, _)| from + at);

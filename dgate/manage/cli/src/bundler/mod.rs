@@ -1,6 +1,8 @@
-//! Bundles a module that imports other files or npm packages into one source with an inline source map.
+//! Bundles a module that imports other files or npm packages into one source with an inline source
+//! map.
 //!
-//! Every command that reads module files uses the bundler, except `dgate serve`. Imports of other gateway modules, `dgate` and the built-in Node modules remain external.
+//! Every command that reads module files uses the bundler, except `dgate serve`. Imports of other
+//! gateway modules, `dgate` and the built-in Node modules remain external.
 //!
 //! - `imports` decides whether a module needs bundling.
 //! - `esbuild` runs the bundler, and `graph` parses its metafile.
@@ -35,7 +37,8 @@ use platform::{NODE_HINT, Platform};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// A bundle's entry point. The file need not exist, but imports are resolved relative to its folder.
+/// A bundle's entry point. The file need not exist, but imports are resolved relative to its
+/// folder.
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
     pub(crate) file: &'a Path,
@@ -51,7 +54,8 @@ pub struct Bundled {
     pub inputs: Vec<PathBuf>,
     /// Warnings about unsupported imports.
     pub warnings: Vec<String>,
-    /// Replaces `warnings` if only `fs` is missing. Only `dgate check` of the module's file prints these lines.
+    /// Replaces `warnings` if only `fs` is missing. Only `dgate check` of the module's file prints
+    /// these lines.
     minor_warnings: Vec<String>,
 }
 
@@ -210,7 +214,9 @@ fn too_large(size: usize, graph: &Graph) -> String {
     )
 }
 
-/// Defines `require` for the external modules that CommonJS code loads, because esbuild leaves those calls unresolved. The definition is appended and relies on hoisting, so the source map stays valid.
+/// Defines `require` for the external modules that CommonJS code loads, because esbuild leaves
+/// those calls unresolved. The definition is appended and relies on hoisting, so the source map
+/// stays valid.
 fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String {
     let mut imports = String::new();
     let mut cases = String::new();
@@ -238,7 +244,8 @@ fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String
     format!("{code}{imports}function require(name) {{\n{cases}{other}\n}}\n{map}")
 }
 
-/// Returns the import specifier for a required path if it refers to a module. It may not, because esbuild also leaves a `require` of a missing file inside `try` unresolved.
+/// Returns the import specifier for a required path if it refers to a module. It may not, because
+/// esbuild also leaves a `require` of a missing file inside `try` unresolved.
 fn module_path(path: &str, modules: &BTreeSet<String>) -> Option<String> {
     if path.split('/').next() == Some("dgate") || path.starts_with("cloudflare:") {
         return Some(path.to_owned());
@@ -266,7 +273,8 @@ fn span(at: Option<(u32, u32)>) -> Span {
     })
 }
 
-/// Maps a position in a possibly bundled source, read from `file`, back to its original file and position.
+/// Maps a position in a possibly bundled source, read from `file`, back to its original file and
+/// position.
 pub fn original_position(
     file: &Path,
     source: &str,

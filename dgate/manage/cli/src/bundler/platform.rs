@@ -1,4 +1,6 @@
-//! Selects whether npm packages are bundled in their Workers build or their Node build. A project declares this in `package.json`, because the builds behave differently. For example, `postgres` always verifies certificates on Workers, but follows `sslmode` on Node.
+//! Selects whether npm packages are bundled in their Workers build or their Node build. A project
+//! declares this in `package.json`, because the builds behave differently. For example, `postgres`
+//! always verifies certificates on Workers, but follows `sslmode` on Node.
 
 use serde_json::Value;
 use std::path::Path;
@@ -8,7 +10,8 @@ pub(super) const NODE_HINT: &str =
     r#"to use the Node builds of packages, add `"dgate": { "platform": "node" }` to package.json"#;
 
 const WORKERS_OPTIONS: &[&str] = &[
-    // This selects the main fields `browser`, `module` and `main`, and the replacements in the field `browser`.
+    // This selects the main fields `browser`, `module` and `main`, and the replacements in the
+    // field `browser`.
     "--platform=browser",
     "--conditions=workerd,worker,browser,module",
     // Packages that support Workers check this to decide where to read `env` from.
@@ -16,7 +19,8 @@ const WORKERS_OPTIONS: &[&str] = &[
 ];
 
 const NODE_OPTIONS: &[&str] = &[
-    // With `--platform=node`, unsupported Node modules would remain external and could not be stubbed.
+    // With `--platform=node`, unsupported Node modules would remain external and could not be
+    // stubbed.
     "--platform=neutral",
     "--conditions=node",
     "--main-fields=main,module",

@@ -1,4 +1,5 @@
-//! Bundles a Cloudflare Worker as wrangler does. Unlike an ordinary module, a Worker cannot import other gateway modules.
+//! Bundles a Cloudflare Worker as wrangler does. Unlike an ordinary module, a Worker cannot import
+//! other gateway modules.
 
 use super::esbuild::{self, Esbuild};
 use super::missing::StubScope;
@@ -53,8 +54,8 @@ impl Entry<'_> {
     }
 }
 
-/// esbuild imports a binary file as a `Uint8Array`, and wrangler as an `ArrayBuffer`. Lines change only at their end, so the
-/// source map stays valid.
+/// esbuild imports a binary file as a `Uint8Array`, and wrangler as an `ArrayBuffer`. Lines change
+/// only at their end, so the source map stays valid.
 fn with_array_buffers(code: &str) -> String {
     let mut changed = String::with_capacity(code.len());
     for line in code.split_inclusive('\n') {

@@ -1,4 +1,5 @@
-//! `dgate access`: audits who can reach each route and stream, in a running gateway or in files. `dgate list` and `dgate diff` show the same findings.
+//! `dgate access`: audits who can reach each route and stream, in a running gateway or in files.
+//! `dgate list` and `dgate diff` show the same findings.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -23,7 +24,8 @@ use dgate_model::resource::Kind;
 
 const OPERATION: &str = "access";
 
-/// The exit code for `--exit-code` when an authentication bypass is found. Codes 1 and 2 indicate errors.
+/// The exit code for `--exit-code` when an authentication bypass is found. Codes 1 and 2 indicate
+/// errors.
 const EXIT_BYPASS_FOUND: u8 = 3;
 
 /// Maximum number of groups, networks or names in a list within a cell.
@@ -32,7 +34,8 @@ const MAX_LISTED: usize = 3;
 /// Arguments of `dgate access`.
 #[derive(clap::Args)]
 pub struct Access {
-    /// Audit these bundles, folders and at most one configuration file, instead of a running gateway
+    /// Audit these bundles, folders and at most one configuration file, instead of a running
+    /// gateway
     #[arg(value_name = "FILE|DIR", value_hint = ValueHint::AnyPath)]
     files: Vec<PathBuf>,
     /// File of merge patches to apply to the resources in the other files; can be repeated
@@ -49,7 +52,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// Runs the audit. If files were given, `audit` compiles them with the overlays and returns the audit items as JSON.
+    /// Runs the audit. If files were given, `audit` compiles them with the overlays and returns the
+    /// audit items as JSON.
     pub fn run(
         &self,
         audit: impl FnOnce(&[PathBuf], &[PathBuf]) -> Result<Vec<Value>, Vec<String>>,
@@ -145,7 +149,8 @@ fn line(namespace: Option<&str>) -> RequestLine {
     })
 }
 
-/// Fails if the gateway is too old to support access audits, because an empty result would look like a clean audit.
+/// Fails if the gateway is too old to support access audits, because an empty result would look
+/// like a clean audit.
 pub(super) fn require_support(api: &Api, operation: &str) -> Result<(), Failure> {
     let response = api.call(&line(None).with_parameter("limit", "1"), None)?;
     let Err(problem) = response.json() else {
@@ -163,7 +168,8 @@ pub(super) fn require_support(api: &Api, operation: &str) -> Result<(), Failure>
     Err(problem.into_failure(operation, hint, Diagnostic::to_string))
 }
 
-/// Returns the `access` column for `dgate list`, keyed by resource. Empty unless `kind` is a route or stream.
+/// Returns the `access` column for `dgate list`, keyed by resource. Empty unless `kind` is a route
+/// or stream.
 pub(super) fn column(api: &Api, kind: Kind, namespace: Option<&str>) -> HashMap<String, String> {
     if !matches!(kind, Kind::Route | Kind::Stream) {
         return HashMap::new();
@@ -205,7 +211,8 @@ fn or_all(names: &[String]) -> String {
     names.join(", ")
 }
 
-/// Formats the access level and its checks, such as `login: key-auth, acl (staff)`. Checks on a public route are omitted, because they would suggest that it is protected.
+/// Formats the access level and its checks, such as `login: key-auth, acl (staff)`. Checks on a
+/// public route are omitted, because they would suggest that it is protected.
 fn with_checks(item: &AccessItem) -> String {
     if item.checks.is_empty() || item.access == "everyone" {
         return item.access.clone();

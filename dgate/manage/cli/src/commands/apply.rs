@@ -1,5 +1,5 @@
-//! `dgate apply` sends the resources in files to a gateway, as one atomic change. `dgate restore` does the same with a
-//! backup.
+//! `dgate apply` sends the resources in files to a gateway, as one atomic change. `dgate restore`
+//! does the same with a backup.
 
 use crate::Program;
 use std::path::PathBuf;
@@ -37,14 +37,15 @@ const RESTORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600
 pub(super) struct BundleFiles {
     #[command(flatten)]
     sources: FileArgs,
-    /// Owner of these resources, such as a pipeline name; also deletes the owner's resources that are no longer in the
-    /// files
+    /// Owner of these resources, such as a pipeline name; also deletes the owner's resources that
+    /// are no longer in the files
     #[arg(long, value_name = "NAME", conflicts_with = "prune")]
     owner: Option<String>,
     /// Take over resources from another owner, or allow replacing all of this owner's resources
     #[arg(long, requires = "owner")]
     take: bool,
-    /// In the namespaces that the files use, delete resources that are not in the files, except documents and secrets
+    /// In the namespaces that the files use, delete resources that are not in the files, except
+    /// documents and secrets
     #[arg(long)]
     prune: bool,
     /// Accept documents that do not match their collection's schema; always enabled for backups
@@ -108,7 +109,8 @@ impl BundleFiles {
     }
 }
 
-/// The response to a successfully applied bundle. Parsing is deferred so that the caller can free the input first.
+/// The response to a successfully applied bundle. Parsing is deferred so that the caller can free
+/// the input first.
 pub(super) enum AcceptedBundle {
     Whole(ApiResponse),
     InParts(Value),
@@ -229,13 +231,16 @@ fn print(
 pub struct Apply {
     #[command(flatten)]
     input: BundleFiles,
-    /// Fail if an affected resource was modified after this revision, which `dgate diff -o json` prints
+    /// Fail if an affected resource was modified after this revision, which `dgate diff -o json`
+    /// prints
     #[arg(long, value_name = "REVISION")]
     expect: Option<u64>,
-    /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to apply the change
+    /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to
+    /// apply the change
     #[arg(long, value_name = "DURATION")]
     wait: Option<Duration>,
-    /// Roll out route, service and module changes gradually, replacing older rollouts; apply other changes immediately
+    /// Roll out route, service and module changes gradually, replacing older rollouts; apply other
+    /// changes immediately
     #[arg(long, conflicts_with_all = ["dry_run", "bypass_document_validation", "expect"])]
     rollout: bool,
     #[command(flatten)]
@@ -251,7 +256,8 @@ impl Apply {
         self.check_options()?;
         let client = &self.client;
         let WriteOptions { dry_run, message } = &self.options;
-        // Wait before reading the files, because resolving imports may query the gateway's stored modules.
+        // Wait before reading the files, because resolving imports may query the gateway's stored
+        // modules.
         let wait = |limit| Wait::for_gateway(&client.connection, limit);
         let wait = self.wait.map(wait).transpose()?;
         let merged = self
@@ -294,13 +300,16 @@ pub struct Restore {
     /// The file from `dgate backup`, or a scheduled backup; `-` for stdin
     #[arg(value_hint = ValueHint::FilePath)]
     file: PathBuf,
-    /// In the backup's namespaces, delete resources that are not in the backup, except documents and secrets
+    /// In the backup's namespaces, delete resources that are not in the backup, except documents
+    /// and secrets
     #[arg(long)]
     prune: bool,
-    /// Fail without changes if this gateway lacks global plugins or other access control settings of the backed-up one
+    /// Fail without changes if this gateway lacks global plugins or other access control settings
+    /// of the backed-up one
     #[arg(long)]
     fail_on_open: bool,
-    /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to apply the change
+    /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to
+    /// apply the change
     #[arg(long, value_name = "DURATION")]
     wait: Option<Duration>,
     #[command(flatten)]

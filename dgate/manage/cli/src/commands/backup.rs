@@ -1,6 +1,7 @@
-//! Backups with sensitive fields: `dgate backup` creates them, and `restore`, `apply` and `diff` read them. The
-//! gateway encrypts them, so sensitive data is never sent or stored in clear text. `apply` decrypts them here.
-//! A large backup uses the [`stream`] format, so it is never held in memory in full.
+//! Backups with sensitive fields: `dgate backup` creates them, and `restore`, `apply` and `diff`
+//! read them. The gateway encrypts them, so sensitive data is never sent or stored in clear text.
+//! `apply` decrypts them here. A large backup uses the [`stream`] format, so it is never held in
+//! memory in full.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek, Write};
@@ -54,8 +55,8 @@ impl Backup {
 /// The passphrase that encrypts a backup.
 #[derive(Default, clap::Args)]
 pub(super) struct Passphrase {
-    /// Read the passphrase of the backup from the first line of this file, instead of $DGATE_BACKUP_PASSPHRASE or the
-    /// terminal
+    /// Read the passphrase of the backup from the first line of this file, instead of
+    /// $DGATE_BACKUP_PASSPHRASE or the terminal
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     passphrase_file: Option<PathBuf>,
 }
@@ -69,7 +70,8 @@ impl Passphrase {
         }
     }
 
-    /// Opens a backup with the `entered` passphrase. On failure, retries with the passphrase file's raw first line, because older releases did not normalize its encoding.
+    /// Opens a backup with the `entered` passphrase. On failure, retries with the passphrase file's
+    /// raw first line, because older releases did not normalize its encoding.
     fn open<T, E>(&self, entered: &str, open: impl Fn(&str) -> Result<T, E>) -> Result<T, E> {
         open(entered).or_else(|error| {
             // Skip pipes, because reopening one that was already read could block forever.
@@ -82,8 +84,8 @@ impl Passphrase {
         })
     }
 
-    /// The passphrase for a new backup. It has to be entered twice, because a typing error would make the backup
-    /// useless.
+    /// The passphrase for a new backup. It has to be entered twice, because a typing error would
+    /// make the backup useless.
     fn for_new_backup(&self, action: &str) -> Result<Zeroizing<String>, Failure> {
         if let Some(given) = self.read_file_or_variable(action)? {
             return Ok(given);
@@ -199,7 +201,8 @@ pub(super) fn save(
     Ok(())
 }
 
-/// Copies a backup and returns its size. A streamed backup is verified while copying, because a proxy may hide truncation.
+/// Copies a backup and returns its size. A streamed backup is verified while copying, because a
+/// proxy may hide truncation.
 fn receive(input: impl Read, output: &mut dyn Write, passphrase: &str) -> io::Result<u64> {
     let mut tee = TeeReader {
         input,
@@ -233,7 +236,8 @@ impl<R: Read> Read for TeeReader<'_, R> {
     }
 }
 
-/// Replaces a file only after the new one is on disk, so that a failed backup does not destroy the last one.
+/// Replaces a file only after the new one is on disk, so that a failed backup does not destroy the
+/// last one.
 fn write_atomically(
     path: &Path,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -272,8 +276,8 @@ pub(super) enum InputFile {
 }
 
 impl InputFile {
-    /// Reads a file, or stdin for `-`. A streamed backup is read twice, so one from a pipe goes to a temporary file,
-    /// still encrypted.
+    /// Reads a file, or stdin for `-`. A streamed backup is read twice, so one from a pipe goes to
+    /// a temporary file, still encrypted.
     pub(super) fn read(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
             return Self::from_reader(io::stdin().lock());

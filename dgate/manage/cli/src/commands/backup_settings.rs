@@ -1,5 +1,6 @@
-//! Compares the server settings recorded in a backup with those of the target gateway. A restore cannot change settings,
-//! so the operator must learn of missing ones, such as global authentication, before the routes are published.
+//! Compares the server settings recorded in a backup with those of the target gateway. A restore
+//! cannot change settings, so the operator must learn of missing ones, such as global
+//! authentication, before the routes are published.
 
 use std::io::{self, IsTerminal};
 
@@ -16,7 +17,8 @@ use dgate_model::config::settings::{Difference, ServerSettings, Setting, Source,
 use dgate_model::config::{Node, to_yaml};
 use dgate_model::resource::masks::MASK;
 
-/// Sections that belong to one node. Copying them could detach the target from its cluster or from the restored data.
+/// Sections that belong to one node. Copying them could detach the target from its cluster or from
+/// the restored data.
 const NODE_IDENTITY: [&str; 3] = ["node", "cluster", "storage"];
 
 /// Addresses and paths. They are expected to differ if the target gateway sets them too.
@@ -92,7 +94,8 @@ fn is_only_stricter(difference: &Difference<'_>) -> bool {
     is_within(difference.name, "admin") && !is_explicit(difference.after)
 }
 
-/// Compares the settings and, on a terminal, prompts for confirmation if access control would be weaker. Non-interactive runs only print warnings unless `fail_on_open` is set.
+/// Compares the settings and, on a terminal, prompts for confirmation if access control would be
+/// weaker. Non-interactive runs only print warnings unless `fail_on_open` is set.
 pub(super) fn check(
     api: &Api,
     merged: &MergedBundle,
@@ -130,7 +133,8 @@ fn is_explicit(setting: Option<&Setting>) -> bool {
     setting.is_some_and(|setting| setting.source != Source::Default)
 }
 
-/// The names of the backup's global plugins that the gateway does not run with the same configuration and order.
+/// The names of the backup's global plugins that the gateway does not run with the same
+/// configuration and order.
 fn missing_plugins(current: &ServerSettings, backup: &ServerSettings) -> Vec<String> {
     let running = value_of(current.get("proxy.plugins"));
     let recorded = value_of(backup.get("proxy.plugins"));
@@ -250,7 +254,8 @@ fn report_settings(
     note(&text);
 }
 
-/// Replaces hidden values with numbered variables, so that a pasted mask cannot become a well-known password.
+/// Replaces hidden values with numbered variables, so that a pasted mask cannot become a well-known
+/// password.
 fn with_placeholders(value: &Value, count: &mut usize) -> Value {
     match value {
         Value::String(text) if text.contains(MASK) => {

@@ -1,4 +1,5 @@
-//! `dgate budgets`: shows the remaining request, token and cost quotas of the `rate-limit` plugin, and resets a consumer's quota.
+//! `dgate budgets`: shows the remaining request, token and cost quotas of the `rate-limit` plugin,
+//! and resets a consumer's quota.
 
 use super::Client;
 use super::failure::Failure;
@@ -105,7 +106,8 @@ impl Budgets {
     }
 }
 
-/// Fails with an upgrade hint if the gateway lacks the endpoint. Older releases would otherwise report a misleading unknown resource kind.
+/// Fails with an upgrade hint if the gateway lacks the endpoint. Older releases would otherwise
+/// report a misleading unknown resource kind.
 pub(super) fn require_support(
     api: &Api,
     line: &RequestLine,
@@ -169,7 +171,8 @@ fn account(item: &BudgetItem) -> String {
     }
 }
 
-/// Formats an amount. Values below 1 get extra decimals, because a single call often costs less than a cent.
+/// Formats an amount. Values below 1 get extra decimals, because a single call often costs less
+/// than a cent.
 fn amount(value: f64) -> String {
     let decimals = if value < 1.0 { 6 } else { 2 };
     let text = format!("{value:.decimals$}");

@@ -1,5 +1,6 @@
-//! Reads the files of `dgate apply`, `diff` and `rollout start`, and merges their resources into one bundle for the Admin
-//! API. It decrypts backups, bundles the imports of modules, and traces the gateway's errors back to files and lines.
+//! Reads the files of `dgate apply`, `diff` and `rollout start`, and merges their resources into
+//! one bundle for the Admin API. It decrypts backups, bundles the imports of modules, and traces
+//! the gateway's errors back to files and lines.
 
 use crate::Program;
 use std::cell::OnceCell;
@@ -34,8 +35,8 @@ const STDIN: &str = "stdin";
 /// The `--file` and `--overlay` options.
 #[derive(clap::Args)]
 pub(super) struct FileArgs {
-    /// Bundles, folders of YAML files, configuration files with `resources`, or backups; `-` for stdin. Together they
-    /// form one change
+    /// Bundles, folders of YAML files, configuration files with `resources`, or backups; `-` for
+    /// stdin. Together they form one change
     #[arg(short = 'f', long = "file", required = true, num_args = 1.., value_name = "FILE|DIR", value_hint = ValueHint::AnyPath)]
     files: Vec<PathBuf>,
     /// File of merge patches to apply to the resources in the other files; can be repeated
@@ -114,7 +115,8 @@ fn reject_module_file(path: &Path) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Converts file errors to a command failure. The exit code is 1 for unreadable files and 78 for invalid ones.
+/// Converts file errors to a command failure. The exit code is 1 for unreadable files and 78 for
+/// invalid ones.
 pub(super) fn read_failure(operation: &str, errors: &[ConfigError]) -> Failure {
     if let [ConfigError::Read { .. }] = errors {
         let hint = match operation {
@@ -137,8 +139,8 @@ impl FileArgs {
         }
     }
 
-    /// Reads and merges bundles, the `resources` of configuration files, and backups. Modules that import files or
-    /// packages are bundled. Prints the warnings.
+    /// Reads and merges bundles, the `resources` of configuration files, and backups. Modules that
+    /// import files or packages are bundled. Prints the warnings.
     pub(super) fn read(
         &self,
         passphrase: &Passphrase,
@@ -247,7 +249,8 @@ fn site_hosts(bundle: &Json) -> Vec<String> {
         .collect()
 }
 
-/// Substitutes environment variables in a bundle read from `path`. If `references_files` is set, also inlines referenced files.
+/// Substitutes environment variables in a bundle read from `path`. If `references_files` is set,
+/// also inlines referenced files.
 pub(super) fn with_variables(
     path: &Path,
     mut tree: Node,
@@ -283,7 +286,8 @@ fn warn_of_asset_links(files: &Files) {
     }
 }
 
-/// Fetches plugin schemas and stored resources from the gateway. It connects lazily, because most inputs need neither.
+/// Fetches plugin schemas and stored resources from the gateway. It connects lazily, because most
+/// inputs need neither.
 pub(super) struct GatewayLookup<'a> {
     program: &'a Program,
     connection: &'a Connection,
@@ -314,7 +318,8 @@ impl<'a> GatewayLookup<'a> {
         Ok(self.api.get_or_init(|| api))
     }
 
-    /// Finishes reading, converts variable values to the types in the plugin schemas, and prints warnings.
+    /// Finishes reading, converts variable values to the types in the plugin schemas, and prints
+    /// warnings.
     fn finish(
         &self,
         reader: BundleReader<'_>,
@@ -331,7 +336,8 @@ impl<'a> GatewayLookup<'a> {
         Ok(joined)
     }
 
-    /// Returns the schemas of the named plugins, querying the gateway for any that are not built in.
+    /// Returns the schemas of the named plugins, querying the gateway for any that are not built
+    /// in.
     fn schemas(&self, names: BTreeSet<String>) -> Result<HashMap<String, Json>, Failure> {
         let mut schemas = HashMap::new();
         if !names.is_empty() {
@@ -403,7 +409,8 @@ impl MergedBundle {
         Ok(merged)
     }
 
-    /// Wraps the bundle generated for a Worker. `main` is its entry point, which is already bundled.
+    /// Wraps the bundle generated for a Worker. `main` is its entry point, which is already
+    /// bundled.
     #[cfg(feature = "js")]
     pub(super) fn for_worker(
         gateway: &GatewayLookup<'_>,
@@ -474,7 +481,8 @@ impl MergedBundle {
         self.is_restore
     }
 
-    /// Formats an error of the Admin API as `file:line:col: detail`. The position is omitted if it is unknown.
+    /// Formats an error of the Admin API as `file:line:col: detail`. The position is omitted if it
+    /// is unknown.
     pub(super) fn format_error(&self, error: &Diagnostic) -> String {
         let error = Diagnostic::new(&error.pointer, Span::NONE, self.mask_text(&error.detail));
         let file = self.joined.files.get(&error.pointer).map(PathBuf::as_path);
@@ -513,7 +521,8 @@ impl MergedBundle {
     }
 }
 
-/// Formats an error in a bundled module with its original file and position. `source` holds the module's path and the bundled code.
+/// Formats an error in a bundled module with its original file and position. `source` holds the
+/// module's path and the bundled code.
 #[cfg(feature = "js")]
 pub(super) fn format_bundled_error(
     source: Option<(&Path, &str)>,

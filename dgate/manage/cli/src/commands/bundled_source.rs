@@ -1,5 +1,5 @@
-//! Keeps the diff of a bundled module readable. Its source map changes with every edit, and its code may have very long lines
-//! and whole packages. The output of `-o json` is not shortened.
+//! Keeps the diff of a bundled module readable. Its source map changes with every edit, and its
+//! code may have very long lines and whole packages. The output of `-o json` is not shortened.
 
 use dgate_model::input::source_map::COMMENT;
 use serde_json::Value;
@@ -13,7 +13,8 @@ const MAX_WIDTH: usize = 240;
 /// The characters that a shortened line keeps before its first difference.
 const LEADING_CONTEXT: usize = 60;
 
-/// Blocks with more lines than this are elided in the middle. The end is kept, because it contains the application's own code.
+/// Blocks with more lines than this are elided in the middle. The end is kept, because it contains
+/// the application's own code.
 const MAX_BLOCK: usize = 200;
 
 /// Returns the code preceding a trailing source map, or `None` if there is no such map.
@@ -58,7 +59,8 @@ fn escape_unprintable(code: &str) -> String {
     text
 }
 
-/// Abbreviates a block of diff lines. `others` is the corresponding block on the other side of the diff.
+/// Abbreviates a block of diff lines. `others` is the corresponding block on the other side of the
+/// diff.
 pub(super) fn shortened(lines: &[&str], others: &[&str]) -> Vec<String> {
     let shorten = |at: usize| excerpt(lines[at].trim_end(), others.get(at).unwrap_or(&""));
     if lines.len() <= MAX_BLOCK {

@@ -12,7 +12,8 @@ use dgate_model::config::{openapi, to_yaml};
 /// Number of unchanged lines around a change.
 const CONTEXT: usize = 2;
 
-/// Computes the diff hunks. `TextDiff` is equivalent, but would link five more algorithms into the binary.
+/// Computes the diff hunks. `TextDiff` is equivalent, but would link five more algorithms into the
+/// binary.
 fn hunks(before: &[&str], after: &[&str]) -> Vec<Vec<DiffOp>> {
     let mut found = Compact::new(Replace::new(Capture::new()), before, after);
     let Ok(()) = myers::diff(&mut found, before, 0..before.len(), after, 0..after.len());
@@ -107,7 +108,8 @@ fn bundled_lines(before: &Value, after: &Value, colors: Colors) -> String {
     text
 }
 
-/// Selects the lines of a block to display. The second argument is the block on the other side of the diff.
+/// Selects the lines of a block to display. The second argument is the block on the other side of
+/// the diff.
 type Selection = fn(&[&str], &[&str]) -> Vec<String>;
 
 fn all_lines(lines: &[&str], _: &[&str]) -> Vec<String> {

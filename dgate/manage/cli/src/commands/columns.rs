@@ -1,4 +1,5 @@
-//! Defines the columns of resource tables: the key, each kind's most important fields, and the last modification.
+//! Defines the columns of resource tables: the key, each kind's most important fields, and the last
+//! modification.
 
 use std::collections::HashMap;
 
@@ -37,7 +38,8 @@ fn key_fields(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Formats resources as a table, or as an empty string if there are none. `access` holds the `access` column, keyed by resource.
+/// Formats resources as a table, or as an empty string if there are none. `access` holds the
+/// `access` column, keyed by resource.
 pub(super) fn table(kind: Kind, items: &[Value], access: &HashMap<String, String>) -> String {
     let mut head = [key_fields(kind), main_fields(kind)].concat();
     // Documents are not part of revisions, and their version is already a column.

@@ -24,12 +24,13 @@ pub enum Credential {
     List(List),
     /// Add a credential to a consumer, and keep the others
     ///
-    /// A consumer is a user or application that authenticates. Create it first: dgate put consumer ann
+    /// A consumer is a user or application that authenticates. Create it first: dgate put consumer
+    /// ann
     ///
     /// For example: dgate credential add ann expires_at=2030-01-31T12:00:00Z
     ///
-    /// Without `key`, `basic`, `jwt` or `hmac`, the gateway generates an API key. It is printed once and cannot be read
-    /// again.
+    /// Without `key`, `basic`, `jwt` or `hmac`, the gateway generates an API key. It is printed
+    /// once and cannot be read again.
     #[command(alias = "create")]
     Add(Add),
     /// Remove a credential from a consumer, and keep the others
@@ -194,7 +195,9 @@ pub(super) fn warn_of_likely_mistakes(credential: &Value) {
     }
 }
 
-/// Strips the trailing newlines that editors and `echo` add to a key, username or password read from a file. Spaces are kept, because a client that sends `$(cat FILE)` includes them too. Shared secrets are left unchanged, because the peer may have read the same file.
+/// Strips the trailing newlines that editors and `echo` add to a key, username or password read
+/// from a file. Spaces are kept, because a client that sends `$(cat FILE)` includes them too.
+/// Shared secrets are left unchanged, because the peer may have read the same file.
 fn strip_line_breaks(body: &mut Value, fields: &[String]) {
     for (name, _) in fields.iter().filter_map(|field| field.split_once("=@")) {
         let pointer = format!("/{}", name.replace('.', "/"));
@@ -211,7 +214,8 @@ fn strip_line_breaks(body: &mut Value, fields: &[String]) {
     }
 }
 
-/// Whether a single-line value has trailing whitespace. Multi-line values such as PEM normally do, so they are exempt.
+/// Whether a single-line value has trailing whitespace. Multi-line values such as PEM normally do,
+/// so they are exempt.
 fn has_stray_trailing_whitespace(text: &str) -> bool {
     let line = text.trim_end();
     line.len() < text.len() && !line.contains('\n')

@@ -26,13 +26,15 @@ pub struct Deploy {
     /// Environment to use from the wrangler file
     #[arg(short, long, value_name = "NAME")]
     env: Option<String>,
-    /// Host or pattern, such as `example.com/api/*`, that overrides the file's `routes`; can be repeated
+    /// Host or pattern, such as `example.com/api/*`, that overrides the file's `routes`; can be
+    /// repeated
     #[arg(long = "route", value_name = "PATTERN")]
     routes: Vec<Pattern>,
     /// File with secrets for `env`, as NAME=VALUE lines or a JSON object
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     secrets_file: Option<PathBuf>,
-    /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to apply the change
+    /// Wait up to this long, such as 60s, for the gateway to start and for all cluster nodes to
+    /// apply the change
     #[arg(long, value_name = "DURATION")]
     wait: Option<Duration>,
     /// Roll out the module and its routes gradually; apply secrets and collections immediately

@@ -30,7 +30,8 @@ const OPERATION: &str = "diff";
 /// Exit code of `--exit-code` if there are changes, because 1 and 2 mean errors.
 const EXIT_DIFFERENT: u8 = 3;
 
-/// Exit code for `--fail-on-open`. It takes precedence over `--exit-code`, because any change that exposes a route is also a difference.
+/// Exit code for `--fail-on-open`. It takes precedence over `--exit-code`, because any change that
+/// exposes a route is also a difference.
 const EXIT_EXPOSED: u8 = 4;
 
 /// Arguments of `dgate diff`.
@@ -49,8 +50,8 @@ pub struct Diff {
     /// Exit with code 3 if there are differences
     #[arg(long)]
     exit_code: bool,
-    /// Exit with code 4 if the change exposes something protected to unauthenticated clients, unless an `weakens_access:NAME`
-    /// tag allows it
+    /// Exit with code 4 if the change exposes something protected to unauthenticated clients,
+    /// unless an `weakens_access:NAME` tag allows it
     #[arg(long)]
     fail_on_open: bool,
     #[command(flatten)]
@@ -211,8 +212,8 @@ fn fill_missing_values(
     Ok(())
 }
 
-/// The resources of a bundle by kind and key, in the format of the gateway's responses: without defaults and sensitive
-/// fields.
+/// The resources of a bundle by kind and key, in the format of the gateway's responses: without
+/// defaults and sensitive fields.
 fn declarations(bundle: &Value) -> HashMap<(Kind, String), Value> {
     let of_kind = |kind: Kind| {
         let specs = array_items(&bundle[kind.plural()])

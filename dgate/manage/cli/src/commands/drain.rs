@@ -110,7 +110,8 @@ impl Drain {
         ignore_closed_output(print(&(sanitize(line) + "\n")))
     }
 
-    /// The write is conditional, so two concurrent drains cannot undo each other or drain all endpoints.
+    /// The write is conditional, so two concurrent drains cannot undo each other or drain all
+    /// endpoints.
     fn set_weight(
         &self,
         api: &Api,

@@ -1,5 +1,5 @@
-//! `dgate plugin add`, `set` and `remove`: change one plugin of a route, service or namespace and keep the others, even
-//! if other clients write at the same time.
+//! `dgate plugin add`, `set` and `remove`: change one plugin of a route, service or namespace and
+//! keep the others, even if other clients write at the same time.
 
 use std::process::ExitCode;
 use std::thread::sleep;
@@ -30,9 +30,9 @@ pub enum Plugin {
     ///
     /// For example: dgate plugin add route orders rate-limit limit=100 window=1m
     ///
-    /// `dgate list plugins` lists all plugins, and `dgate get plugin rate-limit` shows a plugin's fields. For
-    /// authentication, add key-auth, basic-auth or oidc. With by=consumer, rate-limit counts each consumer's requests
-    /// separately.
+    /// `dgate list plugins` lists all plugins, and `dgate get plugin rate-limit` shows a plugin's
+    /// fields. For authentication, add key-auth, basic-auth or oidc. With by=consumer, rate-limit
+    /// counts each consumer's requests separately.
     Add(Add),
     /// Change fields of a plugin's configuration, and keep the others
     ///
@@ -123,7 +123,8 @@ impl Add {
             if list.contains(&new) || list.contains(&with_config) {
                 return Ok(());
             }
-            // Only the gateway can compare sensitive values. It changes nothing if they are the same.
+            // Only the gateway can compare sensitive values. It changes nothing if they are the
+            // same.
             if let Some(listed) = list.iter_mut().find(|listed| **listed == as_shown) {
                 listed.clone_from(&new);
                 return Ok(());
@@ -218,7 +219,8 @@ impl ListedPlugin {
     }
 }
 
-/// If the route is missing and the plugin needs no service, fails with a hint showing how to create the route.
+/// If the route is missing and the plugin needs no service, fails with a hint showing how to create
+/// the route.
 fn require_route(api: &Api, target: &Target, plugin: &str, operation: &str) -> Result<(), Failure> {
     if target.kind == Kind::Route
         && let Some(hint) = next_steps::route_without_service(plugin, &target.key())
@@ -268,7 +270,8 @@ struct PluginWriter {
 }
 
 impl PluginWriter {
-    /// Changes the list of plugins. If the resource has changed since it was read, reads it again and repeats the change.
+    /// Changes the list of plugins. If the resource has changed since it was read, reads it again
+    /// and repeats the change.
     fn change(
         &self,
         api: &Api,

@@ -1,5 +1,5 @@
-//! Reads the server-sent events of the Admin API for commands with `--follow`, and ends such a command when its output is
-//! closed.
+//! Reads the server-sent events of the Admin API for commands with `--follow`, and ends such a
+//! command when its output is closed.
 
 use std::io::{self, BufRead};
 
@@ -51,9 +51,11 @@ impl<R: BufRead> Events<R> {
     }
 }
 
-/// Exits successfully on Ctrl-C or when stdout is closed. Otherwise, a closed pipe would be detected only on the next write, which may be much later.
+/// Exits successfully on Ctrl-C or when stdout is closed. Otherwise, a closed pipe would be
+/// detected only on the next write, which may be much later.
 pub(super) fn exit_on_interrupt_or_closed_stdout() {
-    // The thread may start late, so the handler is installed first. Without a handler, Ctrl-C kills the process.
+    // The thread may start late, so the handler is installed first. Without a handler, Ctrl-C kills
+    // the process.
     if let Ok(runtime) = Builder::new_current_thread().enable_all().build()
         && let Ok(mut interrupts) = runtime.block_on(async { signal(SignalKind::interrupt()) })
     {
@@ -64,7 +66,8 @@ pub(super) fn exit_on_interrupt_or_closed_stdout() {
     }
     std::thread::spawn(|| {
         let stdout = std::io::stdout();
-        // Without requested events, `poll` returns when the other end is closed. For a file, it never returns.
+        // Without requested events, `poll` returns when the other end is closed. For a file, it
+        // never returns.
         let mut gone = [PollFd::new(&stdout, PollFlags::empty())];
         if poll(&mut gone, None).is_ok() {
             exit_between_lines();

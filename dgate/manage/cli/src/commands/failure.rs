@@ -1,4 +1,6 @@
-//! Error reporting for client commands. A failure prints `dgate: <operation>: <cause>`, one line per detail, and a hint to stderr. With `-o json`, it is also written to stdout as [one line of JSON](super::json_report).
+//! Error reporting for client commands. A failure prints `dgate: <operation>: <cause>`, one line
+//! per detail, and a hint to stderr. With `-o json`, it is also written to stdout as [one line of
+//! JSON](super::json_report).
 
 use std::io;
 use std::process::ExitCode;
@@ -101,7 +103,8 @@ impl Failure {
         self
     }
 
-    /// Redacts the summary with `hide`. Only the first hint is kept, because later hints repeat names from the errors.
+    /// Redacts the summary with `hide`. Only the first hint is kept, because later hints repeat
+    /// names from the errors.
     pub(super) fn hiding(self, hide: impl FnOnce(&str) -> String) -> Self {
         Self {
             text: hide(&self.text),
@@ -142,7 +145,8 @@ impl Failure {
         self.report()
     }
 
-    /// Prints the failure to stdout as a single JSON line, so that it can follow newline-delimited records.
+    /// Prints the failure to stdout as a single JSON line, so that it can follow newline-delimited
+    /// records.
     pub(crate) fn print_json(&self) {
         let mut json = json_report::document(&self.name, &self.text, &self.lines);
         json["hint"] = self.hint.replace("\nhint: ", "\n").into();
@@ -182,7 +186,8 @@ impl std::fmt::Display for Failure {
 }
 
 impl From<io::Error> for Failure {
-    /// An error while writing to stdout. If the reader has closed it (`| head`), that is not a failure.
+    /// An error while writing to stdout. If the reader has closed it (`| head`), that is not a
+    /// failure.
     fn from(error: io::Error) -> Self {
         let mut failure = Self::new("stdout", &error, "cannot write the output");
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -290,7 +295,8 @@ impl Problem {
             || self.status == StatusCode::NOT_FOUND && self.code != "not_found"
     }
 
-    /// Whether the gateway rejected an unknown query parameter. This matches the message, because only older releases send the error and they have no code for it.
+    /// Whether the gateway rejected an unknown query parameter. This matches the message, because
+    /// only older releases send the error and they have no code for it.
     fn is_unknown_parameter(&self) -> bool {
         self.is_from_gateway
             && self.status == StatusCode::BAD_REQUEST
@@ -340,7 +346,8 @@ impl Problem {
         self.errors.iter().any(|e| e.pointer == pointer)
     }
 
-    /// Whether there are errors, and all of them are in the part of the request at this JSON pointer.
+    /// Whether there are errors, and all of them are in the part of the request at this JSON
+    /// pointer.
     pub(super) fn has_errors_only_under(&self, pointer: &str) -> bool {
         !self.errors.is_empty() && self.errors.iter().all(|e| e.pointer.starts_with(pointer))
     }
@@ -415,13 +422,15 @@ impl Problem {
     fn exit_code(&self) -> u8 {
         match self.status {
             StatusCode::UNPROCESSABLE_ENTITY | StatusCode::BAD_REQUEST => INVALID,
-            // Conflicting resources make the configuration invalid. A state that has changed in the meantime does not.
+            // Conflicting resources make the configuration invalid. A state that has changed in the
+            // meantime does not.
             _ if self.is_resource_conflict() => INVALID,
             _ => 1,
         }
     }
 
-    /// Converts the problem to a command failure. `hint` is the fallback hint, and `format_error` formats each error.
+    /// Converts the problem to a command failure. `hint` is the fallback hint, and `format_error`
+    /// formats each error.
     pub(crate) fn into_failure(
         self,
         operation: impl std::fmt::Display,
@@ -452,7 +461,8 @@ impl Problem {
     }
 }
 
-/// If an error is a [`MissingResource`], returns the resource's kind and the command that creates the resource.
+/// If an error is a [`MissingResource`], returns the resource's kind and the command that creates
+/// the resource.
 fn creation_hint(detail: &str) -> Option<(Kind, String)> {
     let MissingResource(key) = MissingResource::from_message(detail)?;
     if !is_name(&key.name) {

@@ -1,8 +1,9 @@
-//! Parses HTTPie-style field arguments: `name=text`, `name:=json`, `name=@file` for a file's contents, and
-//! `name:=@file` for a JSON file. A dot in the name selects a nested field: `timeouts.request=5s`.
+//! Parses HTTPie-style field arguments: `name=text`, `name:=json`, `name=@file` for a file's
+//! contents, and `name:=@file` for a JSON file. A dot in the name selects a nested field:
+//! `timeouts.request=5s`.
 //!
-//! `name=text` is converted to the type in the field's schema. If that is not a string, the text may be a number,
-//! `true` or `false`, or a list with commas.
+//! `name=text` is converted to the type in the field's schema. If that is not a string, the text
+//! may be a number, `true` or `false`, or a list with commas.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -132,7 +133,8 @@ fn is_meant_as_json(text: &str, field_schema: Option<&Value>, root_schema: &Valu
     )
 }
 
-/// Converts a string to its field's type. An unconvertible value remains a string, so that the gateway reports the error.
+/// Converts a string to its field's type. An unconvertible value remains a string, so that the
+/// gateway reports the error.
 fn to_typed_value(text: &str, field_schema: Option<&Value>, root_schema: &Value) -> Value {
     let Some(field_schema) = field_schema else {
         return text.into();
@@ -192,7 +194,8 @@ pub(super) fn without_file_suffix(field: &str) -> Option<&str> {
     field_name(field).strip_suffix("_file")
 }
 
-/// Returns the field's name and value if the value looks like a file name that is missing its `@` prefix.
+/// Returns the field's name and value if the value looks like a file name that is missing its `@`
+/// prefix.
 pub(super) fn forgotten_at_sign(field: &str) -> Option<(&str, &str)> {
     let (name, text) = field.split_once('=')?;
     let is_module = [".ts", ".js", ".mts", ".mjs"]
@@ -219,7 +222,8 @@ fn split_name(name: &str) -> Vec<String> {
     steps
 }
 
-/// Sets a nested value. Returns `false` if a parent is not an object. The conflicting value is not reported, because it may be a secret.
+/// Sets a nested value. Returns `false` if a parent is not an object. The conflicting value is not
+/// reported, because it may be a secret.
 fn set_at_path(target: &mut Value, path: &[String], value: Value) -> bool {
     let Some((step, rest)) = path.split_first() else {
         *target = value;

@@ -1,4 +1,5 @@
-//! Blocking requests to the Admin API over HTTP or HTTPS, with credentials from options or the environment.
+//! Blocking requests to the Admin API over HTTP or HTTPS, with credentials from options or the
+//! environment.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -28,14 +29,15 @@ use dgate_model::config::{Diagnostic, Environment};
 /// Connect timeout. Wrong addresses often do not respond at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time limit until a response starts. A bundle with hundreds of modules has to be compiled first, and an export is as
-/// large as the state.
+/// Time limit until a response starts. A bundle with hundreds of modules has to be compiled first,
+/// and an export is as large as the state.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Response timeout for reads, which are served from memory.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bodies larger than this many bytes use `Expect: 100-continue`. The gateway drains only this much of a rejected body and then silently closes the connection, which would fail the next request.
+/// Bodies larger than this many bytes use `Expect: 100-continue`. The gateway drains only this much
+/// of a rejected body and then silently closes the connection, which would fail the next request.
 const LARGE_BODY: usize = 64 * 1024;
 
 /// The endpoints that change nothing, although their method is POST.
@@ -123,7 +125,9 @@ impl Connection {
         self.client(&self.admin, limit, true, self.credentials()?)
     }
 
-    /// Creates a client for `/readyz`, which needs no credentials. `local_url` overrides `--admin` with a local gateway's address. That gateway's certificate is issued for other hostnames, so it is verified only with `--ca-cert`.
+    /// Creates a client for `/readyz`, which needs no credentials. `local_url` overrides `--admin`
+    /// with a local gateway's address. That gateway's certificate is issued for other hostnames, so
+    /// it is verified only with `--ca-cert`.
     pub(crate) fn open_probe(
         &self,
         local_url: Option<&str>,
@@ -200,7 +204,8 @@ impl Connection {
     }
 }
 
-/// Returns the option's value, falling back to the environment variable or the file in `<variable>_FILE`. An empty value counts as unset.
+/// Returns the option's value, falling back to the environment variable or the file in
+/// `<variable>_FILE`. An empty value counts as unset.
 pub(in crate::commands) fn option_or_variable(
     option: Option<&str>,
     variable: &str,
@@ -291,7 +296,8 @@ impl Api {
         self.call_text(line, body.map(Value::to_string), None)
     }
 
-    /// Sends a request with an already serialized JSON body. `revision` makes it conditional through `If-Match`.
+    /// Sends a request with an already serialized JSON body. `revision` makes it conditional
+    /// through `If-Match`.
     pub fn call_text(
         &self,
         line: &RequestLine,
@@ -351,7 +357,8 @@ impl Api {
                 let media = HeaderValue::from_static("application/json");
                 head.headers.insert(header::CONTENT_TYPE, media);
                 if text.len() > LARGE_BODY {
-                    // Without this, a rejected large body closes the connection before the response arrives.
+                    // Without this, a rejected large body closes the connection before the response
+                    // arrives.
                     let expect = HeaderValue::from_static("100-continue");
                     head.headers.insert(header::EXPECT, expect);
                 }
@@ -401,7 +408,8 @@ impl Api {
         self.stream(line, self.request(line, EVENTS))
     }
 
-    /// Like [`Self::events`], for the events after the one with this id. The stream ends with an error after `within`.
+    /// Like [`Self::events`], for the events after the one with this id. The stream ends with an
+    /// error after `within`.
     pub(super) fn events_after(
         &self,
         line: &RequestLine,
@@ -494,7 +502,8 @@ impl ApiResponse {
         }
     }
 
-    /// Whether a gateway responded with success. Other servers may respond with 200 to everything, such as a login page.
+    /// Whether a gateway responded with success. Other servers may respond with 200 to everything,
+    /// such as a login page.
     pub fn is_success(&self) -> bool {
         self.status.is_success() && self.from_gateway
     }

@@ -27,7 +27,8 @@ pub struct ReportFormat {
 }
 
 impl ReportFormat {
-    /// Prints the result as JSON or YAML, if requested. The arguments are the messages that were printed to stderr.
+    /// Prints the result as JSON or YAML, if requested. The arguments are the messages that were
+    /// printed to stderr.
     pub fn print(&self, errors: &[String], warnings: &[String]) {
         if self.form == OutputFormat::Table {
             return;
@@ -55,7 +56,8 @@ fn findings(texts: &[String]) -> Value {
 
 /// Parses `FILE:LINE:COLUMN: detail`, `FILE: detail` or a bare detail. Missing parts are null.
 fn finding(text: &str) -> Value {
-    // Both the file name and the detail may contain colons, so use the shortest prefix that is an existing file.
+    // Both the file name and the detail may contain colons, so use the shortest prefix that is an
+    // existing file.
     let mut splits = text.match_indices(':').map(|(at, _)| text.split_at(at));
     let found = splits.find(|(name, _)| *name == "stdin" || Path::new(name).exists());
     let Some((file, mut rest)) = found else {

@@ -1,4 +1,5 @@
-//! `dgate list kinds` and `dgate get kind`: describe the resource kinds and their fields. The field formatting is also used for plugins.
+//! `dgate list kinds` and `dgate get kind`: describe the resource kinds and their fields. The field
+//! formatting is also used for plugins.
 
 use serde_json::{Value, json};
 
@@ -27,7 +28,8 @@ pub(super) fn list(output: &Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs `dgate get kind KIND`. The schema is fetched from the gateway, which may run a different release.
+/// Runs `dgate get kind KIND`. The schema is fetched from the gateway, which may run a different
+/// release.
 pub(super) fn get(api: &Api, name: &str, output: &Output) -> Result<(), Failure> {
     let operation = format!("get kind {name}");
     let Some(kind) = Kind::parse(&name.to_lowercase()) else {
@@ -53,7 +55,8 @@ pub(super) fn get(api: &Api, name: &str, output: &Output) -> Result<(), Failure>
     Ok(output.show(&schema, describe)?)
 }
 
-/// Formats a schema's fields with their types and descriptions, required fields first. Nested fields use dotted names.
+/// Formats a schema's fields with their types and descriptions, required fields first. Nested
+/// fields use dotted names.
 pub(super) fn fields(schema: &Value) -> String {
     let mut text = String::new();
     describe_fields(schema, &[], &mut text);

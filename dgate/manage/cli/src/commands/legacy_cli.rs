@@ -1,4 +1,5 @@
-//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are translated as in `dgate import`.
+//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are
+//! translated as in `dgate import`.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -42,7 +43,8 @@ const TEXT_FIELDS: [&str; 5] = ["name", "namespace", "collection", "id", "servic
 #[command(mut_arg("auth", |auth| auth.short('a')))]
 #[command(mut_arg("form", |form| form.help("Output format: json (the default) or yaml").hide_default_value(true).hide_possible_values(true)))]
 struct LegacyCommand {
-    /// Kind of resource: namespace, domain, service, route, module, collection, document or secret (ns dom svc rt mod col doc sec)
+    /// Kind of resource: namespace, domain, service, route, module, collection, document or secret
+    /// (ns dom svc rt mod col doc sec)
     #[arg(value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
     /// Action to perform; short forms: mk, rm, ls
@@ -165,7 +167,8 @@ impl LegacyCommand {
         }?)
     }
 
-    /// Parses the field arguments and infers the DGate version. Only version 2 had underscores in names, JSON lists after a plain `=`, and `/:name`.
+    /// Parses the field arguments and infers the DGate version. Only version 2 had underscores in
+    /// names, JSON lists after a plain `=`, and `/:name`.
     fn fields(&self) -> Result<(Map<String, Value>, OldVersion), Failure> {
         let mut values = Map::new();
         let mut origin = OldVersion::One;
@@ -339,7 +342,8 @@ fn delete(api: &Api, target: &Target, cascade: bool) -> Result<(), Failure> {
         .map(drop)
 }
 
-/// Deletes the routes that a legacy route was split into, starting at part number `first`. Returns whether any existed.
+/// Deletes the routes that a legacy route was split into, starting at part number `first`. Returns
+/// whether any existed.
 fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failure> {
     let mut number = first;
     while let PartName::UsedByPart(part) = look_up_part(api, target, number)? {

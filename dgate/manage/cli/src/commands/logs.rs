@@ -274,7 +274,8 @@ fn probe(api: &Api, parameter: &str, value: &str) -> Result<ApiResponse, Failure
 }
 
 fn require_parameter(api: &Api, parameter: &str, valid: &str, option: &str) -> Result<(), Failure> {
-    // Older gateways either ignore the parameter and accept an invalid value, or reject even a valid one.
+    // Older gateways either ignore the parameter and accept an invalid value, or reject even a
+    // valid one.
     if probe(api, parameter, "invalid")?.is_success()
         || probe(api, parameter, valid)?.status == http::StatusCode::BAD_REQUEST
     {
@@ -343,7 +344,8 @@ fn explain_missing_lines(api: &Api, query: &LogQuery) {
     }
 }
 
-/// Prints a note and returns `true` if a filter refers to an unknown resource. This is not an error, because the resource may have been deleted.
+/// Prints a note and returns `true` if a filter refers to an unknown resource. This is not an
+/// error, because the resource may have been deleted.
 pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> bool {
     for (kind, name) in named_resources(query) {
         let mut line = LIST_RESOURCES.line_with_path(&[kind]);
@@ -368,7 +370,8 @@ pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> b
     false
 }
 
-/// Formats a log record, such as `2026-01-31T12:00:00.123Z info access GET api.test/x 200 4.5 ms route=r …`.
+/// Formats a log record, such as `2026-01-31T12:00:00.123Z info access GET api.test/x 200 4.5 ms
+/// route=r …`.
 fn readable(line: &Value, colors: Colors) -> String {
     let none = Map::new();
     let fields = line.as_object().unwrap_or(&none);

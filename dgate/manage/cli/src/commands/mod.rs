@@ -99,16 +99,18 @@ pub enum Command {
     ///
     /// To serve static files: dgate put route web 'paths=/**' plugins.files.root=$PWD/dist
     ///
-    /// To add a function that routes can run with modules=hello: dgate put module hello source=@hello.ts
+    /// To add a function that routes can run with modules=hello: dgate put module hello
+    /// source=@hello.ts
     ///
-    /// `dgate get kind route` describes a kind's fields. Omitted fields are reset to their defaults, so use
-    /// `dgate patch` for a partial update.
+    /// `dgate get kind route` describes a kind's fields. Omitted fields are reset to their
+    /// defaults, so use `dgate patch` for a partial update.
     Put(Box<write::Write>),
     /// Change some fields of a resource
     ///
     /// For example: dgate patch module greet source=@greet.ts
     ///
-    /// To try a change on a few clients first: dgate patch service api urls=127.0.0.1:9001 --rollout
+    /// To try a change on a few clients first: dgate patch service api urls=127.0.0.1:9001
+    /// --rollout
     ///
     /// `name:=null` resets a field. Lists are replaced as a whole (JSON Merge Patch, RFC 7396).
     Patch(Box<write::Write>),
@@ -129,10 +131,11 @@ pub enum Command {
     ///
     /// For example: dgate apply -f gateway --overlay production.yaml --owner shop-orders --wait 60s
     ///
-    /// A file can also be the output of `dgate export` or `dgate get`, or a backup from `dgate backup`.
+    /// A file can also be the output of `dgate export` or `dgate get`, or a backup from
+    /// `dgate backup`.
     ///
-    /// Documents that are too large for one change are not applied atomically: they follow the resources in batches. If
-    /// the command is interrupted, run it again.
+    /// Documents that are too large for one change are not applied atomically: they follow the
+    /// resources in batches. If the command is interrupted, run it again.
     Apply(Box<apply::Apply>),
     /// Show what `dgate apply` would change
     Diff(Box<diff::Diff>),
@@ -140,14 +143,14 @@ pub enum Command {
     ///
     /// For example: dgate deploy --route shop.example.com --secrets-file .prod.vars
     ///
-    /// Reads wrangler.toml, wrangler.json or wrangler.jsonc and applies the project as one change. The Worker's
-    /// existing secrets, permissions and plugins are preserved.
+    /// Reads wrangler.toml, wrangler.json or wrangler.jsonc and applies the project as one change.
+    /// The Worker's existing secrets, permissions and plugins are preserved.
     #[cfg(feature = "js")]
     Deploy(Box<deploy::Deploy>),
     /// Run a canary release: shift traffic to a change gradually, with automatic rollback
     ///
-    /// To start one, add --rollout to `dgate put`, `patch`, `delete`, `plugin` or `apply`. After it has completed,
-    /// `dgate undo` reverts its revision.
+    /// To start one, add --rollout to `dgate put`, `patch`, `delete`, `plugin` or `apply`. After it
+    /// has completed, `dgate undo` reverts its revision.
     Rollout {
         #[command(subcommand)]
         command: rollout::Rollout,
@@ -165,11 +168,11 @@ pub enum Command {
     Undo(history::Undo),
     /// Print all resources as a bundle, in YAML or JSON
     ///
-    /// To manage resources in git: dgate export > gateway.yaml, and after each edit: dgate apply -f gateway.yaml
-    /// --owner git
+    /// To manage resources in git: dgate export > gateway.yaml, and after each edit: dgate apply -f
+    /// gateway.yaml --owner git
     ///
-    /// Sensitive fields are omitted, and `dgate apply` keeps their stored values. --with-secrets FILE is the same as
-    /// `dgate backup FILE`.
+    /// Sensitive fields are omitted, and `dgate apply` keeps their stored values. --with-secrets
+    /// FILE is the same as `dgate backup FILE`.
     Export(history::Export),
     /// Back up a running gateway to one encrypted file
     ///
@@ -185,7 +188,8 @@ pub enum Command {
     ///
     /// For example: dgate drain orders 10.0.0.2:3000
     ///
-    /// This sets the endpoint's weight to 0 in a new revision, which `dgate undo` reverts. Sticky sessions continue.
+    /// This sets the endpoint's weight to 0 in a new revision, which `dgate undo` reverts. Sticky
+    /// sessions continue.
     Drain(Box<drain::Drain>),
     /// Remove responses from the cache
     Cache {
@@ -217,14 +221,15 @@ pub enum Command {
     Logs(logs::Logs),
     /// Wait for live requests, and show what each plugin and upstream did with them
     ///
-    /// The trace covers all nodes of a cluster. Credentials are redacted, and bodies are never captured.
-    /// With -o json, each line is a JSON object.
+    /// The trace covers all nodes of a cluster. Credentials are redacted, and bodies are never
+    /// captured. With -o json, each line is a JSON object.
     Trace(trace::Trace),
     /// Show gateway health: listeners, errors, endpoints, certificates, cluster and rollouts
     Status(status::Status),
     /// Show the effective server settings, and where each value comes from
     ///
-    /// The source is a default, the configuration file, an environment variable or a flag. Secrets are hidden.
+    /// The source is a default, the configuration file, an environment variable or a flag. Secrets
+    /// are hidden.
     Settings(settings::Settings),
     /// Show counters and latencies since startup
     Stats(stats::Stats),

@@ -9,7 +9,8 @@ use dgate_api::endpoints::LIST_RESOURCES;
 use dgate_api::messages::{ListQuery, Page};
 use dgate_model::resource::Kind;
 
-/// Returns a hint for creating a consumer that the plugin accepts, or `None` if the plugin does not use consumers.
+/// Returns a hint for creating a consumer that the plugin accepts, or `None` if the plugin does not
+/// use consumers.
 pub(super) fn consumer_hint(plugin: &str, namespace: &str) -> Option<String> {
     let name = match namespace {
         "default" => "NAME".to_owned(),
@@ -27,7 +28,8 @@ pub(super) fn consumer_hint(plugin: &str, namespace: &str) -> Option<String> {
     ))
 }
 
-/// Returns a hint for creating a route that the plugin responds to directly, or `None` if the plugin needs a service.
+/// Returns a hint for creating a route that the plugin responds to directly, or `None` if the
+/// plugin needs a service.
 pub(super) fn route_without_service(plugin: &str, route: &str) -> Option<String> {
     let (field, result) = match plugin {
         "files" => (
@@ -64,7 +66,8 @@ pub(super) fn after_route(api: &Api, namespace: &str) {
     }
 }
 
-/// Whether a namespace contains no resources of `kind`. Errors count as `false`, because the result only triggers a hint.
+/// Whether a namespace contains no resources of `kind`. Errors count as `false`, because the result
+/// only triggers a hint.
 fn namespace_lacks(api: &Api, kind: Kind, namespace: &str) -> bool {
     let query = ListQuery {
         namespace: Some(namespace.to_owned()),

@@ -1,4 +1,5 @@
-//! Command output: human-readable text, JSON and YAML, terminal colours, and escaping of untrusted strings.
+//! Command output: human-readable text, JSON and YAML, terminal colours, and escaping of untrusted
+//! strings.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -91,7 +92,8 @@ pub(super) fn format_record(value: &Value, form: OutputFormat) -> String {
     }
 }
 
-/// Writes to stdout and flushes. Unlike `println!`, this returns an error instead of panicking on a broken pipe.
+/// Writes to stdout and flushes. Unlike `println!`, this returns an error instead of panicking on a
+/// broken pipe.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     if text.is_empty() {
         return Ok(());
@@ -203,7 +205,8 @@ pub(super) fn sanitize_lines(text: &str) -> String {
     lines.join("\n")
 }
 
-/// Returns a formatter that deserializes a response as `T` and renders it. It falls back to YAML if another release's response has a different shape.
+/// Returns a formatter that deserializes a response as `T` and renders it. It falls back to YAML if
+/// another release's response has a different shape.
 pub(super) fn as_message<T: DeserializeOwned>(text: fn(&T) -> String) -> impl Fn(&Value) -> String {
     move |value| T::deserialize(value).map_or_else(|_| to_yaml(value), |message| text(&message))
 }

@@ -1,10 +1,16 @@
-//! Applies a bundle in several requests ("parts") when its documents are too large for one change. The resources are sent first as one change, followed by the documents in batches. Every part is idempotent, so both a part and the whole command can be retried.
+//! Applies a bundle in several requests ("parts") when its documents are too large for one change.
+//! The resources are sent first as one change, followed by the documents in batches. Every part is
+//! idempotent, so both a part and the whole command can be retried.
 //!
-//! A backup is restored in the opposite order: plugin and ACME records, namespaces and collections, documents, and finally all resources. Otherwise, the gateway would order new certificates for its domains, and routes would start serving without their data, such as a list of blocked users.
+//! A backup is restored in the opposite order: plugin and ACME records, namespaces and collections,
+//! documents, and finally all resources. Otherwise, the gateway would order new certificates for
+//! its domains, and routes would start serving without their data, such as a list of blocked users.
 //!
-//! Documents from files are validated by a dry run before the first write. Documents from a backup skip this, because a gateway has already accepted them.
+//! Documents from files are validated by a dry run before the first write. Documents from a backup
+//! skip this, because a gateway has already accepted them.
 //!
-//! With `--owner`, each request is marked as partial. Otherwise, the gateway would treat it as the owner's complete set of resources.
+//! With `--owner`, each request is marked as partial. Otherwise, the gateway would treat it as the
+//! owner's complete set of resources.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -25,13 +31,15 @@ use dgate_model::config::joined::PackedDocument;
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::resource::{Identity, RestoreStage};
 
-/// Maximum batch size in bytes, unless a single document is larger. Batches are kept small because they block other writes and cluster heartbeats.
+/// Maximum batch size in bytes, unless a single document is larger. Batches are kept small because
+/// they block other writes and cluster heartbeats.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// Maximum number of documents in a batch.
 const MAX_BATCH_DOCUMENTS: usize = 1000;
 
-/// Maximum number of documents that are sent as one change. The gateway needs about 6 KiB of memory for each.
+/// Maximum number of documents that are sent as one change. The gateway needs about 6 KiB of memory
+/// for each.
 const MAX_UNSPLIT_DOCUMENTS: usize = 20_000;
 
 /// Maximum number of changed documents that the result lists.
@@ -97,7 +105,8 @@ pub(super) fn must_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
     !merged.streamed_documents.is_empty() || has_many && can_split(merged, query)
 }
 
-/// Sends a bundle in parts. The result has the shape of a single apply response, plus an `unlisted` count of the changed documents omitted from `changes`.
+/// Sends a bundle in parts. The result has the shape of a single apply response, plus an `unlisted`
+/// count of the changed documents omitted from `changes`.
 pub(super) fn send(
     api: &Api,
     operation: &str,
@@ -150,7 +159,9 @@ struct PartSender<'a> {
     operation: &'a str,
     merged: &'a MergedBundle,
     query: &'a ApplyQuery,
-    /// Indices of the documents sent together with the resources: the first document of each collection that the bundle does not declare. This lets `prune` see the same namespaces and collections as in the complete bundle.
+    /// Indices of the documents sent together with the resources: the first document of each
+    /// collection that the bundle does not declare. This lets `prune` see the same namespaces and
+    /// collections as in the complete bundle.
     inline_documents: Vec<usize>,
     /// The size of a batch. It shrinks if `admin.max_body` is lower.
     batch_bytes: usize,
@@ -174,7 +185,8 @@ struct Pass {
     dry_run: bool,
     /// In a dry run, the unwritten namespaces and collections that each batch depends on.
     pending: Map<String, Value>,
-    /// The first part's response, extended with the changes from later parts. It is kept as raw JSON, so that `-o json` includes fields added by newer gateways.
+    /// The first part's response, extended with the changes from later parts. It is kept as raw
+    /// JSON, so that `-o json` includes fields added by newer gateways.
     result: Value,
     /// The number of changed documents.
     changed: usize,
@@ -250,7 +262,8 @@ impl<'a> PartSender<'a> {
             // Nothing is written for a backup whose resources are rejected.
             let dry_run_result: Applied = parse(&self.send_resources(true)?)?;
             self.written = Some(0);
-            // Send the records before the containers. Afterwards, a new gateway would consider its own local root CA newer than the backup's.
+            // Send the records before the containers. Afterwards, a new gateway would consider its
+            // own local root CA newer than the backup's.
             self.send_in_batches(&mut pass, self.documents(restore::is_record)?)?;
             let mut documents = self.documents(|json| !restore::is_record(json))?.peekable();
             if documents.peek().is_some() {
@@ -263,14 +276,17 @@ impl<'a> PartSender<'a> {
         Ok(pass.finish())
     }
 
-    /// Creates the namespaces and collections for a backup's documents. `dry_run_result` is the dry-run result for its resources.
+    /// Creates the namespaces and collections for a backup's documents. `dry_run_result` is the
+    /// dry-run result for its resources.
     fn send_containers(&mut self, dry_run_result: &Applied) -> Result<Value, Failure> {
         let mut containers = containers_of_dry_run(self.merged, dry_run_result);
-        // Include unchanged collections too, because a new gateway must adopt the backup's key before it stores documents and counts as in use.
+        // Include unchanged collections too, because a new gateway must adopt the backup's key
+        // before it stores documents and counts as in use.
         containers["collections"] = self.merged.json["collections"].clone();
         let response = self.post(&containers, &[], false, Step::Containers)?;
         let response = response.map_err(|problem| self.failure(*problem, &[]))?;
-        // The dry run has already checked the precondition, so advance it past this command's own change.
+        // The dry run has already checked the precondition, so advance it past this command's own
+        // change.
         let applied: Applied = parse(&response)?;
         if !applied.changes.is_empty() && applied.revision == dry_run_result.revision + 1 {
             self.unchanged_since = self.unchanged_since.and(Some(applied.revision));
@@ -291,7 +307,8 @@ impl<'a> PartSender<'a> {
         result.map_err(|problem| self.failure(*problem, &inline_documents))
     }
 
-    /// Iterates over the documents accepted by `is_wanted`, excluding any that are sent with the resources.
+    /// Iterates over the documents accepted by `is_wanted`, excluding any that are sent with the
+    /// resources.
     fn documents<F: Fn(&str) -> bool>(
         &self,
         is_wanted: F,
@@ -409,7 +426,8 @@ impl<'a> PartSender<'a> {
         if !is_too_large || can_split || !self.merged.is_restore() {
             return Ok(result);
         }
-        // This is safe with older gateways, which reject the size again before reading the parameters.
+        // This is safe with older gateways, which reject the size again before reading the
+        // parameters.
         query.oversized = true;
         self.call_until_available(&query, &body, true)
     }
@@ -431,7 +449,8 @@ impl<'a> PartSender<'a> {
             let should_retry = match &result {
                 Ok(Ok(_)) => false,
                 Ok(Err(problem)) => problem.is_temporary(),
-                // If the gateway has responded before, it may be restarting. Otherwise, the address may be wrong.
+                // If the gateway has responded before, it may be restarting. Otherwise, the address
+                // may be wrong.
                 Err(_) => has_responded,
             };
             if !should_retry
@@ -500,7 +519,8 @@ impl Pass {
         self.result
     }
 
-    /// Merges the response to a resource change. A namespace created by an earlier part is listed only once.
+    /// Merges the response to a resource change. A namespace created by an earlier part is listed
+    /// only once.
     fn add_resources(&mut self, mut response: Value) {
         self.result["revision"] = response["revision"].take();
         self.add_warnings(table::array_items(&response["warnings"]).iter());
@@ -535,7 +555,8 @@ impl Pass {
         self.sent += items.len();
         let warnings = table::array_items(&response["warnings"]).iter();
         self.add_warnings(warnings.filter(|warning| warning["kind"] == "backup"));
-        // An older gateway does not return the new documents, and a diff cannot find them in a large backup.
+        // An older gateway does not return the new documents, and a diff cannot find them in a
+        // large backup.
         let mut sent: Option<HashMap<_, _>> = None;
         for json in table::array_items(&response["changes"]) {
             let change: Change = parse(json)?;

@@ -1,4 +1,5 @@
-//! The `plugins.NAME.FIELD=VALUE` arguments of `dgate put`. They create a resource and its plugins in one step, which is required for a route without a service.
+//! The `plugins.NAME.FIELD=VALUE` arguments of `dgate put`. They create a resource and its plugins
+//! in one step, which is required for a route without a service.
 
 use serde_json::{Value, json};
 

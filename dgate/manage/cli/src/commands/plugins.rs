@@ -1,4 +1,5 @@
-//! `dgate list plugins` and `dgate get plugin`: describe a gateway's native plugins, the modules that can run as plugins, and their configuration fields.
+//! `dgate list plugins` and `dgate get plugin`: describe a gateway's native plugins, the modules
+//! that can run as plugins, and their configuration fields.
 
 use serde_json::Value;
 

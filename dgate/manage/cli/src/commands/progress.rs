@@ -1,4 +1,5 @@
-//! A one-line progress indicator on stderr, such as `dgate: apply, 3 s: 12 resources to …`. It is shown only on a terminal, and is cleared before other output and when the work finishes.
+//! A one-line progress indicator on stderr, such as `dgate: apply, 3 s: 12 resources to …`. It is
+//! shown only on a terminal, and is cleared before other output and when the work finishes.
 //!
 //! A command has only one progress line, so its state is global instead of being passed around.
 
@@ -25,7 +26,8 @@ pub(super) fn is_shown() -> bool {
     io::stderr().is_terminal() && can_redraw()
 }
 
-/// Runs `work` while showing progress. `work` must not prompt for input. `detail` is shown until the first [`report`].
+/// Runs `work` while showing progress. `work` must not prompt for input. `detail` is shown until
+/// the first [`report`].
 pub(super) fn during<T>(action: &str, detail: &str, work: impl FnOnce() -> T) -> T {
     if !is_shown() {
         return work();

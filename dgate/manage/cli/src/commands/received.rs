@@ -1,6 +1,7 @@
 //! Deserializes Admin API responses while retaining their raw JSON.
 //!
-//! The gateway may run a different release, so the message types tolerate missing and unknown fields, and `-o json` prints the original response.
+//! The gateway may run a different release, so the message types tolerate missing and unknown
+//! fields, and `-o json` prints the original response.
 
 use std::ops::Deref;
 

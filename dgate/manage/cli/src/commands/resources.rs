@@ -21,7 +21,8 @@ use dgate_model::resource::Kind;
 /// Arguments of `dgate list`.
 #[derive(clap::Args)]
 pub struct List {
-    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con), `plugins` or `kinds`
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con),
+    /// `plugins` or `kinds`
     #[arg(value_name = "KIND", value_parser = ListableParser, hide_possible_values = true)]
     kind: Listable,
     /// Filter by namespace
@@ -108,7 +109,8 @@ pub(super) struct ResourceArg {
     /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con)
     #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
-    /// namespace/name, or a name in the `default` namespace; for documents, [namespace/]collection/id
+    /// namespace/name, or a name in the `default` namespace; for documents,
+    /// [namespace/]collection/id
     #[arg(id = "resource", value_name = "KEY")]
     key: String,
 }
@@ -126,11 +128,12 @@ pub(super) fn list_hint(kind: Kind) -> String {
 /// Arguments of `dgate get`.
 #[derive(clap::Args)]
 pub struct Get {
-    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con), `plugin`, or `kind` for the fields of a kind
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con),
+    /// `plugin`, or `kind` for the fields of a kind
     #[arg(value_name = "KIND", value_parser = ListableParser, hide_possible_values = true)]
     kind: Listable,
-    /// namespace/name, or a name in the `default` namespace; for documents, [namespace/]collection/id. Omit it after a plural
-    /// kind to list all
+    /// namespace/name, or a name in the `default` namespace; for documents,
+    /// [namespace/]collection/id. Omit it after a plural kind to list all
     // A script's `dgate get route $NAME` must still fail if the variable is empty.
     #[arg(id = "resource", value_name = "KEY", required_if_eq_any = Kind::EVERY.map(|kind| ("kind", kind.singular())))]
     key: Option<String>,
@@ -196,7 +199,8 @@ impl Delete {
             .requested(target.kind, &operation, &self.options, output)?;
         let query = DeleteQuery {
             cascade: self.cascade,
-            // Before a rollout, a dry run finds out whether the resource is missing or still in use.
+            // Before a rollout, a dry run finds out whether the resource is missing or still in
+            // use.
             dry_run: self.options.dry_run || rollout.is_some(),
             message: self.options.message.clone(),
         };

@@ -1,5 +1,5 @@
-//! Adds the identity of a backup to the requests that restore it. The identity is what a gateway stores beside its resources:
-//! its secret keys, and who owns and who last changed each resource.
+//! Adds the identity of a backup to the requests that restore it. The identity is what a gateway
+//! stores beside its resources: its secret keys, and who owns and who last changed each resource.
 
 use http::StatusCode;
 use serde::Deserialize;
@@ -26,7 +26,8 @@ struct DocumentHead {
     owner: Option<Ownership>,
 }
 
-/// Whether the restore requests should include the backup's identity. With `--owner` they do not, because that owner takes over all resources.
+/// Whether the restore requests should include the backup's identity. With `--owner` they do not,
+/// because that owner takes over all resources.
 pub(super) fn sends_identity(
     api: &Api,
     merged: &MergedBundle,
@@ -55,7 +56,8 @@ pub(super) fn sends_identity(
     Ok(is_known)
 }
 
-/// Extracts the subset of an identity needed by a request with these resources and documents. `stage` is `None` for a request that contains only documents.
+/// Extracts the subset of an identity needed by a request with these resources and documents.
+/// `stage` is `None` for a request that contains only documents.
 pub(super) fn identity_of_part<'a>(
     identity: &Identity,
     stage: Option<RestoreStage>,
@@ -73,7 +75,8 @@ pub(super) fn identity_of_part<'a>(
             .clone_from(&identity.past.deleted_declarations);
     }
     if stage == Some(RestoreStage::Containers) {
-        // Namespaces do not have their plugins yet. If their digests were restored now, the configuration file would treat them as up to date and not add the plugins.
+        // Namespaces do not have their plugins yet. If their digests were restored now, the
+        // configuration file would treat them as up to date and not add the plugins.
         part.resources
             .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
         // Older releases ignore the stage, and would delete a route before its replacement exists.

@@ -1,4 +1,5 @@
-//! Expands a service's `urls=HOST:PORT` argument to `http://HOST:PORT`. Files and `urls:=JSON` require complete URLs.
+//! Expands a service's `urls=HOST:PORT` argument to `http://HOST:PORT`. Files and `urls:=JSON`
+//! require complete URLs.
 
 use serde_json::Value;
 
@@ -12,7 +13,8 @@ pub(super) fn has_text_urls(arguments: &[String]) -> bool {
     last.is_some_and(|text| text.starts_with("urls="))
 }
 
-/// Adds missing schemes to a service's `urls`. For a patch, the scheme of the stored service `patched` is reused, so that changing an address never drops TLS or changes the protocol.
+/// Adds missing schemes to a service's `urls`. For a patch, the scheme of the stored service
+/// `patched` is reused, so that changing an address never drops TLS or changes the protocol.
 pub(super) fn add_schemes(service: &mut Value, patched: &Value) {
     let first = &patched["urls"][0];
     let stored = first
@@ -40,7 +42,8 @@ pub(super) fn add_schemes(service: &mut Value, patched: &Value) {
     }
 }
 
-/// Converts `HOST:PORT`, or a bare port on the gateway's loopback interface, to a URL. Returns `None` for any other input.
+/// Converts `HOST:PORT`, or a bare port on the gateway's loopback interface, to a URL. Returns
+/// `None` for any other input.
 pub fn with_scheme(address: &str) -> Option<String> {
     if let Ok(port) = address.trim_start_matches(':').parse::<u16>() {
         return Some(format!("http://127.0.0.1:{port}"));

@@ -1,4 +1,5 @@
-//! `dgate settings`, which shows the effective server settings, and the Admin API request behind `dgate reload`.
+//! `dgate settings`, which shows the effective server settings, and the Admin API request behind
+//! `dgate reload`.
 
 use std::time::Duration;
 
@@ -94,7 +95,8 @@ pub(super) fn format_value(value: &Value) -> String {
     }
 }
 
-/// Reloads the configuration file through the Admin API. Returns the changed settings that need a restart.
+/// Reloads the configuration file through the Admin API. Returns the changed settings that need a
+/// restart.
 pub fn reload(connection: &Connection, timeout: Duration) -> Result<Vec<String>, Failure> {
     const BY_PID: &str = "on the gateway's machine, `dgate reload PID` works without the Admin API";
     let api = connection.open_within(timeout)?;

@@ -1,4 +1,6 @@
-//! Resolves keys such as `app/app` to the resources that `dgate serve --domain` created in the `default` namespace. Only 3.1.0 gateways need this, because later releases resolve the [alias](dgate_model::site) themselves.
+//! Resolves keys such as `app/app` to the resources that `dgate serve --domain` created in the
+//! `default` namespace. Only 3.1.0 gateways need this, because later releases resolve the
+//! [alias](dgate_model::site) themselves.
 
 use dgate_model::resource::Kind;
 use dgate_model::site::{KINDS, NAME, TAG};
@@ -8,14 +10,16 @@ use super::failure::Failure;
 use super::http::Connection;
 use super::target::Target;
 
-/// Parses a key and resolves the alias. The gateway is queried only for keys in the `app` namespace.
+/// Parses a key and resolves the alias. The gateway is queried only for keys in the `app`
+/// namespace.
 pub(super) fn resolve_key(
     kind: Kind,
     key: &str,
     connection: &Connection,
 ) -> Result<Target, Failure> {
     let target = Target::parse(kind, key)?;
-    // `default` contains more than the site, so commands on the `app` namespace itself must not be redirected to it.
+    // `default` contains more than the site, so commands on the `app` namespace itself must not be
+    // redirected to it.
     if kind == Kind::Namespace {
         return Ok(target);
     }

@@ -1,4 +1,5 @@
-//! Bundles the modules that `apply`, `put` and `patch` read from files. A `./NAME` import of a sibling file remains external if the gateway stores a module with that name.
+//! Bundles the modules that `apply`, `put` and `patch` read from files. A `./NAME` import of a
+//! sibling file remains external if the gateway stores a module with that name.
 
 use super::failure::Failure;
 use super::http::{Api, Connection};
@@ -70,7 +71,8 @@ impl<'a> StoredModules<'a> {
         Ok(())
     }
 
-    /// Converts the bundler's result. A failed lookup takes precedence, because it may have made the bundle incorrect.
+    /// Converts the bundler's result. A failed lookup takes precedence, because it may have made
+    /// the bundle incorrect.
     fn finish<T>(
         &self,
         result: Result<T, Vec<dgate_model::config::Problem>>,

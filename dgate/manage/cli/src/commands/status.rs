@@ -15,13 +15,15 @@ use dgate_api::messages::{
     StatusProblems, WindowFigures,
 };
 
-/// The exit code of `--exit-code` for a gateway with a problem, because 1 and 2 mean that the command has failed.
+/// The exit code of `--exit-code` for a gateway with a problem, because 1 and 2 mean that the
+/// command has failed.
 const EXIT_UNHEALTHY: u8 = 3;
 
 /// Arguments of `dgate status`.
 #[derive(clap::Args)]
 pub struct Status {
-    /// Exit with code 3 if there is a problem, other than authentication bypasses and nodes without `admin.auth`
+    /// Exit with code 3 if there is a problem, other than authentication bypasses and nodes without
+    /// `admin.auth`
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]
@@ -47,7 +49,8 @@ impl Status {
 }
 
 fn has_problem(status: &Value) -> bool {
-    // Parse only these fields, so that the exit code is correct even if the rest does not match `GatewayStatus`.
+    // Parse only these fields, so that the exit code is correct even if the rest does not match
+    // `GatewayStatus`.
     let StatusHealth { health } = parse(status).unwrap_or_default();
     let StatusProblems { problems } = parse(status).unwrap_or_default();
     let is_only_advisory = !problems.is_empty() && problems.iter().all(StatusProblem::is_advisory);
@@ -305,7 +308,8 @@ fn module_memory(status: &GatewayStatus) -> Option<String> {
     ))
 }
 
-/// Formats a table, followed by the number of omitted rows. Returns an empty string if there are no items.
+/// Formats a table, followed by the number of omitted rows. Returns an empty string if there are no
+/// items.
 fn list<T, const N: usize>(
     head: [&'static str; N],
     list: &Shortened<T>,

@@ -1,6 +1,8 @@
 //! Checks that a gateway supports `--dry-run` and `--message` before a write relies on them.
 //!
-//! `apply` rejects unknown parameters in all releases, but other write endpoints in older releases ignore them. A dry run would then be applied for real, and a message would be lost. Such writes are therefore preceded by a read that detects support.
+//! `apply` rejects unknown parameters in all releases, but other write endpoints in older releases
+//! ignore them. A dry run would then be applied for real, and a message would be lost. Such writes
+//! are therefore preceded by a read that detects support.
 
 use http::StatusCode;
 
@@ -16,7 +18,8 @@ pub(super) struct SupportProbe {
 }
 
 impl SupportProbe {
-    /// Returns the probe to send first, if an older gateway could ignore one of the request's parameters.
+    /// Returns the probe to send first, if an older gateway could ignore one of the request's
+    /// parameters.
     pub(super) fn before(line: &RequestLine) -> Option<Self> {
         if line.method.is_safe() || line.is_for(APPLY.path) {
             return None;

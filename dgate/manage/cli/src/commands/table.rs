@@ -147,7 +147,8 @@ pub(super) fn cell_text(value: &Value) -> String {
     }
 }
 
-/// The short form of a map in a list: the name of a plugin, the URL of an endpoint, or the only key of a credential.
+/// The short form of a map in a list: the name of a plugin, the URL of an endpoint, or the only key
+/// of a credential.
 fn name_of(value: &Value) -> Option<String> {
     let map = value.as_object()?;
     let named = ["name", "url"].iter().find_map(|k| map.get(*k)?.as_str());

@@ -86,7 +86,8 @@ fn parse_kind(text: &str) -> Option<Kind> {
     Kind::parse(text).or_else(|| Kind::parse(&text.to_lowercase()))
 }
 
-/// The error for an unknown kind. `extra_names` contains additional valid names in singular and plural.
+/// The error for an unknown kind. `extra_names` contains additional valid names in singular and
+/// plural.
 fn unknown_kind(
     cmd: &clap::Command,
     arg: Option<&clap::Arg>,
@@ -193,7 +194,8 @@ impl fmt::Display for Target {
     }
 }
 
-/// Splits a key into `count` segments, of which the first is optional. `limit` is the maximum number of parts.
+/// Splits a key into `count` segments, of which the first is optional. `limit` is the maximum
+/// number of parts.
 fn split_key(key: &str, count: usize, limit: usize) -> Option<Vec<String>> {
     let mut segments: Vec<String> = key.splitn(limit, '/').map(str::to_owned).collect();
     if segments.len() + 1 == count {

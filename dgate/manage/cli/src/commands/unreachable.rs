@@ -1,4 +1,5 @@
-//! Converts transport errors to failures that suggest what to check and state whether a change may have been applied.
+//! Converts transport errors to failures that suggest what to check and state whether a change may
+//! have been applied.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! `dgate usage` prints what each consumer has used of its daily and monthly quotas, including as CSV for billing.
+//! `dgate usage` prints what each consumer has used of its daily and monthly quotas, including as
+//! CSV for billing.
 
 use super::budgets::require_support;
 use super::failure::Failure;
@@ -32,7 +33,8 @@ pub struct Usage {
     /// Filter by consumer name
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
-    /// A month such as 2027-01 for monthly quotas, or a day such as 2027-01-15 for daily quotas [default: the current ones, in UTC]
+    /// A month such as 2027-01 for monthly quotas, or a day such as 2027-01-15 for daily quotas
+    /// [default: the current ones, in UTC]
     #[arg(long)]
     period: Option<String>,
     /// Print this node's totals even if it has no quorum, in which case they may be too low
@@ -138,8 +140,8 @@ fn csv(items: &[WithRawJson<UsageItem>]) -> String {
     csv
 }
 
-/// Quotes a field (RFC 4180), and puts `'` before anything that a spreadsheet would evaluate. In some locales, spreadsheets
-/// also start a new cell after a semicolon.
+/// Quotes a field (RFC 4180), and puts `'` before anything that a spreadsheet would evaluate. In
+/// some locales, spreadsheets also start a new cell after a semicolon.
 fn csv_field(value: &str) -> String {
     let mut field = String::new();
     for part in sanitize(value).split_inclusive(';') {

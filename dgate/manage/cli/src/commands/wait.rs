@@ -1,6 +1,8 @@
-//! `dgate apply --wait`: waits until the gateway accepts changes, and then until every cluster node has applied the change.
+//! `dgate apply --wait`: waits until the gateway accepts changes, and then until every cluster node
+//! has applied the change.
 //!
-//! Both phases poll the cluster status endpoint, which returns 404 on a standalone gateway. `/readyz` is unsuitable, because a gateway may not become ready until it receives this change.
+//! Both phases poll the cluster status endpoint, which returns 404 on a standalone gateway.
+//! `/readyz` is unsuitable, because a gateway may not become ready until it receives this change.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum timeout for each status request, because a hung node delays the response.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Tracks a timeout shared by both phases. The time spent applying the change is excluded, because a large change can take minutes.
+/// Tracks a timeout shared by both phases. The time spent applying the change is excluded, because
+/// a large change can take minutes.
 pub(super) struct Wait {
     api: Api,
     limit: config::Duration,
@@ -76,7 +79,9 @@ impl Wait {
         })
     }
 
-    /// Waits until every node has applied `revision`, and prints the change with `show`. JSON is printed only after the wait, so that stdout contains either the response or the failure. Other formats are printed immediately.
+    /// Waits until every node has applied `revision`, and prints the change with `show`. JSON is
+    /// printed only after the wait, so that stdout contains either the response or the failure.
+    /// Other formats are printed immediately.
     pub(super) fn for_nodes(
         &self,
         revision: u64,
@@ -136,7 +141,8 @@ impl Wait {
 
     /// Fetches the cluster status. Fails only on permanent errors, such as invalid credentials.
     fn status(&self) -> Result<Status, Failure> {
-        // The endpoint constant requires the `cluster` feature, which this build may lack even if the gateway has it.
+        // The endpoint constant requires the `cluster` feature, which this build may lack even if
+        // the gateway has it.
         let line = RequestLine {
             method: Method::GET,
             path: format!("{API}/cluster"),
@@ -173,7 +179,8 @@ fn highest_index(nodes: &[NodeStatus]) -> u64 {
     all.max().unwrap_or_default()
 }
 
-/// Returns the reason a node is not serving the change yet, if any. Older gateways report neither `applied_index` nor `stale`.
+/// Returns the reason a node is not serving the change yet, if any. Older gateways report neither
+/// `applied_index` nor `stale`.
 fn lag_reason(node: &NodeStatus, revision: u64, index: u64) -> Option<String> {
     let applied = node.applied_revision;
     let has_change =

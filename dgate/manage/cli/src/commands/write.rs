@@ -1,6 +1,6 @@
-//! `dgate put` and `dgate patch`: write one resource with fields from the command line and a file. `put` replaces it
-//! completely and reports removed fields; `patch` changes only the given fields. `put` without a
-//! key writes back what `get` or `list` has printed.
+//! `dgate put` and `dgate patch`: write one resource with fields from the command line and a file.
+//! `put` replaces it completely and reports removed fields; `patch` changes only the given fields.
+//! `put` without a key writes back what `get` or `list` has printed.
 
 use crate::Program;
 use std::path::{Path, PathBuf};
@@ -34,14 +34,15 @@ pub struct Write {
     /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con)
     #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
-    /// namespace/name, or a name in the `default` namespace; for documents, [namespace/]collection/id. Omit it to `put`
-    /// a file produced by `dgate get` or `dgate list`
+    /// namespace/name, or a name in the `default` namespace; for documents,
+    /// [namespace/]collection/id. Omit it to `put` a file produced by `dgate get` or `dgate list`
     #[arg(id = "resource", value_name = "KEY", required_unless_present = "file")]
     key: Option<String>,
     /// name=text, name:=json, name=@file or name:=@file; `timeouts.request=5s` sets a nested field
     #[arg(value_name = "FIELD=VALUE")]
     fields: Vec<String>,
-    /// File with fields (YAML, JSON or TOML by its extension, `-` for stdin); fields on the command line override it
+    /// File with fields (YAML, JSON or TOML by its extension, `-` for stdin); fields on the command
+    /// line override it
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -160,7 +161,8 @@ impl Write {
             )
         });
         let (node, files) = read.transpose()?.unzip();
-        // A merge would keep the files that were deleted from the folder. A patch would also empty a missing source.
+        // A merge would keep the files that were deleted from the folder. A patch would also empty
+        // a missing source.
         if endpoint.method != PUT_RESOURCE.method && files.as_ref().is_some_and(config::has_assets)
         {
             let cause = "a patch cannot have `assets.directory`";
@@ -215,7 +217,8 @@ impl Write {
             self.note_removed_items(&live, &body, &body);
             return rollout.patch(&api, &target, live, body.clone(), &explain);
         }
-        // Documents have a version. For other resources, the revision shows whether something has changed.
+        // Documents have a version. For other resources, the revision shows whether something has
+        // changed.
         let before = match target.kind {
             Kind::Document => Value::Null,
             _ => match api.call(&target.get(), None)?.json() {
@@ -319,7 +322,8 @@ impl Write {
         (of_plugins, others)
     }
 
-    /// Returns the file that the `source` field was read from. `files` lists the files referenced by `--file`.
+    /// Returns the file that the `source` field was read from. `files` lists the files referenced
+    /// by `--file`.
     fn source_file(&self, files: Option<Files>) -> Option<PathBuf> {
         let is_source =
             |field: &&String| field.starts_with("source=") || field.starts_with("source:=");
@@ -385,7 +389,8 @@ impl Write {
     }
 }
 
-/// Returns the fields that were removed implicitly. Fields present in `requested`, such as an empty list, are excluded.
+/// Returns the fields that were removed implicitly. Fields present in `requested`, such as an empty
+/// list, are excluded.
 fn removed_fields(before: &Value, after: &Value, requested: &Value) -> Vec<String> {
     let mut removed_fields = Vec::new();
     for (name, old) in before.as_object().into_iter().flatten() {
@@ -439,8 +444,8 @@ fn item_name(item: &Value) -> String {
     }
 }
 
-/// Reads a file with the fields of one resource. Variables and `…_file` fields work as in a bundle. The output of
-/// `dgate get` is stored unchanged.
+/// Reads a file with the fields of one resource. Variables and `…_file` fields work as in a bundle.
+/// The output of `dgate get` is stored unchanged.
 fn read_resource_file(
     path: &Path,
     kind: Kind,

@@ -1,4 +1,5 @@
-//! Shared handling of Admin API writes: builds their query, and prints warnings and dry-run results.
+//! Shared handling of Admin API writes: builds their query, and prints warnings and dry-run
+//! results.
 
 use serde_json::Value;
 
@@ -16,8 +17,8 @@ pub(super) fn query(options: &WriteOptions) -> WriteQuery {
     }
 }
 
-/// Prints the response of a dry run, with the changed lines of each resource. It is printed with `--quiet` too, because
-/// it is the only result.
+/// Prints the response of a dry run, with the changed lines of each resource. It is printed with
+/// `--quiet` too, because it is the only result.
 pub(super) fn show_dry_run(output: &Output, response: &Value) -> Result<(), Failure> {
     warn(response);
     let applied: Applied = parse(response)?;

@@ -1,4 +1,5 @@
-//! Translates configuration from other gateways and older DGate versions, for `dgate import` and the legacy `dgate-cli` command. This module reads no files and sends no requests.
+//! Translates configuration from other gateways and older DGate versions, for `dgate import` and
+//! the legacy `dgate-cli` command. This module reads no files and sends no requests.
 
 pub mod nginx;
 mod notes;

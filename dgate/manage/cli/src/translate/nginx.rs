@@ -1,4 +1,5 @@
-//! Lists of nginx directives that do not affect access control, and parsers for nginx sizes and durations. Shared by `dgate import` and the controller's ingress-nginx support.
+//! Lists of nginx directives that do not affect access control, and parsers for nginx sizes and
+//! durations. Shared by `dgate import` and the controller's ingress-nginx support.
 
 /// Directives that only tune nginx, or that have no effect without another directive.
 pub const WITHOUT_EFFECT: &str = "absolute_redirect access_log aio* brotli* charset charset_map charset_types \
@@ -25,7 +26,8 @@ pub const HARMLESS: &str = "add_after_body add_before_body add_trailer addition_
     opentracing* otel_* override_charset pagespeed proxy_bind proxy_store* slice split_clients \
     subs_filter* userid* vhost_traffic_status_zone status_zone";
 
-/// Whether a space-separated list contains a directive. A trailing `*` in an entry matches any suffix.
+/// Whether a space-separated list contains a directive. A trailing `*` in an entry matches any
+/// suffix.
 pub fn is_listed(list: &str, name: &str) -> bool {
     list.split(' ').any(|entry| match entry.strip_suffix('*') {
         Some(start) => name.starts_with(start),

@@ -1,4 +1,5 @@
-//! Collects warnings about settings that an import omits or changes. A note contains a field and a reason, but never a value, which may be a secret.
+//! Collects warnings about settings that an import omits or changes. A note contains a field and a
+//! reason, but never a value, which may be a secret.
 
 /// An unknown field with one of these words in its name probably restricts access.
 const ACCESS_WORDS: [&str; 9] = [

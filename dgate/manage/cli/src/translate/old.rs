@@ -1,4 +1,5 @@
-//! Translates DGate 1 and 2 resources to the current format, for `dgate import` and the legacy `dgate-cli` command.
+//! Translates DGate 1 and 2 resources to the current format, for `dgate import` and the legacy
+//! `dgate-cli` command.
 
 use super::notes::Notes;
 use super::table::Rule::{Ignored, To, ToEvenIfEmpty, With};
@@ -84,7 +85,8 @@ pub fn resource(
         }
         "route" => return Ok(routes::split(new, origin, &location, notes)),
         "collection" => {
-            // The legacy `public` meant visible in the Admin API. In the current format, it would expose the collection to modules in all namespaces.
+            // The legacy `public` meant visible in the Admin API. In the current format, it would
+            // expose the collection to modules in all namespaces.
             if take(&mut new, "_visibility").is_some_and(|old| old != "public") {
                 notes.access(&location, "the Admin API can read the documents of a private collection: limit its users with `namespaces`");
             }
@@ -100,7 +102,8 @@ pub fn resource(
     Ok(vec![new])
 }
 
-/// Translates resource lists keyed by plural kind. `hosts` is the old gateway's host allowlist; an empty list allows all hosts.
+/// Translates resource lists keyed by plural kind. `hosts` is the old gateway's host allowlist; an
+/// empty list allows all hosts.
 pub fn bundle(
     old: &Value,
     origin: OldVersion,
@@ -161,7 +164,8 @@ pub fn bundle(
     Ok(new)
 }
 
-/// Limits a translated bundle to the `hosts` that the old gateway accepted, with a domain or on each route.
+/// Limits a translated bundle to the `hosts` that the old gateway accepted, with a domain or on
+/// each route.
 fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut Notes) {
     let is_in_default_namespace =
         |item: &Value| item["namespace"].is_null() || item["namespace"] == "default";
@@ -280,7 +284,8 @@ fn methods(old: &Value) -> Value {
     }
 }
 
-/// Decodes a base64 module payload. Version 1 files contain plain source, which is returned unchanged.
+/// Decodes a base64 module payload. Version 1 files contain plain source, which is returned
+/// unchanged.
 fn source(old: &Value) -> Value {
     let decoded = base64::decode(text(old).replace(['\r', '\n'], ""));
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());

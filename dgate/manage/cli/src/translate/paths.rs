@@ -1,4 +1,5 @@
-//! Translates the path patterns of DGate 1 and 2 to the current syntax. One old pattern may need two new ones.
+//! Translates the path patterns of DGate 1 and 2 to the current syntax. One old pattern may need
+//! two new ones.
 
 use dgate_pattern::route::Pattern;
 
@@ -23,7 +24,8 @@ pub(super) fn from_version_1(old: &str) -> Vec<String> {
     new
 }
 
-/// Translates a version 2 pattern, where wildcards and parameters can appear anywhere, `*` can match nothing, and all other text is a regular expression.
+/// Translates a version 2 pattern, where wildcards and parameters can appear anywhere, `*` can
+/// match nothing, and all other text is a regular expression.
 pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
     let mut path = String::new();
     let mut regex = String::new();
@@ -77,7 +79,8 @@ pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
     [path].into_iter().chain(with_empty_wildcard).collect()
 }
 
-/// Returns a key that is equal for equivalent patterns, such as two that differ only in parameter names.
+/// Returns a key that is equal for equivalent patterns, such as two that differ only in parameter
+/// names.
 pub(super) fn canonical_form(path: &str) -> String {
     match Pattern::parse(path) {
         Ok(new) if new.regex.is_none() && !path.contains("${") => {

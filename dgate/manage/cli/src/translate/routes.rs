@@ -8,7 +8,8 @@ use dgate_pattern::route::Pattern;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Tags the additional routes created by a split, to distinguish them from user routes with similar names.
+/// Tags the additional routes created by a split, to distinguish them from user routes with similar
+/// names.
 pub(crate) const SPLIT_ROUTE_TAG: &str = "split-route";
 
 /// Returns the name of an additional route created by a split. Numbering starts at 2.
@@ -16,7 +17,8 @@ pub(crate) fn part_name(name: &str, number: usize) -> String {
     format!("{name}.part{number}")
 }
 
-/// Translates a route's paths, splitting it into several routes if one `strip_path` cannot cover them all.
+/// Translates a route's paths, splitting it into several routes if one `strip_path` cannot cover
+/// them all.
 pub(super) fn split(
     mut new: Value,
     origin: OldVersion,
@@ -109,7 +111,9 @@ pub(super) fn rename_parts(routes: &mut [Value]) {
     }
 }
 
-/// Preserves version 2's first-match order by assigning priorities. This is done only in namespaces with duplicate routes, which would now conflict, or with a regex (`~`) path, which would outrank earlier routes.
+/// Preserves version 2's first-match order by assigning priorities. This is done only in namespaces
+/// with duplicate routes, which would now conflict, or with a regex (`~`) path, which would outrank
+/// earlier routes.
 pub(super) fn keep_order(routes: &mut [Value], notes: &mut Notes) {
     let mut seen = HashMap::<_, Vec<_>>::new();
     let mut last_priority = BTreeMap::new();

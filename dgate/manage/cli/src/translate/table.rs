@@ -1,9 +1,11 @@
-//! Table-driven field translation. A field without a rule is reported as unknown, so nothing is dropped silently.
+//! Table-driven field translation. A field without a rule is reported as unknown, so nothing is
+//! dropped silently.
 
 use super::notes::Notes;
 use serde_json::{Value, json};
 
-/// How to translate a field. Targets are dotted paths. A target starting with `_` is temporary, and the caller removes it with [`take`].
+/// How to translate a field. Targets are dotted paths. A target starting with `_` is temporary, and
+/// the caller removes it with [`take`].
 #[derive(Clone, Copy)]
 pub enum Rule {
     /// Copies the value to the target, unless it is empty.

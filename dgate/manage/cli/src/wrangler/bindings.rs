@@ -129,7 +129,8 @@ impl Bindings {
     }
 }
 
-/// Whether a setting is a non-empty list or map. Generated files include empty values for unused settings.
+/// Whether a setting is a non-empty list or map. Generated files include empty values for unused
+/// settings.
 fn has_content(node: &Node) -> bool {
     match &node.value {
         Value::List(items) => !items.is_empty(),

@@ -31,7 +31,8 @@ pub(super) fn options(file: &WranglerFile, main: &Path) -> Result<WorkerBuild, V
         arguments.push(format!("--alias:{package}={replacement}"));
     }
     let changes_source = !arguments.is_empty();
-    // Ignore `tsconfig` in a generated file: the build output contains no TypeScript, and the path is relative to the original project.
+    // Ignore `tsconfig` in a generated file: the build output contains no TypeScript, and the path
+    // is relative to the original project.
     if let Some(path) = settings.tsconfig.as_ref().filter(|_| !file.is_generated) {
         arguments.push(format!("--tsconfig={}", absolute(path)));
     }

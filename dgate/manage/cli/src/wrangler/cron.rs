@@ -10,7 +10,8 @@ pub(super) fn translate(expression: &str) -> String {
     format!("{minute} {hour} {day} {month} {}", weekdays.join(","))
 }
 
-/// Translates a weekday item such as `2-6`, `2#1`, `6L` or `1/2`. The number after `/` or `#` is not a weekday.
+/// Translates a weekday item such as `2-6`, `2#1`, `6L` or `1/2`. The number after `/` or `#` is
+/// not a weekday.
 fn translate_item(item: &str) -> String {
     let (days, suffix) = item.split_at(item.find(['/', '#']).unwrap_or(item.len()));
     let earlier = |c: char| match c {

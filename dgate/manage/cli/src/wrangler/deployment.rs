@@ -1,4 +1,5 @@
-//! Builds the resources that `dgate deploy` sends for a Cloudflare Worker. A wrangler file does not describe authentication, permissions or secrets, so their stored values are preserved.
+//! Builds the resources that `dgate deploy` sends for a Cloudflare Worker. A wrangler file does not
+//! describe authentication, permissions or secrets, so their stored values are preserved.
 
 use super::bindings::bound_to;
 use super::hyperdrive;
@@ -86,7 +87,8 @@ impl Deployment {
     }
 }
 
-/// Returns the Worker's `env` with its stored secrets, which survive a deployment as they do on Cloudflare.
+/// Returns the Worker's `env` with its stored secrets, which survive a deployment as they do on
+/// Cloudflare.
 fn with_stored_secrets(worker: &Worker, stored: &Json) -> Map<String, Json> {
     let mut env = worker.env.clone();
     for name in &worker.file.settings.secrets.required {
@@ -207,7 +209,8 @@ fn routes<E>(
 ) -> Result<Vec<Json>, E> {
     let stored = StoredRoutes::read(&worker.name, |name| (target.stored)(Kind::Route, name))?;
     let mut patterns = target.patterns.clone();
-    // `NAME.localhost` replaces the workers.dev address. A route for all hosts would capture other applications' requests.
+    // `NAME.localhost` replaces the workers.dev address. A route for all hosts would capture other
+    // applications' requests.
     let own_host = format!("{}.localhost", worker.name);
     let wants_own_host = worker.file.settings.workers_dev != Some(false);
     if patterns.is_empty() && wants_own_host && stored.own().next().is_none() {

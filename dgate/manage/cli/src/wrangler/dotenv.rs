@@ -1,4 +1,7 @@
-//! Parses `.dev.vars` and `.env` files, producing the same values as the npm package `dotenv` that wrangler uses. Where `dotenv` silently skips a line or keeps an unmatched quote, this parser reports a [`LineProblem`]. Existing crates are unsuitable, because they expand `$NAME` and reject spaces in values, which would corrupt secrets.
+//! Parses `.dev.vars` and `.env` files, producing the same values as the npm package `dotenv` that
+//! wrangler uses. Where `dotenv` silently skips a line or keeps an unmatched quote, this parser
+//! reports a [`LineProblem`]. Existing crates are unsuitable, because they expand `$NAME` and
+//! reject spaces in values, which would corrupt secrets.
 
 use serde::de::IgnoredAny;
 
@@ -30,7 +33,8 @@ pub(super) enum LineProblem {
 pub(super) struct Parsed {
     /// Names and values, in file order.
     pub(super) assignments: Vec<(String, String)>,
-    /// Problems with their line numbers. Parsing stops at the first problem that would lose a value.
+    /// Problems with their line numbers. Parsing stops at the first problem that would lose a
+    /// value.
     pub(super) problems: Vec<(usize, LineProblem)>,
 }
 
@@ -56,11 +60,13 @@ pub(super) fn parse(text: &str) -> Parsed {
 }
 
 impl Parsed {
-    /// Parses the comment or assignment at the start of `text`. Returns the remaining input, starting somewhere within the statement's last line.
+    /// Parses the comment or assignment at the start of `text`. Returns the remaining input,
+    /// starting somewhere within the statement's last line.
     fn read_statement<'a>(&mut self, text: &'a str, number: usize) -> Result<&'a str, LineProblem> {
         let text = text.trim_start_matches(is_blank);
         let line = first_line(text);
-        // A byte order mark mid-line means that a Windows file was appended to a file without a trailing newline.
+        // A byte order mark mid-line means that a Windows file was appended to a file without a
+        // trailing newline.
         let mut after_marks = line.split(BYTE_ORDER_MARK).skip(1);
         if after_marks.any(|part| split_name(part).is_some()) {
             return Err(LineProblem::SeveralVariables);
@@ -147,7 +153,8 @@ fn ends_line(inside: &str, at: usize) -> bool {
     after.is_empty() || after.starts_with(['#', '\n'])
 }
 
-/// Finds the closing quote. The value may span lines, contain escaped quotes, or end with a backslash.
+/// Finds the closing quote. The value may span lines, contain escaped quotes, or end with a
+/// backslash.
 fn closing_quote(inside: &str, quote: &str) -> Option<usize> {
     let mut end = None;
     for (at, _) in inside.match_indices(quote) {
@@ -161,7 +168,8 @@ fn closing_quote(inside: &str, quote: &str) -> Option<usize> {
     end
 }
 
-/// Finds the end of a value with unescaped inner quotes, such as `"{"a": 1}"`. Only valid JSON may span lines, because the following lines could otherwise be separate variables.
+/// Finds the end of a value with unescaped inner quotes, such as `"{"a": 1}"`. Only valid JSON may
+/// span lines, because the following lines could otherwise be separate variables.
 fn closing_quote_with_nested_quotes(inside: &str, quote: &str) -> Result<usize, LineProblem> {
     let mut quotes = inside.match_indices(quote).map(|(at, _)| at);
     let end = quotes.find(|at| ends_line(inside, *at));

@@ -1,5 +1,5 @@
-//! Finds and reads the configuration of a Cloudflare Worker, such as `wrangler.toml`. Unknown settings are ignored, because
-//! Cloudflare adds new ones all the time.
+//! Finds and reads the configuration of a Cloudflare Worker, such as `wrangler.toml`. Unknown
+//! settings are ignored, because Cloudflare adds new ones all the time.
 
 use super::jsonc;
 use crate::bundler::problem;
@@ -16,7 +16,8 @@ const FILE_NAMES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml
 /// Points to the wrangler file that build tools such as Vite generate next to their output.
 const REDIRECT: &str = ".wrangler/deploy/config.json";
 
-/// The settings that an environment inherits from the top level. Variables and bindings are not inherited.
+/// The settings that an environment inherits from the top level. Variables and bindings are not
+/// inherited.
 const INHERITED: [&str; 18] = [
     "alias",
     "assets",
@@ -231,7 +232,8 @@ fn generated_file(folder: &Path) -> Result<Option<PathBuf>, Vec<Problem>> {
     Ok(Some(file))
 }
 
-/// Checks that a generated file was built for `environment`, because it contains only one environment's settings.
+/// Checks that a generated file was built for `environment`, because it contains only one
+/// environment's settings.
 fn check_built_for(tree: &Node, environment: &str) -> Result<(), Diagnostic> {
     if tree.get("targetEnvironment").and_then(Node::as_str) == Some(environment) {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Translates a wrangler file's `hyperdrive` bindings. Each binding reads its database URL from the secret of the same name.
+//! Translates a wrangler file's `hyperdrive` bindings. Each binding reads its database URL from the
+//! secret of the same name.
 
 use super::file::WranglerFile;
 use super::variables::Variables;
@@ -7,10 +8,13 @@ use dgate_js::DatabaseUrl;
 use dgate_model::resource::NetPermission;
 use serde_json::{Map, Value as Json, json};
 
-/// The prefix of wrangler's per-binding environment variable that overrides `localConnectionString`.
+/// The prefix of wrangler's per-binding environment variable that overrides
+/// `localConnectionString`.
 const LOCAL_VARIABLE: &str = "CLOUDFLARE_HYPERDRIVE_LOCAL_CONNECTION_STRING_";
 
-/// Stores each binding's local database URL in `variables`. The process environment takes precedence, then an existing variable, then `localConnectionString`. Returns the `permissions.net` entries for the databases.
+/// Stores each binding's local database URL in `variables`. The process environment takes
+/// precedence, then an existing variable, then `localConnectionString`. Returns the
+/// `permissions.net` entries for the databases.
 pub(super) fn add_local_urls(worker: &mut Worker, variables: &mut Variables) -> Vec<String> {
     let mut permissions = Vec::new();
     for (at, database) in worker.file.settings.hyperdrive.iter().enumerate() {
@@ -37,7 +41,8 @@ pub(super) fn add_local_urls(worker: &mut Worker, variables: &mut Variables) -> 
     permissions
 }
 
-/// Converts the matching secrets in `env` to Hyperdrive bindings. Returns the bindings that have no secret; they are marked as unsupported, so the Worker still starts.
+/// Converts the matching secrets in `env` to Hyperdrive bindings. Returns the bindings that have no
+/// secret; they are marked as unsupported, so the Worker still starts.
 pub(super) fn bind(file: &WranglerFile, env: &mut Map<String, Json>) -> Vec<String> {
     let mut without_url = Vec::new();
     for database in &file.settings.hyperdrive {
@@ -55,7 +60,8 @@ pub(super) fn bind(file: &WranglerFile, env: &mut Map<String, Json>) -> Vec<Stri
     without_url
 }
 
-/// Warns if the stored `permissions.net` is stricter than `dgate dev`, which allows the Worker's databases and all public hosts.
+/// Warns if the stored `permissions.net` is stricter than `dgate dev`, which allows the Worker's
+/// databases and all public hosts.
 pub(super) fn permission_warnings(
     file: &WranglerFile,
     secrets: &Variables,

@@ -1,4 +1,5 @@
-//! Converts JSONC to JSON. Comments and trailing commas are replaced with spaces, so that parse errors keep their original positions.
+//! Converts JSONC to JSON. Comments and trailing commas are replaced with spaces, so that parse
+//! errors keep their original positions.
 
 /// Blanks out comments and trailing commas.
 pub(super) fn to_json(text: &str) -> String {
@@ -33,7 +34,8 @@ pub(super) fn to_json(text: &str) -> String {
     json.into_iter().collect()
 }
 
-/// Returns the length of a leading comment. An unterminated comment is left for the JSON parser to reject.
+/// Returns the length of a leading comment. An unterminated comment is left for the JSON parser to
+/// reject.
 fn comment_length(text: &str) -> Option<usize> {
     if text.starts_with("//") {
         return Some(text.find(['\r', '\n']).unwrap_or(text.len()));

@@ -1,4 +1,5 @@
-//! Builds the resources that serve a Worker locally at `/`, for `dgate dev`, `dgate module run` and `dgate module test`.
+//! Builds the resources that serve a Worker locally at `/`, for `dgate dev`, `dgate module run` and
+//! `dgate module test`.
 
 use super::bindings::bound_to;
 use super::hyperdrive;
@@ -42,7 +43,8 @@ impl LocalProjects<'_> {
         self.resources_for(Worker::read(self.folder, self.environment)?)
     }
 
-    /// Like [`Self::read`], but skips the primary Worker's source, assets and schedule, so it needs no build.
+    /// Like [`Self::read`], but skips the primary Worker's source, assets and schedule, so it needs
+    /// no build.
     ///
     /// # Errors
     /// A project is invalid, or one of the other Workers cannot be bundled.
@@ -136,7 +138,8 @@ impl LocalProjects<'_> {
     }
 }
 
-/// Builds the Worker's module resource, granting network access to `addresses` as well as public hosts.
+/// Builds the Worker's module resource, granting network access to `addresses` as well as public
+/// hosts.
 fn local_module(worker: &Worker, addresses: &BTreeSet<String>) -> Json {
     let mut module = worker.module(worker.env.clone());
     if !addresses.is_empty() {
@@ -200,7 +203,8 @@ pub(super) fn bind_secrets(
     secrets
 }
 
-/// Marks service bindings to Workers that are not running as unsupported, so that the caller still starts, as in wrangler.
+/// Marks service bindings to Workers that are not running as unsupported, so that the caller still
+/// starts, as in wrangler.
 fn mark_absent_services(workers: &mut [Worker]) {
     let running: BTreeSet<_> = workers.iter().map(|worker| worker.name.clone()).collect();
     for worker in workers {

@@ -1,4 +1,5 @@
-//! Converts a Cloudflare Worker project to DGate resources: one module with its assets, collections and routes. The gateway itself never reads wrangler files.
+//! Converts a Cloudflare Worker project to DGate resources: one module with its assets, collections
+//! and routes. The gateway itself never reads wrangler files.
 //!
 //! - `jsonc`, `dotenv`, `references`, `variables`, `scripts` and `file` parse the project's files.
 //! - `names`, `bindings`, `hyperdrive`, `build`, `rules`, `cron` and `routes` translate settings.

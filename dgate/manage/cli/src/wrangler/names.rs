@@ -1,4 +1,5 @@
-//! Derives the resource names for a Worker. Stored data depends on this naming scheme, so it must not change.
+//! Derives the resource names for a Worker. Stored data depends on this naming scheme, so it must
+//! not change.
 
 use dgate_model::config::is_name;
 
@@ -18,7 +19,8 @@ pub(super) fn route(module: &str, index: usize) -> String {
     }
 }
 
-/// Returns the collection name for a KV binding. Workers with the same KV namespace ID share a collection. A missing or placeholder ID, common in templates, gives a per-Worker name.
+/// Returns the collection name for a KV binding. Workers with the same KV namespace ID share a
+/// collection. A missing or placeholder ID, common in templates, gives a per-Worker name.
 pub(super) fn collection(module: &str, binding: &str, id: Option<&str>) -> String {
     let is_real = |id: &&str| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     match id.filter(is_real) {
@@ -43,7 +45,8 @@ fn valid(text: &str) -> String {
     with_checksum(text)
 }
 
-/// Sanitizes a name and appends a checksum, so that inputs with the same sanitized form stay distinct.
+/// Sanitizes a name and appends a checksum, so that inputs with the same sanitized form stay
+/// distinct.
 fn with_checksum(text: &str) -> String {
     let allowed = |c: char| {
         if c.is_ascii_alphanumeric() || "._".contains(c) {

@@ -1,6 +1,8 @@
 //! Assigns a Worker's hosts to gateway routes during a deployment.
 //!
-//! Each host keeps the plugins and service of its existing route, regardless of changes to other hosts, so a deployment never removes authentication. A new host inherits them from the Worker's first route.
+//! Each host keeps the plugins and service of its existing route, regardless of changes to other
+//! hosts, so a deployment never removes authentication. A new host inherits them from the Worker's
+//! first route.
 
 use super::names;
 use super::routes::{self, Pattern};
@@ -78,7 +80,8 @@ impl<'a> StoredRoutes<'a> {
         written.into_values().collect()
     }
 
-    /// Groups the hosts by route. Hosts that are already served come first, so that they keep their route's name.
+    /// Groups the hosts by route. Hosts that are already served come first, so that they keep their
+    /// route's name.
     fn groups(&self, patterns: &[Pattern]) -> Vec<Group> {
         let mut hosts = Vec::from_iter(routes::paths_by_host(patterns));
         hosts.sort_by_key(|(host, _)| self.route_of(host.as_deref()).is_none());
@@ -103,7 +106,8 @@ impl<'a> StoredRoutes<'a> {
         groups
     }
 
-    /// Finds the stored route for a host: an exact match, then a wildcard match, then a route for all hosts.
+    /// Finds the stored route for a host: an exact match, then a wildcard match, then a route for
+    /// all hosts.
     fn route_of(&self, host: Option<&str>) -> Option<usize> {
         let find = |test: &dyn Fn(&Json) -> bool| {
             self.own

@@ -1,4 +1,5 @@
-//! Expands `$NAME` and `${NAME}` in `.env` values, like the npm package `dotenv-expand` that wrangler uses.
+//! Expands `$NAME` and `${NAME}` in `.env` values, like the npm package `dotenv-expand` that
+//! wrangler uses.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ const MAX_LENGTH: usize = 1024 * 1024;
 
 /// Replaces the references to `earlier` variables. `None` if the value gets too long.
 ///
-/// Unlike wrangler, this keeps references to unknown names, because they are usually part of a password.
+/// Unlike wrangler, this keeps references to unknown names, because they are usually part of a
+/// password.
 pub(super) fn replace(value: &str, earlier: &BTreeMap<String, String>) -> Option<String> {
     let mut replaced = String::new();
     let mut rest = value;
@@ -56,7 +58,8 @@ fn split_name(text: &str) -> (&str, &str) {
     text.split_at(end.unwrap_or(text.len()))
 }
 
-/// Splits at the matching closing brace. Defaults can contain nested references, so the depth is limited to bound the recursion.
+/// Splits at the matching closing brace. Defaults can contain nested references, so the depth is
+/// limited to bound the recursion.
 fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     const MAX_DEPTH: usize = 8;
     let mut depth = 0;

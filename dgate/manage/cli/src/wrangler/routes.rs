@@ -79,7 +79,8 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-/// Reads the `route` and `routes` settings. Each entry is a string or an object with a `pattern` field.
+/// Reads the `route` and `routes` settings. Each entry is a string or an object with a `pattern`
+/// field.
 pub(super) fn patterns_of(file: &WranglerFile) -> Result<Vec<Pattern>, Vec<Problem>> {
     let mut pointers = vec!["/route".to_owned()];
     if let Some(Value::List(items)) = file.tree.get("routes").map(|routes| &routes.value) {

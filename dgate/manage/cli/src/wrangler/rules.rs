@@ -1,4 +1,6 @@
-//! Applies a Cloudflare Worker's `rules`, which select the files that are imported as strings or bytes. A glob with a distinctive extension becomes an esbuild loader, which also applies to packages. Other globs are matched against the project's files.
+//! Applies a Cloudflare Worker's `rules`, which select the files that are imported as strings or
+//! bytes. A glob with a distinctive extension becomes an esbuild loader, which also applies to
+//! packages. Other globs are matched against the project's files.
 
 use super::file::WranglerFile;
 use crate::bundler::{Content, Embedded};
@@ -92,7 +94,8 @@ fn project_files(root: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Whether a glob matches the end of a path that starts with `/`. As in wrangler, `*` also matches slashes.
+/// Whether a glob matches the end of a path that starts with `/`. As in wrangler, `*` also matches
+/// slashes.
 fn matches(glob: &str, path: &str) -> bool {
     let glob = format!(
         "/{}",
@@ -114,7 +117,9 @@ fn matches(glob: &str, path: &str) -> bool {
     true
 }
 
-/// Returns the extensions that a glob matches, such as `.html`. esbuild selects loaders by extension alone, so this returns `None` if the glob has no literal extension or uses a source file extension.
+/// Returns the extensions that a glob matches, such as `.html`. esbuild selects loaders by
+/// extension alone, so this returns `None` if the glob has no literal extension or uses a source
+/// file extension.
 fn extensions(glob: &str) -> Option<Vec<String>> {
     let name = glob.rsplit('/').next()?;
     let ending = &name[name.find('.')?..];

@@ -1,5 +1,6 @@
-//! Finds a Worker's entry point when its wrangler file has no `main`. Its package.json then contains a script such as
-//! `wrangler dev src/index.ts`, or the project is for wrangler 1, which takes `main` of package.json.
+//! Finds a Worker's entry point when its wrangler file has no `main`. Its package.json then
+//! contains a script such as `wrangler dev src/index.ts`, or the project is for wrangler 1, which
+//! takes `main` of package.json.
 
 use super::file::WranglerFile;
 use crate::bundler::extension;
@@ -15,7 +16,8 @@ pub(super) fn main(file: &WranglerFile) -> Option<PathBuf> {
     wrangler_v1_main(file, &package).or_else(|| entry_from_scripts(file, &package))
 }
 
-/// Returns the package's `main` for a wrangler 1 project, which is identified by its `type` setting. Projects with `site` are excluded, because their Worker is in a separate package.
+/// Returns the package's `main` for a wrangler 1 project, which is identified by its `type`
+/// setting. Projects with `site` are excluded, because their Worker is in a separate package.
 fn wrangler_v1_main(file: &WranglerFile, package: &Value) -> Option<PathBuf> {
     if file.tree.get("type").is_none() || file.tree.get("site").is_some() {
         return None;

@@ -8,7 +8,8 @@ use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Returns each binding's type, as a union over all environments. The types never include literal values.
+/// Returns each binding's type, as a union over all environments. The types never include literal
+/// values.
 ///
 /// # Errors
 /// The wrangler file or a file with secrets is invalid.
@@ -60,7 +61,8 @@ fn type_of_binding(binding: &Json) -> String {
     kind.to_owned()
 }
 
-/// Infers a JSON value's type. Null and empty containers carry no type information, so they use `any`.
+/// Infers a JSON value's type. Null and empty containers carry no type information, so they use
+/// `any`.
 fn type_of_value(value: &Json) -> String {
     match value {
         Json::Null => "any".to_owned(),

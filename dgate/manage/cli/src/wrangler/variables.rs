@@ -1,4 +1,5 @@
-//! Reads a Worker's secrets from `dgate deploy --secrets-file`, or from `.dev.vars` or `.env` in local development. The files use JSON or dotenv syntax. Messages never include their values.
+//! Reads a Worker's secrets from `dgate deploy --secrets-file`, or from `.dev.vars` or `.env` in
+//! local development. The files use JSON or dotenv syntax. Messages never include their values.
 
 use super::dotenv::{self, LineProblem};
 use super::{jsonc, references};
@@ -67,7 +68,8 @@ impl SecretFiles {
         Ok(secrets)
     }
 
-    /// Merges `.env` files. A variable takes its last value but is expanded at the position of its first definition, so `.env.local` can override a variable that `.env` references.
+    /// Merges `.env` files. A variable takes its last value but is expanded at the position of its
+    /// first definition, so `.env.local` can override a variable that `.env` references.
     fn add_dot_env(&mut self, files: &[PathBuf]) -> Result<(), Vec<Problem>> {
         let mut names = Vec::new();
         let mut last = BTreeMap::new();
@@ -129,7 +131,8 @@ fn parse_json(json: &str) -> Result<Vec<(String, String)>, (Span, String)> {
     let tree = config::parse(json, Format::Json).map_err(|mut errors| {
         let first = errors.swap_remove(0);
         let span = first.span.unwrap_or(Span::NONE);
-        // Only syntax errors, which have no pointer, are safe to show. Other errors may quote the value.
+        // Only syntax errors, which have no pointer, are safe to show. Other errors may quote the
+        // value.
         if first.pointer.is_empty() {
             return (span, first.detail);
         }

@@ -98,7 +98,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Adds the `version_metadata` binding. The ID is a hash of the code, so that redeploying an unchanged project is a no-op.
+    /// Adds the `version_metadata` binding. The ID is a hash of the code, so that redeploying an
+    /// unchanged project is a no-op.
     fn add_version(&mut self) {
         let Some(name) = self
             .file

@@ -102,7 +102,8 @@ impl Admin {
     }
 
     pub(super) async fn revision(&self) -> Result<u64, String> {
-        // Request the empty page before the first revision, because the latest revision can contain thousands of changes.
+        // Request the empty page before the first revision, because the latest revision can contain
+        // thousands of changes.
         let query = RevisionsQuery {
             cursor: Some(1),
             ..RevisionsQuery::default()
@@ -166,7 +167,8 @@ impl Admin {
         self.send(bundle, false).await
     }
 
-    /// Empties a service that the controller stops updating, because another container or pod may reuse its addresses.
+    /// Empties a service that the controller stops updating, because another container or pod may
+    /// reuse its addresses.
     pub(super) async fn remove_endpoints(&self, service: &ResourceKey) -> Result<(), String> {
         let line =
             PATCH_RESOURCE.line_with_path(&[service.kind.singular(), NAMESPACE, &service.name]);
@@ -200,7 +202,8 @@ impl Admin {
         } else {
             details.join("; ")
         };
-        // An outdated cluster node does not make the resources invalid, so their routes must not fail closed. The caller retries.
+        // An outdated cluster node does not make the resources invalid, so their routes must not
+        // fail closed. The caller retries.
         if DiagnosticKind::OlderNode.matches(&reason) {
             return Err(reason);
         }

@@ -8,14 +8,16 @@ use serde_json::{Value, json};
 
 const MINIMAL_FIELDS: [&str; 5] = ["name", "hosts", "paths", "tags", "plugins"];
 
-/// The form in which a resource is sent. When the gateway rejects a route, the controller falls back to the next form.
+/// The form in which a resource is sent. When the gateway rejects a route, the controller falls
+/// back to the next form.
 #[derive(Clone, Copy, PartialEq, Hash)]
 pub(super) enum Form {
     /// The resource as it was translated.
     Full,
     /// A route that matches the same requests and responds with 500.
     FailClosed,
-    /// Like `FailClosed`, but matches only on hosts and paths, in case another match condition caused the rejection.
+    /// Like `FailClosed`, but matches only on hosts and paths, in case another match condition
+    /// caused the rejection.
     Minimal,
 }
 
@@ -124,7 +126,8 @@ impl Change {
         to_yaml(&bundle)
     }
 
-    /// Returns the services that the gateway did not delete because another owner's resource still uses them.
+    /// Returns the services that the gateway did not delete because another owner's resource still
+    /// uses them.
     pub(super) fn retained_services(&self, warnings: &[ChangeWarning]) -> Vec<ResourceKey> {
         let keys = warnings
             .iter()

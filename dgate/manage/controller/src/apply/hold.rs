@@ -1,6 +1,8 @@
-//! Keeps the gateway's last good state for objects whose inputs cannot be read, while all other changes are applied.
+//! Keeps the gateway's last good state for objects whose inputs cannot be read, while all other
+//! changes are applied.
 //!
-//! A restarted controller has no earlier translation, so it recognizes the resources to keep by their tags.
+//! A restarted controller has no earlier translation, so it recognizes the resources to keep by
+//! their tags.
 
 use super::change::Change;
 use crate::resource::{ResourceKey, SourceId, is_input_tag};
@@ -31,9 +33,10 @@ impl StoredResource {
 /// The sources whose resources must stay in the gateway.
 #[derive(Default, PartialEq)]
 pub(crate) struct Hold {
-    /// Objects with an incomplete translation, each with the tags of its unavailable inputs. If the gateway has all these
-    /// tags, it serves the same version of the object with those inputs, so its resources are frozen. Otherwise the
-    /// translation is applied, which fails closed: a new restriction must not leave an earlier public route in place.
+    /// Objects with an incomplete translation, each with the tags of its unavailable inputs. If the
+    /// gateway has all these tags, it serves the same version of the object with those inputs, so
+    /// its resources are frozen. Otherwise the translation is applied, which fails closed: a new
+    /// restriction must not leave an earlier public route in place.
     pub(crate) objects: HashMap<SourceId, Vec<String>>,
     /// Inputs, such as TLS Secrets, whose resources can be updated but not deleted.
     pub(crate) inputs: HashSet<SourceId>,

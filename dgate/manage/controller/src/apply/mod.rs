@@ -1,6 +1,8 @@
 //! Reconciles a gateway with the desired resources.
 //!
-//! The applier caches what it has sent and sends only differences. It uses the gateway's revision number to detect a stale cache. It then performs a full resync: it lists the resources it owns and resends all of them, which creates no revision if nothing differs.
+//! The applier caches what it has sent and sends only differences. It uses the gateway's revision
+//! number to detect a stale cache. It then performs a full resync: it lists the resources it owns
+//! and resends all of them, which creates no revision if nothing differs.
 
 mod admin;
 mod bisect;
@@ -18,7 +20,8 @@ use plan::Plan;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// Changes by other clients trigger a full resync, although they rarely touch the controller's resources. The minimum interval between resyncs therefore scales with the cost of a resync.
+/// Changes by other clients trigger a full resync, although they rarely touch the controller's
+/// resources. The minimum interval between resyncs therefore scales with the cost of a resync.
 const RESYNC_INTERVAL_PER_RESOURCE: Duration = Duration::from_millis(1);
 const MAX_RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -105,7 +108,8 @@ impl Applier {
         self.plan.compare_all_next();
     }
 
-    /// Whether the gateway already has routes from another controller in the cluster, or no routes are desired.
+    /// Whether the gateway already has routes from another controller in the cluster, or no routes
+    /// are desired.
     pub(crate) async fn is_populated(&self) -> Result<bool, ApplyError> {
         let has_route = self.admin.has_owned_route().await?;
         Ok(has_route || !self.plan.has_desired_route())
@@ -132,7 +136,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Sends the differences. A rejected resource does not fail the call; [`Self::problem`] returns the reason.
+    /// Sends the differences. A rejected resource does not fail the call; [`Self::problem`] returns
+    /// the reason.
     pub(crate) async fn apply(&mut self) -> Result<(), ApplyError> {
         // Taking the state ensures that any error leads to a full resync.
         let mut observed = match self.observed.take() {
@@ -181,7 +186,8 @@ impl Applier {
             }
         };
         self.rejected_changes += 1;
-        // Check for a restart first, because an empty gateway rejects valid routes for their missing services.
+        // Check for a restart first, because an empty gateway rejects valid routes for their
+        // missing services.
         observed.observe(self.admin.revision().await?, observed.revision)?;
         if self.plan.reject(&change, &rejection.errors) {
             return Ok(false);
@@ -193,7 +199,8 @@ impl Applier {
         Ok(false)
     }
 
-    /// Returns why the gateway rejected a resource or one of its dependencies. An affected route responds with 500.
+    /// Returns why the gateway rejected a resource or one of its dependencies. An affected route
+    /// responds with 500.
     pub(crate) fn problem(&self, key: &ResourceKey) -> Option<&str> {
         self.plan.problem(key)
     }

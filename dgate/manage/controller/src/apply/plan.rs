@@ -1,6 +1,10 @@
-//! Computes the difference between the desired resources and the gateway's current resources. This module performs no I/O.
+//! Computes the difference between the desired resources and the gateway's current resources. This
+//! module performs no I/O.
 //!
-//! The gateway rejects a change as a whole, and only the gateway can validate modules and plugin settings. The plan therefore records rejected resources and omits them until they change. A rejected route fails closed with status 500 instead, because omitting it would send its requests to a broader route that may lack authentication.
+//! The gateway rejects a change as a whole, and only the gateway can validate modules and plugin
+//! settings. The plan therefore records rejected resources and omits them until they change. A
+//! rejected route fails closed with status 500 instead, because omitting it would send its requests
+//! to a broader route that may lack authentication.
 
 use super::change::{Change, Form, Item, Put};
 use super::hold::{Hold, StoredResource};
@@ -49,7 +53,8 @@ impl Plan {
         self.clear_stale_rejections();
     }
 
-    /// Replaces one desired resource. Unlike [`Self::set_desired`], the cost does not depend on the total number of resources.
+    /// Replaces one desired resource. Unlike [`Self::set_desired`], the cost does not depend on the
+    /// total number of resources.
     pub(super) fn update_desired(&mut self, desired: DesiredResource) {
         let key = desired.resource.key.clone();
         self.desired.insert(key.clone(), desired);
@@ -70,7 +75,8 @@ impl Plan {
         self.desired.keys().any(|key| key.kind == Kind::Route)
     }
 
-    /// Schedules a full comparison and discards the tracked edits, which would otherwise accumulate while nothing is applied.
+    /// Schedules a full comparison and discards the tracked edits, which would otherwise accumulate
+    /// while nothing is applied.
     pub(super) fn compare_all_next(&mut self) {
         self.dirty.clear();
         self.compares_all = true;
@@ -79,7 +85,8 @@ impl Plan {
     /// Resets the cached gateway state to the listed resources, with unknown contents.
     pub(super) fn reset_stored(&mut self, resources: Vec<(ResourceKey, StoredResource)>) {
         self.stored = resources.into_iter().collect();
-        // Retry rejected resources, because a conflict may have been resolved. Modules are excluded because they would fail again, which can take seconds.
+        // Retry rejected resources, because a conflict may have been resolved. Modules are excluded
+        // because they would fail again, which can take seconds.
         let cleared = self
             .rejections
             .extract_if(|key, _| key.kind != Kind::Module);
@@ -181,7 +188,8 @@ impl Plan {
         let Some(key) = ResourceKey::parse(&warning.kind, &warning.key) else {
             return;
         };
-        // The warning that a route became public describes a one-time event, so it is logged instead of stored with the resource.
+        // The warning that a route became public describes a one-time event, so it is logged
+        // instead of stored with the resource.
         let became_public = warning.code.as_deref() == Some(AccessFinding::OPENED);
         if became_public || !self.stored.contains_key(&key) {
             return tracing::warn!(
@@ -240,7 +248,8 @@ impl Plan {
         !self.rejections.is_empty()
     }
 
-    /// Makes the next change retry all rejected resources. This includes modules, because their top-level code may have failed transiently.
+    /// Makes the next change retry all rejected resources. This includes modules, because their
+    /// top-level code may have failed transiently.
     pub(super) fn clear_rejections(&mut self) {
         self.status_changes
             .extend(self.rejections.drain().map(|(key, _)| key));
@@ -259,7 +268,8 @@ impl Plan {
         inherited.or_else(|| Some(&self.rejections.get(key)?.reason))
     }
 
-    /// Returns the rejection reason for a dependency. A route that fails closed still intercepts its requests, so it counts only if all its forms were rejected.
+    /// Returns the rejection reason for a dependency. A route that fails closed still intercepts
+    /// its requests, so it counts only if all its forms were rejected.
     fn dependency_problem(&self, dependency: &ResourceKey) -> Option<&str> {
         if dependency.kind != Kind::Route {
             return self.problem(dependency);

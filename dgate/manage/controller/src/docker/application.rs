@@ -1,5 +1,5 @@
-//! Groups containers into applications, such as the replicas of a compose service, and finds the addresses at which the
-//! gateway reaches them.
+//! Groups containers into applications, such as the replicas of a compose service, and finds the
+//! addresses at which the gateway reaches them.
 
 use super::container::Container;
 use crate::resource::{DesiredResource, Resource, ResourceKey};
@@ -31,14 +31,16 @@ pub(super) struct Translation {
 }
 
 pub(super) struct Application<'a> {
-    /// The replica that supplies the labels. This is the newest running replica, so authentication added by a rolling update applies immediately.
+    /// The replica that supplies the labels. This is the newest running replica, so authentication
+    /// added by a rolling update applies immediately.
     pub(super) primary: &'a Container,
     pub(super) settings: &'a Settings,
     replicas: Vec<&'a Container>,
     all: &'a [Container],
 }
 
-/// Groups the selected containers into applications, sorted with ready applications first and then from oldest to newest.
+/// Groups the selected containers into applications, sorted with ready applications first and then
+/// from oldest to newest.
 pub(super) fn applications<'a>(
     all: &'a [Container],
     settings: &'a Settings,
@@ -74,7 +76,8 @@ pub(super) fn applications<'a>(
     applications
 }
 
-/// Returns a key shared by replicas: containers that belong to the same Compose service or declare the same routes.
+/// Returns a key shared by replicas: containers that belong to the same Compose service or declare
+/// the same routes.
 fn replica_group_key(container: &Container) -> Vec<&str> {
     if let (Some(project), Some(service)) = (container.label(PROJECT), container.label(SERVICE)) {
         return vec![project, service];
@@ -115,7 +118,8 @@ impl Application<'_> {
         }
     }
 
-    /// Builds a resource key. `part` appears in the name and distinguishes the application's resources.
+    /// Builds a resource key. `part` appears in the name and distinguishes the application's
+    /// resources.
     pub(super) fn key(&self, kind: Kind, part: &str, identity: &Value) -> ResourceKey {
         let names = self.names();
         ResourceKey::new(kind, [&names.join("-"), part], &json!([names, identity]))

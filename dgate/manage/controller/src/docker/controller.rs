@@ -1,6 +1,8 @@
-//! The loop of `dgate-controller docker`: read all containers after each event, translate them, apply the result, and report the problems.
+//! The loop of `dgate-controller docker`: read all containers after each event, translate them,
+//! apply the result, and report the problems.
 //!
-//! Events only trigger a refresh. Their payload is not used, because Podman's health check events carry the previous state.
+//! Events only trigger a refresh. Their payload is not used, because Podman's health check events
+//! carry the previous state.
 
 use super::application::{Settings, Translation};
 use super::container::Container;
@@ -14,10 +16,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// How often the controller checks for gateway restarts and file changes, and retries failed operations.
+/// How often the controller checks for gateway restarts and file changes, and retries failed
+/// operations.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The minimum interval between container listings, which coalesces a burst of events into few revisions.
+/// The minimum interval between container listings, which coalesces a burst of events into few
+/// revisions.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 
 /// How often the controller reads the containers and the gateway's settings without an event.
@@ -31,7 +35,8 @@ pub(super) struct Controller<'e> {
     /// `None` before the first list. An empty translation would delete all routes.
     containers: Option<Vec<Container>>,
     translation: Translation,
-    /// When the gateway's settings were last fetched. Reset after an error, because the gateway may have restarted.
+    /// When the gateway's settings were last fetched. Reset after an error, because the gateway may
+    /// have restarted.
     settings_fetched_at: Option<Instant>,
     logged: BTreeSet<String>,
 }
@@ -70,7 +75,8 @@ impl<'e> Controller<'e> {
             }
             if needs_list || is_due {
                 let result = self.read_containers().await;
-                // A container's state can change just after its event, so list the containers once more.
+                // A container's state can change just after its event, so list the containers once
+                // more.
                 let mut containers = self.containers.iter().flatten();
                 needs_list = result.is_err()
                     || had_event

@@ -27,7 +27,8 @@ pub(super) struct Declaration {
     pub(super) service: Value,
     port: Option<u16>,
     pub(super) wants_https: bool,
-    /// Whether a label appears to specify hosts. If so, a route without hosts is a mistake and must not match all hosts.
+    /// Whether a label appears to specify hosts. If so, a route without hosts is a mistake and must
+    /// not match all hosts.
     pub(super) expects_hosts: bool,
     /// Errors that make all of the container's routes respond with 500.
     pub(super) errors: Vec<String>,
@@ -54,7 +55,8 @@ impl Declaration {
             let Some(name) = label.strip_prefix("dgate.") else {
                 continue;
             };
-            // Routes that fail closed need only their match conditions, and rejecting a value with YAML aliases can be slow.
+            // Routes that fail closed need only their match conditions, and rejecting a value with
+            // YAML aliases can be slow.
             let may_have_aliases = value.contains('&') && value.contains('*');
             let is_costly = is_too_large || (may_have_aliases && !declaration.errors.is_empty());
             if is_costly && !matches!(name, "hosts" | "paths") {

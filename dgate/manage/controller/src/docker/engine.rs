@@ -1,4 +1,5 @@
-//! A client for the Docker or Podman Engine API. It sends only GET requests, so a socket proxy can block all other methods.
+//! A client for the Docker or Podman Engine API. It sends only GET requests, so a socket proxy can
+//! block all other methods.
 
 use super::container::{Container, Details, Summary};
 use http::{Request, Response, StatusCode, header};
@@ -15,7 +16,8 @@ use tokio::task::JoinSet;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// The path that streams container and network events. It does not filter by action, because Podman names some actions differently.
+/// The path that streams container and network events. It does not filter by action, because Podman
+/// names some actions differently.
 const EVENTS: &str = "/events?filters=%7B%22type%22%3A%5B%22container%22%2C%22network%22%5D%7D";
 
 /// A response and the task that drives its connection.
@@ -38,7 +40,8 @@ impl Engine {
         Ok(Self { socket })
     }
 
-    /// Lists all containers, and fetches the state and ports of the ones selected by `needs_details`. A container that cannot be inspected keeps its data from `earlier`.
+    /// Lists all containers, and fetches the state and ports of the ones selected by
+    /// `needs_details`. A container that cannot be inspected keeps its data from `earlier`.
     pub(super) async fn containers(
         &self,
         earlier: &[Container],
@@ -70,7 +73,8 @@ impl Engine {
         Ok(containers)
     }
 
-    /// Notifies `changed` once connected and after each relevant event, until the engine closes the stream.
+    /// Notifies `changed` once connected and after each relevant event, until the engine closes the
+    /// stream.
     pub(super) async fn follow_events(&self, changed: &Notify) -> Result<(), String> {
         let path = self.version_prefix().await? + EVENTS;
         let mut exchange = self.get(&path).await?;
@@ -91,7 +95,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the path prefix for the engine's own API version, because each Docker release accepts only some versions.
+    /// Returns the path prefix for the engine's own API version, because each Docker release
+    /// accepts only some versions.
     async fn version_prefix(&self) -> Result<String, String> {
         let exchange = self.get("/_ping").await?;
         let version = exchange
@@ -168,7 +173,8 @@ async fn send(
     })
 }
 
-/// Filters out `exec_*` events, three of which Docker emits per health check. An incomplete line is treated as relevant.
+/// Filters out `exec_*` events, three of which Docker emits per health check. An incomplete line is
+/// treated as relevant.
 fn is_relevant_event(line: &[u8]) -> bool {
     let event: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
     !line.is_empty()

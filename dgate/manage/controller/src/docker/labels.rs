@@ -20,7 +20,8 @@ const MAX_PATTERN_LENGTH: usize = 4096;
 /// The maximum number of host and path combinations per application.
 const MAX_ROUTES: usize = 1000;
 
-/// The maximum total size of one application's routes. Each host and path combination duplicates the route fields.
+/// The maximum total size of one application's routes. Each host and path combination duplicates
+/// the route fields.
 const MAX_ROUTE_BYTES: usize = 4 << 20;
 
 pub(super) fn is_published(container: &Container) -> bool {
@@ -88,7 +89,8 @@ pub(super) fn translate(applications: &[Application<'_>], translation: &mut Tran
     }
 }
 
-/// Returns an error if the container sets Traefik middlewares, because DGate labels cause Traefik labels to be ignored.
+/// Returns an error if the container sets Traefik middlewares, because DGate labels cause Traefik
+/// labels to be ignored.
 fn ignored_middlewares_error(application: &Application<'_>) -> Option<String> {
     let mut labels = application
         .primary
@@ -159,7 +161,8 @@ fn single_routes(application: &Application<'_>, declaration: &mut Declaration) -
     routes.into_values().collect()
 }
 
-/// The items of a list as strings, or one `None` for an empty list. Other values are written as JSON.
+/// The items of a list as strings, or one `None` for an empty list. Other values are written as
+/// JSON.
 fn items(list: &Value) -> Vec<Option<String>> {
     let text = |item: &Value| {
         Some(
@@ -184,7 +187,8 @@ fn normalize_host_pattern(pattern: &str) -> String {
     }
 }
 
-/// Adds the application's service. Returns `None` if the labels are invalid and the routes must fail closed.
+/// Adds the application's service. Returns `None` if the labels are invalid and the routes must
+/// fail closed.
 fn add_service(
     application: &Application<'_>,
     declaration: &mut Declaration,
@@ -249,7 +253,8 @@ fn to_resource(
     if fields.get("service").is_none() {
         fields["service"] = json!(*service.name);
     }
-    // Depend on every sibling route that may overlap, so that this route never serves the requests of a rejected one. A route with an invalid host may overlap any other.
+    // Depend on every sibling route that may overlap, so that this route never serves the requests
+    // of a rejected one. A route with an invalid host may overlap any other.
     let is_plain = |host: &String| {
         host.chars()
             .all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-')
@@ -271,7 +276,8 @@ fn to_resource(
     application.resource(route.key.clone(), fields, dependencies)
 }
 
-/// Adds a domain that enables or disables HTTPS. By default, the gateway orders a certificate for every route host.
+/// Adds a domain that enables or disables HTTPS. By default, the gateway orders a certificate for
+/// every route host.
 fn add_domain(
     application: &Application<'_>,
     host: &str,

@@ -1,4 +1,5 @@
-//! The flags and entry point of `dgate-controller docker`, which routes to containers based on their labels.
+//! The flags and entry point of `dgate-controller docker`, which routes to containers based on
+//! their labels.
 
 mod application;
 mod container;
@@ -42,7 +43,8 @@ pub(crate) struct Arguments {
     /// Also read Traefik labels on containers with traefik.enable=true
     #[arg(long)]
     traefik: bool,
-    /// Traefik's dynamic configuration, for middlewares such as NAME@file: a file or a folder. Can be repeated
+    /// Traefik's dynamic configuration, for middlewares such as NAME@file: a file or a folder. Can
+    /// be repeated
     #[arg(long, value_name = "PATH", requires = "traefik")]
     traefik_file: Vec<PathBuf>,
     /// A folder, or one file, from which basicauth may read its usersfile. Can be repeated

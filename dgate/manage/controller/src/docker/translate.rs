@@ -1,4 +1,5 @@
-//! Translates containers into gateway resources, using their DGate or Traefik labels. This module performs no I/O.
+//! Translates containers into gateway resources, using their DGate or Traefik labels. This module
+//! performs no I/O.
 
 use super::application::{Settings, Translation, applications};
 use super::container::Container;
@@ -12,7 +13,8 @@ pub(super) fn needs_details(container: &Container, settings: &Settings) -> bool 
     labels::is_published(container) || is_for_traefik(container, settings)
 }
 
-/// Whether the container's Traefik labels apply. They are ignored if DGate labels publish the container.
+/// Whether the container's Traefik labels apply. They are ignored if DGate labels publish the
+/// container.
 fn is_for_traefik(container: &Container, settings: &Settings) -> bool {
     settings.reads_traefik && traefik::is_enabled(container) && !labels::is_published(container)
 }
@@ -52,7 +54,8 @@ pub(super) fn translate(
     translation
 }
 
-/// Warns if no Swarm container has routing labels. Swarm stores `deploy.labels` on services, where the controller cannot see them. One labeled container shows that the operator is aware of this.
+/// Warns if no Swarm container has routing labels. Swarm stores `deploy.labels` on services, where
+/// the controller cannot see them. One labeled container shows that the operator is aware of this.
 fn swarm_problem(containers: &[Container]) -> Option<String> {
     let tasks: Vec<_> = containers
         .iter()

@@ -12,11 +12,12 @@ use std::path::PathBuf;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Path to a kubeconfig file. Defaults to KUBECONFIG, ~/.kube/config, or the pod's service account
+    /// Path to a kubeconfig file. Defaults to KUBECONFIG, ~/.kube/config, or the pod's service
+    /// account
     #[arg(long, value_name = "FILE")]
     pub(super) kubeconfig: Option<PathBuf>,
-    /// Map a Gateway port to a listener port, such as 80=8080; an Ingress uses 80 and 443. Can be repeated. By default,
-    /// both ports are the same
+    /// Map a Gateway port to a listener port, such as 80=8080; an Ingress uses 80 and 443. Can be
+    /// repeated. By default, both ports are the same
     #[arg(long = "port", value_name = "PORT=LISTENER", value_parser = parse_port)]
     ports: Vec<PortMapping>,
     /// Service whose address is published in resource statuses
@@ -25,14 +26,15 @@ pub(crate) struct Arguments {
     /// IP addresses or hostnames to publish in resource statuses
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', value_parser = parse_address, conflicts_with = "publish_service")]
     publish_address: Vec<String>,
-    /// Give each Gateway its own Service and address, reserving the listener ports in this range, such as 12000-12095
+    /// Give each Gateway its own Service and address, reserving the listener ports in this range,
+    /// such as 12000-12095
     #[arg(long, value_name = "FIRST-LAST", value_parser = parse_range, requires = "publish_service", conflicts_with = "publish_address")]
     gateway_ports: Option<RangeInclusive<u16>>,
     /// Watch only these namespaces
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_name)]
     namespaces: Vec<String>,
-    /// Serve only these IngressClasses and GatewayClasses. By default, all that name this controller. An Ingress class that
-    /// is named here keeps working without its IngressClass
+    /// Serve only these IngressClasses and GatewayClasses. By default, all that name this
+    /// controller. An Ingress class that is named here keeps working without its IngressClass
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_name)]
     classes: Vec<String>,
     /// The namespaces that may use a Filter. By default, none
@@ -41,14 +43,15 @@ pub(crate) struct Arguments {
     /// Also serve the IngressClasses of ingress-nginx
     #[arg(long)]
     pub(super) ingress_nginx: bool,
-    /// The ingress-nginx ConfigMap whose restrictions --print reports. By default, ConfigMaps are found by the
-    /// ingress-nginx chart's labels
+    /// The ingress-nginx ConfigMap whose restrictions --print reports. By default, ConfigMaps are
+    /// found by the ingress-nginx chart's labels
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = parse_config_map, requires = "ingress_nginx")]
     pub(super) nginx_configmap: Option<ObjectKey>,
     /// Do not send Strict-Transport-Security for ingress-nginx classes
     #[arg(long)]
     no_hsts: bool,
-    /// Serve routes without writing any status, event, Lease or Service, for testing alongside another controller
+    /// Serve routes without writing any status, event, Lease or Service, for testing alongside
+    /// another controller
     #[arg(long)]
     pub(super) no_status: bool,
     /// Leader election Lease in the pod's namespace. Only the leader writes statuses

@@ -1,4 +1,5 @@
-//! Creates the Kubernetes API client, and adds timeouts, retries and readable errors to its requests.
+//! Creates the Kubernetes API client, and adds timeouts, retries and readable errors to its
+//! requests.
 
 use super::objects::ObjectKind;
 use super::throttle::with_retry_after;
@@ -14,12 +15,12 @@ use tower::{BoxError, service_fn};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The server ends each watch after this time, and the watch resumes without a new list. This acts as a heartbeat that,
-/// unlike TCP keep-alive, also passes through proxies and load balancers.
+/// The server ends each watch after this time, and the watch resumes without a new list. This acts
+/// as a heartbeat that, unlike TCP keep-alive, also passes through proxies and load balancers.
 pub(super) const WATCH_SECONDS: u32 = 25;
 
-/// A connection that is silent for this long is dead. The margin is below the 5 s after which the `kube` watcher would
-/// reconnect without reporting an error.
+/// A connection that is silent for this long is dead. The margin is below the 5 s after which the
+/// `kube` watcher would reconnect without reporting an error.
 const READ_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 4);
 
 /// The time limit of requests other than lists and watches.
@@ -44,14 +45,16 @@ pub(super) async fn connect(kubeconfig: Option<&Path>) -> Result<Client, String>
     // The time that a connection has spent in the pool must not count towards the next request.
     config.reset_reader_on_write = true;
     config.proxy_url = config.proxy_url.take().map(checked_proxy).transpose()?;
-    // The retries built into `kube` can take minutes. The main loop retries with fresh data instead.
+    // The retries built into `kube` can take minutes. The main loop retries with fresh data
+    // instead.
     config.default_retry = false;
     Client::try_from(config)
         .map(with_retry_after)
         .map_err(|error| format!("cannot connect to Kubernetes: {}", describe(&error)))
 }
 
-/// Defaults to the scheme `http`, as kubectl does. The error omits the URL, which can contain a password.
+/// Defaults to the scheme `http`, as kubectl does. The error omits the URL, which can contain a
+/// password.
 fn checked_proxy(url: Uri) -> Result<Uri, &'static str> {
     const INVALID: &str =
         "invalid proxy in `proxy-url` or HTTPS_PROXY: use an http://, https:// or socks5:// URL";
@@ -62,7 +65,8 @@ fn checked_proxy(url: Uri) -> Result<Uri, &'static str> {
     }
 }
 
-/// Returns a client that retries up to three times after a 429, 503 or 504. Even a healthy API server returns these statuses, for example while it fills its cache for a new CRD.
+/// Returns a client that retries up to three times after a 429, 503 or 504. Even a healthy API
+/// server returns these statuses, for example while it fills its cache for a new CRD.
 pub(super) fn with_retries(client: Client) -> Client {
     let namespace = client.default_namespace().to_owned();
     let send = service_fn(move |request| {

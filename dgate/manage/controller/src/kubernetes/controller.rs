@@ -1,4 +1,5 @@
-//! The main loop for Kubernetes: it receives changed objects, translates them, applies the result to the gateway, and writes statuses.
+//! The main loop for Kubernetes: it receives changed objects, translates them, applies the result
+//! to the gateway, and writes statuses.
 
 use super::gateway_services::ServiceWriter;
 use super::lease::{Candidate, Role};
@@ -18,10 +19,12 @@ use tokio::time::{Instant, sleep_until};
 /// How often the controller checks for gateway restarts and retries failed operations.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The tick interval while the gateway is unreachable. It is short because a restarted gateway may be empty and respond with 404 until it is synced.
+/// The tick interval while the gateway is unreachable. It is short because a restarted gateway may
+/// be empty and respond with 404 until it is synced.
 const RECONNECT_TICK: Duration = Duration::from_millis(200);
 
-/// The first change after an idle period is applied immediately. The delay before the next one grows while changes keep arriving, which coalesces a burst into few revisions.
+/// The first change after an idle period is applied immediately. The delay before the next one
+/// grows while changes keep arriving, which coalesces a burst into few revisions.
 const DEBOUNCE_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(20), MAX_DEBOUNCE_DELAY);
 const MAX_DEBOUNCE_DELAY: Duration = Duration::from_millis(250);
@@ -29,8 +32,8 @@ const MAX_DEBOUNCE_DELAY: Duration = Duration::from_millis(250);
 /// How long a slow read of a Secret, ConfigMap or Filter can delay other changes.
 const READ_WAIT: Duration = Duration::from_secs(2);
 
-/// How long unreadable objects delay readiness. A new pod should not get traffic without its certificates, but one Secret
-/// must not prevent new pods from serving all other sites.
+/// How long unreadable objects delay readiness. A new pod should not get traffic without its
+/// certificates, but one Secret must not prevent new pods from serving all other sites.
 const READINESS_WAIT: Duration = Duration::from_secs(20);
 
 /// Whether the gateway is a single node or a cluster. Reset whenever the controller loses contact.
@@ -38,7 +41,9 @@ const READINESS_WAIT: Duration = Duration::from_secs(20);
 enum GatewayMode {
     Unknown,
     Single,
-    /// Cluster nodes share their resources, so only the Lease holder applies changes; several controllers would undo each other's changes. With `--no-status` there is no Lease, and the cluster leader's controller applies them.
+    /// Cluster nodes share their resources, so only the Lease holder applies changes; several
+    /// controllers would undo each other's changes. With `--no-status` there is no Lease, and the
+    /// cluster leader's controller applies them.
     Cluster,
 }
 
@@ -50,7 +55,8 @@ pub(super) struct Controller {
     health: Health,
     candidate: Candidate,
     gateway: GatewayMode,
-    /// Whether the gateway is the leader of its cluster. It is kept current only with `--no-status`.
+    /// Whether the gateway is the leader of its cluster. It is kept current only with
+    /// `--no-status`.
     leads_cluster: bool,
     /// Whether the current translation has been applied, which must precede status updates.
     is_applied: bool,
@@ -246,7 +252,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Makes the next step fetch the gateway's status again, because it may have restarted with different listeners. Returns the error message.
+    /// Makes the next step fetch the gateway's status again, because it may have restarted with
+    /// different listeners. Returns the error message.
     fn reset_gateway_state(&mut self, error: &ApplyError) -> String {
         self.gateway = GatewayMode::Unknown;
         if matches!(error, ApplyError::Restarted) {

@@ -1,4 +1,5 @@
-//! `supportedFeatures` in the status of a GatewayClass: the features of Gateway API 1.6 whose conformance tests pass.
+//! `supportedFeatures` in the status of a GatewayClass: the features of Gateway API 1.6 whose
+//! conformance tests pass.
 
 use super::settings::Settings;
 use serde_json::{Value, json};

@@ -1,7 +1,8 @@
-//! Fetches referenced Secrets, ConfigMaps and Filters on demand. Their watches carry only metadata, so unreferenced objects are never loaded.
+//! Fetches referenced Secrets, ConfigMaps and Filters on demand. Their watches carry only metadata,
+//! so unreferenced objects are never loaded.
 //!
-//! An API error never means that an object is missing. The store keeps the last version, or marks the object as unavailable
-//! if there is none, and the read is retried in the background.
+//! An API error never means that an object is missing. The store keeps the last version, or marks
+//! the object as unavailable if there is none, and the read is retried in the background.
 
 use super::client::{RequestError, api_resource, request};
 use super::objects::{ApiObject, ObjectKey, ObjectKind, is_name};
@@ -56,11 +57,13 @@ impl ObjectFetcher {
         }
     }
 
-    /// Sets the referenced objects. Returns whether any of them must be read before translation can finish.
+    /// Sets the referenced objects. Returns whether any of them must be read before translation can
+    /// finish.
     pub(super) fn set_referenced(&mut self, keys: &HashSet<&ObjectKey>, store: &mut Store) -> bool {
         let new = keys.iter().filter(|key| !self.referenced.contains(**key));
         let new: Vec<ObjectKey> = new.map(|key| (*key).clone()).collect();
-        // A translation stops at the first missing object, so `keys` may be incomplete. Do not evict anything yet.
+        // A translation stops at the first missing object, so `keys` may be incomplete. Do not
+        // evict anything yet.
         if !new.is_empty() {
             self.referenced.extend(new.iter().cloned());
             self.unknown.extend(new.iter().cloned());
@@ -116,7 +119,8 @@ impl ObjectFetcher {
         self.unknown.is_empty()
     }
 
-    /// Reads new and changed objects. If no response arrives for `max_wait`, the reads continue in the background.
+    /// Reads new and changed objects. If no response arrives for `max_wait`, the reads continue in
+    /// the background.
     pub(super) async fn read(&mut self, store: &mut Store, max_wait: Duration) {
         let mut first_attempts = self.start_reads();
         while !first_attempts.is_empty()
@@ -153,7 +157,8 @@ impl ObjectFetcher {
         first_attempts
     }
 
-    /// Waits for a read to finish, stores its result and returns its key. Never returns if no read is in flight.
+    /// Waits for a read to finish, stores its result and returns its key. Never returns if no read
+    /// is in flight.
     pub(super) async fn finish_read(&mut self, store: &mut Store) -> ObjectKey {
         let Some(joined) = self.reads.join_next().await else {
             return std::future::pending().await;
@@ -182,7 +187,8 @@ impl ObjectFetcher {
 }
 
 async fn read_one(client: Client, key: &ObjectKey) -> ReadResult {
-    // Names from annotations and Filters are not validated by Kubernetes, and an invalid one could alter the request URL.
+    // Names from annotations and Filters are not validated by Kubernetes, and an invalid one could
+    // alter the request URL.
     if !is_name(&key.name) {
         return Ok(None);
     }

@@ -1,5 +1,5 @@
-//! `dgate-controller fill-secret`: stores generated keys in an empty Secret. A Job of the Helm chart runs it, because
-//! `helm template` would generate different keys on every run.
+//! `dgate-controller fill-secret`: stores generated keys in an empty Secret. A Job of the Helm
+//! chart runs it, because `helm template` would generate different keys on every run.
 
 use super::client::{api_resource, connect, request, with_retries};
 use super::objects::ObjectKind;
@@ -37,7 +37,8 @@ impl FillSecret {
         {
             return Ok(());
         }
-        // Marking the Secret immutable stops a second Job from overwriting it, and other tools from emptying it.
+        // Marking the Secret immutable stops a second Job from overwriting it, and other tools from
+        // emptying it.
         let patch = Patch::Merge(json!({"data": data, "immutable": true}));
         request(api.patch(&self.name, &PatchParams::default(), &patch))
             .await

@@ -1,6 +1,7 @@
 //! Leader election through a Kubernetes Lease. Only the leader writes statuses.
 //!
-//! A Lease expires when it has not changed for its duration, measured by the local clock. Clock skew between nodes is therefore harmless.
+//! A Lease expires when it has not changed for its duration, measured by the local clock. Clock
+//! skew between nodes is therefore harmless.
 
 use super::client::{RequestError, named_resource, request};
 use k8s_openapi::jiff::Timestamp;
@@ -12,7 +13,8 @@ use tokio::sync::watch::{Receiver, Sender, channel};
 
 const DURATION: Duration = Duration::from_secs(15);
 
-/// A leader that cannot renew the Lease steps down after this time, well before another controller takes over.
+/// A leader that cannot renew the Lease steps down after this time, well before another controller
+/// takes over.
 const RENEWAL_DEADLINE: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -29,7 +31,8 @@ pub(super) enum Role {
 /// The controller's side of the election.
 pub(super) struct Candidate {
     pub(super) role: Receiver<Role>,
-    /// Whether the controller's gateway is working. A leader with a failed gateway would block all other controllers from writing.
+    /// Whether the controller's gateway is working. A leader with a failed gateway would block all
+    /// other controllers from writing.
     pub(super) is_eligible: Sender<bool>,
 }
 
@@ -48,7 +51,8 @@ fn resource() -> ApiResource {
 }
 
 impl Lease {
-    /// Uses a Lease in the client's default namespace. A restarted container keeps its identity, so it regains the Lease immediately.
+    /// Uses a Lease in the client's default namespace. A restarted container keeps its identity, so
+    /// it regains the Lease immediately.
     pub(super) fn new(client: Client, name: String, identity: String) -> (Self, Candidate) {
         let (role_sender, role) = channel(Role::Unknown);
         let (is_eligible, eligibility) = channel(false);

@@ -1,5 +1,6 @@
-//! For `--print --ingress-nginx`: reports the global settings of ingress-nginx that a move to DGate would lose.
-//! The controller does not apply them, because their ConfigMap disappears with ingress-nginx.
+//! For `--print --ingress-nginx`: reports the global settings of ingress-nginx that a move to DGate
+//! would lose. The controller does not apply them, because their ConfigMap disappears with
+//! ingress-nginx.
 
 use super::client::{RequestError, api_resource, request};
 use super::objects::{ObjectKey, ObjectKind, key_from_metadata};
@@ -45,7 +46,8 @@ async fn find(
     )
 }
 
-/// Logs the settings to migrate. Values are omitted because a snippet or URL can contain a password.
+/// Logs the settings to migrate. Values are omitted because a snippet or URL can contain a
+/// password.
 fn report_settings(config_map: &DynamicObject) {
     let key = key_from_metadata(ObjectKind::ConfigMap, &config_map.metadata);
     let mut count = 0;
@@ -58,7 +60,8 @@ fn report_settings(config_map: &DynamicObject) {
     tracing::info!("{key}: settings to move before DGate gets traffic: {count}");
 }
 
-/// Describes a setting's effect and its DGate replacement. Returns `None` if the setting can be dropped.
+/// Describes a setting's effect and its DGate replacement. Returns `None` if the setting can be
+/// dropped.
 fn advice(name: &str, value: &str) -> Option<&'static str> {
     let is_off = matches!(value, "false" | "False" | "FALSE" | "f" | "F" | "0");
     Some(match name {

@@ -54,7 +54,8 @@ pub(super) struct Reporter {
     pending: BTreeSet<ObjectKey>,
     /// The objects to reconsider after the next tick.
     deferred: BTreeSet<ObjectKey>,
-    /// The objects written since the last tick. One write per tick limits update loops with a competing controller.
+    /// The objects written since the last tick. One write per tick limits update loops with a
+    /// competing controller.
     written: HashSet<ObjectKey>,
     writes: JoinSet<(ObjectKey, Result<(), RequestError>)>,
     is_failing: bool,
@@ -195,7 +196,8 @@ impl Reporter {
         } else if changes.is_empty() {
             self.published.remove(&key);
         }
-        // With the version, a write fails instead of replacing what another controller has just added.
+        // With the version, a write fails instead of replacing what another controller has just
+        // added.
         let metadata = json!({"resourceVersion": received.resource_version});
         // The gateway still serves the last good state, so the last status still applies.
         let is_held = state.translator.translation(&key)?.is_held(&state.store);
@@ -230,7 +232,8 @@ impl Reporter {
             json!({
                 "apiVersion": "v1",
                 "kind": "Event",
-                // A deterministic name makes a repeated warning update its event, even from another controller.
+                // A deterministic name makes a repeated warning update its event, even from another
+                // controller.
                 "metadata": {"name": unique_name([&key.name, "dgate"], &json!([warnings.uid, message]))},
                 "involvedObject": object,
                 "type": "Warning",

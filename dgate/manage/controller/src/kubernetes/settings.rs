@@ -43,7 +43,8 @@ pub(super) struct Settings {
     pub(super) omits_hsts: bool,
     /// `--no-status`: the controller writes nothing to Kubernetes.
     pub(super) is_read_only: bool,
-    /// `--publish-service`: the Helm release's Service, which provides the address published in statuses.
+    /// `--publish-service`: the Helm release's Service, which provides the address published in
+    /// statuses.
     pub(super) release_service: Option<ObjectKey>,
     /// `--publish-address`: the addresses to publish if there is no such Service.
     pub(super) addresses: Vec<String>,
@@ -52,11 +53,13 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Returns the gateway listener port for a Kubernetes port, if that listener is of one of the given kinds.
+    /// Returns the gateway listener port for a Kubernetes port, if that listener is of one of the
+    /// given kinds.
     pub(super) fn listener_for(&self, port: u16, kinds: &[ListenerKind]) -> Option<u16> {
         let listener = match self.ports.get(&port) {
             Some(listener) => *listener,
-            // With `--port 80=8080`, the routes of a Gateway's port 8080 must not appear on port 80.
+            // With `--port 80=8080`, the routes of a Gateway's port 8080 must not appear on
+            // port 80.
             None if self.ports.values().any(|listener| *listener == port) => return None,
             None => port,
         };
@@ -83,7 +86,8 @@ impl Settings {
         ports.filter(move |port| self.has_listener(*port, &[kind]))
     }
 
-    /// Whether this HTTPS listener is the only one that can receive TLS, so a stream with hosts need not specify a port.
+    /// Whether this HTTPS listener is the only one that can receive TLS, so a stream with hosts
+    /// need not specify a port.
     pub(super) fn is_only_listener_for_tls(&self, port: u16) -> bool {
         let listeners = self.listeners.iter().flatten();
         let for_tls = listeners.filter(|(_, kind)| **kind != ListenerKind::Http);

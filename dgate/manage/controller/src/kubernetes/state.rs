@@ -1,4 +1,5 @@
-//! The Kubernetes controller's in-memory state: cached objects, their translation, and the result of applying it to the gateway.
+//! The Kubernetes controller's in-memory state: cached objects, their translation, and the result
+//! of applying it to the gateway.
 
 use super::fetcher::ObjectFetcher;
 use super::objects::{ObjectKey, ObjectKind};
@@ -17,7 +18,8 @@ pub(super) struct State {
     pub(super) fetcher: ObjectFetcher,
     /// The version of each kind that the cluster serves.
     pub(super) versions: HashMap<ObjectKind, &'static str>,
-    /// The watches that have not completed their initial listing. Translating before they do would delete routes.
+    /// The watches that have not completed their initial listing. Translating before they do would
+    /// delete routes.
     unlisted: HashSet<Scope>,
     /// The currently failing watches and their errors.
     failures: HashMap<Scope, String>,
@@ -111,8 +113,8 @@ impl State {
         self.translator = Translator::new(&self.store, settings);
     }
 
-    /// Translates pending changes and passes them to the applier. Returns the number of affected objects and services.
-    /// `max_wait` is the longest time to wait for a referenced object.
+    /// Translates pending changes and passes them to the applier. Returns the number of affected
+    /// objects and services. `max_wait` is the longest time to wait for a referenced object.
     pub(super) async fn translate(&mut self, max_wait: Duration) -> usize {
         let mut count = 0;
         loop {

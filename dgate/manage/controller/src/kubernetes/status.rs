@@ -1,6 +1,7 @@
 //! Computes the desired status of a Kubernetes object. This module performs no I/O.
 //!
-//! Entries written by other controllers are preserved in order. A condition's timestamp changes only with its value, so an unchanged object needs no write.
+//! Entries written by other controllers are preserved in order. A condition's timestamp changes
+//! only with its value, so an unchanged object needs no write.
 
 use super::features::supported_features;
 use super::objects::gateway::Reference;
@@ -26,7 +27,8 @@ pub(super) struct StatusWriter<'w> {
     pub(super) addresses: &'w [String],
     /// Why the gateway rejected one of the object's resources.
     pub(super) rejection: Option<&'w str>,
-    /// The addresses that this controller last published on the Ingress. No other addresses are ever removed.
+    /// The addresses that this controller last published on the Ingress. No other addresses are
+    /// ever removed.
     pub(super) published: &'w [String],
     pub(super) now: &'w str,
 }
@@ -70,7 +72,8 @@ impl StatusWriter<'_> {
         fields
     }
 
-    /// Builds a condition that is true unless there is a fault. `parent` is the status entry containing the previous `conditions`.
+    /// Builds a condition that is true unless there is a fault. `parent` is the status entry
+    /// containing the previous `conditions`.
     fn condition(&self, kind: &str, condition: &Condition, parent: &Value) -> Value {
         match condition {
             Some(fault) => self.explicit_condition(kind, false, fault, parent),
@@ -267,7 +270,8 @@ impl StatusWriter<'_> {
     }
 }
 
-/// Updates a `parents` or `ancestors` status list, which contains one entry per controller and Gateway.
+/// Updates a `parents` or `ancestors` status list, which contains one entry per controller and
+/// Gateway.
 struct ParentStatuses<'e> {
     current: &'e Value,
     /// The field of an entry that names its Gateway.
@@ -307,7 +311,8 @@ impl<'e> ParentStatuses<'e> {
         self.own.push(entry);
     }
 
-    /// Returns the updated list. An entry with this controller's name that was not added again is retained only if `should_retain` returns true.
+    /// Returns the updated list. An entry with this controller's name that was not added again is
+    /// retained only if `should_retain` returns true.
     fn merge(mut self, should_retain: impl Fn(&Reference) -> bool) -> Vec<Value> {
         let mut merged = Vec::new();
         for entry in items(self.current) {

@@ -6,7 +6,8 @@ use super::objects::{ApiObject, Object, ObjectKey, ObjectKind, Spec};
 use crate::resource::fingerprint;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// A dependency that a translation subscribes to by reading it. When a topic changes, its subscribers are translated again.
+/// A dependency that a translation subscribes to by reading it. When a topic changes, its
+/// subscribers are translated again.
 #[derive(Hash)]
 pub(super) enum Topic<'t> {
     Object(&'t ObjectKey),
@@ -25,7 +26,8 @@ pub(super) enum Topic<'t> {
 }
 
 impl Topic<'_> {
-    /// Returns a compact hash of the topic. A collision would only cause an unnecessary translation.
+    /// Returns a compact hash of the topic. A collision would only cause an unnecessary
+    /// translation.
     pub(super) fn id(&self) -> u64 {
         fingerprint(self)
     }

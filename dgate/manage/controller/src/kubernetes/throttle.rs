@@ -1,6 +1,7 @@
 //! Honours the API server's `Retry-After` headers, for every kind of request.
 //!
-//! A delay applies to one URL path, so a throttled object does not hold up requests for other objects.
+//! A delay applies to one URL path, so a throttled object does not hold up requests for other
+//! objects.
 
 use dgate_core::internal::retry_after;
 use kube::Client;

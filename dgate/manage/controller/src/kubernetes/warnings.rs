@@ -39,7 +39,8 @@ pub(super) fn for_object(
     warnings
 }
 
-/// Logs a warning. Control characters are replaced to prevent log injection, because the message can quote the object.
+/// Logs a warning. Control characters are replaced to prevent log injection, because the message
+/// can quote the object.
 pub(super) fn log(key: &ObjectKey, message: &str) {
     tracing::warn!("{key}: {}", message.replace(char::is_control, " "));
 }

@@ -19,7 +19,8 @@ const PAGE_SIZE: u32 = 200;
 const RETRY_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
-/// How long a CRD must be missing before its objects are dropped. During startup, an API server can return 404 for an existing kind.
+/// How long a CRD must be missing before its objects are dropped. During startup, an API server can
+/// return 404 for an existing kind.
 const REMOVAL_DELAY: Duration = Duration::from_secs(60);
 
 /// The objects that one watch covers.

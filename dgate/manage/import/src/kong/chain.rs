@@ -1,6 +1,8 @@
-//! Builds a route's plugin chain as Kong does: the most specific instance of each plugin runs, in priority order.
+//! Builds a route's plugin chain as Kong does: the most specific instance of each plugin runs, in
+//! priority order.
 //!
-//! Consumer-scoped plugins become a limit in the consumer's `metadata`, or a group that `acl` denies.
+//! Consumer-scoped plugins become a limit in the consumer's `metadata`, or a group that `acl`
+//! denies.
 
 use super::consumers::{ANONYMOUS_HEADER, Consumers};
 use super::declared::{KongConfig, Plugin};
@@ -101,7 +103,8 @@ impl<'a> Chains<'a> {
         })
     }
 
-    /// Attaches each plugin's informational warnings to the entity that declares it. [`Self::for_route`] handles route plugins.
+    /// Attaches each plugin's informational warnings to the entity that declares it.
+    /// [`Self::for_route`] handles route plugins.
     pub(super) fn distribute_notes(
         &self,
         draft: &mut Draft,
@@ -178,7 +181,8 @@ impl<'a> Chains<'a> {
     }
 }
 
-/// Makes routes fail closed if a plugin is declared twice with the same scope. Kong 2 runs one instance, and Kong 3 rejects the file. The first instance is translated.
+/// Makes routes fail closed if a plugin is declared twice with the same scope. Kong 2 runs one
+/// instance, and Kong 3 rejects the file. The first instance is translated.
 fn block_duplicates(instances: &mut [Instance]) {
     let mut first_positions = BTreeMap::new();
     for position in 0..instances.len() {
@@ -230,7 +234,8 @@ impl<'a> ApplicableInstances<'a> {
     }
 }
 
-/// Reorders authentication plugins so that the same one sets the consumer. Kong uses the last required plugin, or else the first optional one that succeeds. DGate always uses the first.
+/// Reorders authentication plugins so that the same one sets the consumer. Kong uses the last
+/// required plugin, or else the first optional one that succeeds. DGate always uses the first.
 fn order_auth_plugins(selections: &mut [ApplicableInstances]) {
     let first = selections
         .iter()
@@ -250,7 +255,8 @@ fn order_auth_plugins(selections: &mut [ApplicableInstances]) {
     });
 }
 
-/// Returns the consumers used for unauthenticated requests, or an empty list if authentication is required.
+/// Returns the consumers used for unauthenticated requests, or an empty list if authentication is
+/// required.
 fn anonymous_consumers(selections: &[ApplicableInstances]) -> Vec<usize> {
     let auth_plugins = selections.iter().filter(|selection| selection.is_auth());
     let anonymous_consumers = auth_plugins.map(|auth| auth.general?.translation.anonymous);
@@ -302,7 +308,9 @@ impl ChainBuilder<'_> {
         }
     }
 
-    /// Adds the Kong consumer headers that DGate does not send by default. The gateway strips client-supplied `X-Consumer-*` and `X-Credential-*` headers, but `X-Anonymous-Consumer`, which upstreams use to detect anonymous clients, must be removed explicitly.
+    /// Adds the Kong consumer headers that DGate does not send by default. The gateway strips
+    /// client-supplied `X-Consumer-*` and `X-Credential-*` headers, but `X-Anonymous-Consumer`,
+    /// which upstreams use to detect anonymous clients, must be removed explicitly.
     fn add_consumer_headers(&mut self, anonymous_consumers: &[usize]) {
         let headers = self.consumers.store_headers(anonymous_consumers);
         let mut config = json!({"remove": {"headers": [ANONYMOUS_HEADER]}});

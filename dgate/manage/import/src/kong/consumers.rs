@@ -1,4 +1,5 @@
-//! Translates Kong consumers with their credentials and groups. A credential that cannot be translated exactly is omitted, so requests that use it get 401.
+//! Translates Kong consumers with their credentials and groups. A credential that cannot be
+//! translated exactly is omitted, so requests that use it get 401.
 
 use super::declared::{KongConfig, ParentEntity};
 use super::entity::Entity;
@@ -29,7 +30,8 @@ pub(super) struct Consumer {
 pub(super) struct Consumers {
     /// In the order of [`KongConfig::consumers`].
     pub(super) all: Vec<Consumer>,
-    /// Whether JWT secrets are Base64-decoded during the import, because DGate's plugin cannot decode them. Requires `secret_is_base64` on every `jwt` instance.
+    /// Whether JWT secrets are Base64-decoded during the import, because DGate's plugin cannot
+    /// decode them. Requires `secret_is_base64` on every `jwt` instance.
     pub(super) has_decoded_secrets: bool,
     /// Pairs of consumer index and limit, keyed by `metadata` field name.
     limits: BTreeMap<String, Vec<(usize, Value)>>,
@@ -89,7 +91,8 @@ impl Consumers {
         Ok(())
     }
 
-    /// Flags anonymous consumers in their `metadata` and returns the upstream headers with their placeholders.
+    /// Flags anonymous consumers in their `metadata` and returns the upstream headers with their
+    /// placeholders.
     pub(super) fn store_headers(
         &mut self,
         anonymous_consumers: &[usize],
@@ -104,7 +107,8 @@ impl Consumers {
         headers
     }
 
-    /// Stores the limits of some consumers in their `metadata`, and returns the name for `limit_from`.
+    /// Stores the limits of some consumers in their `metadata`, and returns the name for
+    /// `limit_from`.
     pub(super) fn store_limits(&mut self, window: &str, limits: Vec<(usize, Value)>) -> String {
         let mut name = format!("requests_in_{window}");
         let mut number = 1;
@@ -155,7 +159,8 @@ pub(super) fn group_name(name: &str) -> String {
     name.replace(',', "%2C")
 }
 
-/// Creates consumers with unique names. Already valid names are assigned first, so that `Admin` never takes the name of `admin`.
+/// Creates consumers with unique names. Already valid names are assigned first, so that `Admin`
+/// never takes the name of `admin`.
 fn with_unique_names(owners: &[ParentEntity], draft: &mut Draft) -> Result<Vec<Consumer>, String> {
     let mut preferred_names = Vec::new();
     for (position, ParentEntity { entity, .. }) in owners.iter().enumerate() {
@@ -279,7 +284,8 @@ fn token_key(entity: &Entity, is_base64: bool) -> Result<CredentialResult, Strin
     Ok(Ok(json!({"jwt": jwt})))
 }
 
-/// Decodes Base64 as Kong does, accepting the standard and URL-safe alphabets with optional padding.
+/// Decodes Base64 as Kong does, accepting the standard and URL-safe alphabets with optional
+/// padding.
 fn decode_base64(secret: &str) -> Option<String> {
     let standard = secret
         .trim_end_matches('=')

@@ -1,6 +1,8 @@
-//! Parses a Kong declarative configuration into flat entity lists that refer to each other by index.
+//! Parses a Kong declarative configuration into flat entity lists that refer to each other by
+//! index.
 //!
-//! In the file, an entity is either nested in its parent or declared at the top level with a reference to the parent.
+//! In the file, an entity is either nested in its parent or declared at the top level with a
+//! reference to the parent.
 
 use super::entity::Entity;
 use crate::draft::ImportWarning;

@@ -1,6 +1,7 @@
 //! Typed access to a map in a Kong file, such as a route or plugin configuration.
 //!
-//! `null` is treated as missing. Errors include a line number but never a value, because values may be secrets.
+//! `null` is treated as missing. Errors include a line number but never a value, because values may
+//! be secrets.
 
 use super::variables::has_variable;
 use crate::draft::{ImportWarning, SourcePos};

@@ -1,4 +1,5 @@
-//! Converts a Kong route `expression`, such as `http.path ^= "/a" && http.method == "GET"`, into match rules.
+//! Converts a Kong route `expression`, such as `http.path ^= "/a" && http.method == "GET"`, into
+//! match rules.
 
 use super::entity::Entity;
 use super::rules::{Conditions, PathRule, Rank, Rule, port_condition};
@@ -22,7 +23,8 @@ struct Comparison {
     value: String,
 }
 
-/// An expression in disjunctive normal form: a request must satisfy all comparisons in one inner list.
+/// An expression in disjunctive normal form: a request must satisfy all comparisons in one inner
+/// list.
 type Alternatives = Vec<Vec<Comparison>>;
 
 pub(super) fn read(
@@ -67,7 +69,8 @@ pub(super) fn read(
     Ok(rules)
 }
 
-/// Merges `later` into `earlier` if they differ only in their methods. Returns whether they were merged.
+/// Merges `later` into `earlier` if they differ only in their methods. Returns whether they were
+/// merged.
 fn merge_methods(earlier: &mut Rule, later: &Rule) -> bool {
     let methods = earlier.conditions.methods.clone();
     let both_have_methods = !methods.is_empty() && !later.conditions.methods.is_empty();
@@ -87,7 +90,8 @@ fn merge_methods(earlier: &mut Rule, later: &Rule) -> bool {
     true
 }
 
-/// Adds a comparison to a rule. Returns `None` if it is untranslatable, in which case the rule matches a superset.
+/// Adds a comparison to a rule. Returns `None` if it is untranslatable, in which case the rule
+/// matches a superset.
 fn narrow(rule: &mut Rule, comparison: &Comparison, strips_path: bool) -> Option<()> {
     let Comparison {
         field,
@@ -233,7 +237,8 @@ impl<'a> Parser<'a> {
             } else {
                 return Some(alternatives);
             }
-            // Kong's precedence of `&&` and `||` is unconventional, so mixing them requires parentheses.
+            // Kong's precedence of `&&` and `||` is unconventional, so mixing them requires
+            // parentheses.
             let is_mixed = operators.first() != operators.last();
             if is_mixed
                 || alternatives.len() > MAX_ALTERNATIVES
@@ -272,7 +277,8 @@ impl<'a> Parser<'a> {
         }]])
     }
 
-    /// Parses a field, prefixed by any function names: `lower(http.path)` becomes `lower http.path`.
+    /// Parses a field, prefixed by any function names: `lower(http.path)` becomes
+    /// `lower http.path`.
     fn field(&mut self) -> Option<String> {
         let mut words = vec![self.word()];
         while self.skip("(") {

@@ -1,4 +1,5 @@
-//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream path as Kong.
+//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream
+//! path as Kong.
 
 use super::rules::PathRule;
 use crate::regex;
@@ -86,7 +87,8 @@ impl Branch {
     }
 }
 
-/// Returns the patterns for a string prefix. `/a/**` alone would wrongly match `/a` for the prefix `/a/`, and miss `/ab` for the prefix `/a`.
+/// Returns the patterns for a string prefix. `/a/**` alone would wrongly match `/a` for the prefix
+/// `/a/`, and miss `/ab` for the prefix `/a`.
 fn prefix_patterns(text: &str) -> Vec<String> {
     if text == "/" {
         return vec!["/**".into()];

@@ -1,7 +1,8 @@
 //! Translates a Kong declarative configuration.
 //!
 //! - `declared`: collects nested and top-level entities
-//! - `routes`: builds the routes, using `rules` and `expression` for match conditions, `forwarding` for the upstream path, and `precedence` for Kong's route order
+//! - `routes`: builds the routes, using `rules` and `expression` for match conditions, `forwarding`
+//!   for the upstream path, and `precedence` for Kong's route order
 //! - `chain`, `placement`: select each route's plugins and deduplicate shared ones
 
 mod certificates;

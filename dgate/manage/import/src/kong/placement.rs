@@ -1,6 +1,7 @@
 //! Assigns imported Kong plugins to the namespace, a service or a route.
 //!
-//! DGate runs plugins in that order, whereas Kong orders them by priority. A plugin can therefore stay global or on its service only if it is in the common prefix of all affected routes' chains.
+//! DGate runs plugins in that order, whereas Kong orders them by priority. A plugin can therefore
+//! stay global or on its service only if it is in the common prefix of all affected routes' chains.
 
 use super::chain::{Level, Step};
 use serde_json::Value;
@@ -65,7 +66,8 @@ pub(super) fn assign_plugins(mut routes: Vec<RouteSteps>) -> PluginLists {
     lists
 }
 
-/// Moves a global `cors` plugin to the services and returns it. On the namespace, it would respond to preflights that match no route.
+/// Moves a global `cors` plugin to the services and returns it. On the namespace, it would respond
+/// to preflights that match no route.
 pub(super) fn move_cors_to_services(routes: &mut [RouteSteps]) -> Option<Value> {
     let mut moved = None;
     for step in routes.iter_mut().flat_map(|route| &mut route.steps) {
@@ -77,7 +79,8 @@ pub(super) fn move_cors_to_services(routes: &mut [RouteSteps]) -> Option<Value> 
     moved
 }
 
-/// Disables preflight handling on a route that does not accept `OPTIONS`. Kong routes preflights by their actual method, not by `Access-Control-Request-Method`.
+/// Disables preflight handling on a route that does not accept `OPTIONS`. Kong routes preflights by
+/// their actual method, not by `Access-Control-Request-Method`.
 pub(super) fn ignore_preflights(route: &mut RouteSteps) {
     for step in &mut route.steps {
         if step.plugin["name"] == "cors" {
@@ -87,7 +90,8 @@ pub(super) fn ignore_preflights(route: &mut RouteSteps) {
     }
 }
 
-/// Removes and returns the leading plugins that all routes share and that were declared at `level` or above.
+/// Removes and returns the leading plugins that all routes share and that were declared at `level`
+/// or above.
 fn take_shared(mut routes: Vec<&mut RouteSteps>, level: Level) -> Vec<Value> {
     let mut shared = Vec::new();
     while let Some(step) = routes

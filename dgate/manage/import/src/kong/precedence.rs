@@ -1,4 +1,5 @@
-//! Preserves Kong's route order. A route gets a `priority` only if it may overlap a route that Kong ranks lower but DGate might prefer.
+//! Preserves Kong's route order. A route gets a `priority` only if it may overlap a route that Kong
+//! ranks lower but DGate might prefer.
 
 use super::forwarding::{Action, Branch, MatchExtent};
 use super::rules::{Conditions, Rank};
@@ -27,7 +28,8 @@ pub(super) struct TooManyOverlaps {
 /// Finds potentially overlapping entries without a full scan.
 #[derive(Default)]
 struct OverlapIndex {
-    /// Entry indices by literal path prefix, then by exact host. All other host patterns use the empty key.
+    /// Entry indices by literal path prefix, then by exact host. All other host patterns use the
+    /// empty key.
     positions: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
     comparisons: usize,
 }
@@ -75,7 +77,9 @@ fn exact_hosts(entry: &Entry) -> Option<&[String]> {
     (!hosts.is_empty() && hosts.iter().all(|host| is_exact(host))).then_some(hosts)
 }
 
-/// Removes entries for partial-segment matches, such as `/orders-old` for `/orders`, if those requests would then get 404 rather than reach another route. `entries` must be in Kong's order. Returns the route index of one removed entry.
+/// Removes entries for partial-segment matches, such as `/orders-old` for `/orders`, if those
+/// requests would then get 404 rather than reach another route. `entries` must be in Kong's order.
+/// Returns the route index of one removed entry.
 pub(super) fn remove_partial_segment_matches(
     entries: &mut Vec<Entry>,
 ) -> Result<Option<usize>, TooManyOverlaps> {

@@ -1,4 +1,5 @@
-//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need different settings.
+//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need
+//! different settings.
 
 use super::chain::{Chain, Chains, Level, Step};
 use super::consumers::Consumers;
@@ -30,7 +31,8 @@ struct SourceRoute {
     protocol_check: Option<ProtocolCheck>,
 }
 
-/// Enforces a route's `protocols`. Kong matches the route first, and then rejects requests with other protocols.
+/// Enforces a route's `protocols`. Kong matches the route first, and then rejects requests with
+/// other protocols.
 struct ProtocolCheck {
     headers: BTreeMap<String, String>,
     rejection: Value,
@@ -85,7 +87,8 @@ pub(super) fn translate(
     if sources.is_empty() {
         draft.warnings.extend(declared.unknown.iter().cloned());
     }
-    // Kong does not define the order of equally ranked routes. Prefer routes with more plugins, which may restrict access.
+    // Kong does not define the order of equally ranked routes. Prefer routes with more plugins,
+    // which may restrict access.
     entries.sort_by_key(|entry| {
         let chain = &sources[&entry.route].chain;
         Reverse((entry.rank, chain.fails_closed(), chain.steps.len()))
@@ -154,7 +157,8 @@ fn write_routes(
         steps.push(fallback);
     };
     if cors.is_some() {
-        // Kong does not handle preflights that match no route, but adds global `cors` headers to its other 404 responses.
+        // Kong does not handle preflights that match no route, but adds global `cors` headers to
+        // its other 404 responses.
         let preflights =
             json!({"priority": -1, "headers": {"access-control-request-method": "/.+/"}});
         add_fallback("no-route-preflight", preflights, None);
@@ -164,7 +168,8 @@ fn write_routes(
     }
     let lists = placement::assign_plugins(steps);
     if !lists.global.is_empty() {
-        // Use the namespace, because authentication in `proxy.plugins` would be missing from `dgate apply`, backups and other nodes.
+        // Use the namespace, because authentication in `proxy.plugins` would be missing from
+        // `dgate apply`, backups and other nodes.
         let namespace = json!({"name": "default", "plugins": lists.global});
         draft.add(Kind::Namespace, namespace, Vec::new());
     }
@@ -427,7 +432,8 @@ fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRou
     all
 }
 
-/// Returns whether a catch-all 404 route is needed. Without one, DGate would respond to unmatched methods with 405 and route HEAD like GET.
+/// Returns whether a catch-all 404 route is needed. Without one, DGate would respond to unmatched
+/// methods with 405 and route HEAD like GET.
 fn needs_fallback(entries: &[Entry]) -> bool {
     entries
         .iter()
@@ -439,7 +445,8 @@ fn is_catch_all(entry: &Entry) -> bool {
     entry.conditions == Conditions::default() && entry.branch.patterns == ["/**"]
 }
 
-/// Merges entries that differ only in their patterns and groups them by route, with each route's main entry first.
+/// Merges entries that differ only in their patterns and groups them by route, with each route's
+/// main entry first.
 fn merge(entries: Vec<Entry>) -> BTreeMap<usize, Vec<Entry>> {
     let mut routes = BTreeMap::<usize, Vec<Entry>>::new();
     for mut entry in entries {

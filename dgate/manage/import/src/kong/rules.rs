@@ -1,6 +1,8 @@
-//! Converts a Kong route's match conditions into rules. Each rule has one path, because Kong ranks each path separately.
+//! Converts a Kong route's match conditions into rules. Each rule has one path, because Kong ranks
+//! each path separately.
 //!
-//! An untranslatable condition is dropped and makes the route fail closed. The rule then matches a superset of the original requests, so none can fall through to another route.
+//! An untranslatable condition is dropped and makes the route fail closed. The rule then matches a
+//! superset of the original requests, so none can fall through to another route.
 
 use super::entity::Entity;
 use super::variables::has_variable;
@@ -303,7 +305,8 @@ fn read_hosts(
     Ok(hosts_by_port)
 }
 
-/// Builds a `Host` header condition for a port. Kong uses the listener's port if the header has none.
+/// Builds a `Host` header condition for a port. Kong uses the listener's port if the header has
+/// none.
 pub(super) fn port_condition(port: u16) -> (String, String) {
     let pattern = match port {
         80 | 443 | 8000 | 8443 => format!("/^[^:]+(:0*{port})?$/"),

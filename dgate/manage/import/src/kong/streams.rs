@@ -1,6 +1,7 @@
 //! Translates Kong TCP and TLS routes into streams.
 //!
-//! A stream cannot fail closed with status 500. If a restriction cannot be translated, the stream is omitted, along with every other stream that could receive its connections.
+//! A stream cannot fail closed with status 500. If a restriction cannot be translated, the stream
+//! is omitted, along with every other stream that could receive its connections.
 
 use super::declared::{KongConfig, Route};
 use super::entity::Entity;
@@ -25,7 +26,8 @@ pub(super) fn is_stream(route: &Entity) -> Result<bool, String> {
     Ok(protocols.iter().any(|name| is_for_streams(name)))
 }
 
-/// Returns whether a plugin applies only to streams, in which case it does not override a more general HTTP instance.
+/// Returns whether a plugin applies only to streams, in which case it does not override a more
+/// general HTTP instance.
 pub(super) fn is_only_for_streams(plugin: &Entity) -> Result<bool, String> {
     let protocols = plugin.strings("protocols")?;
     Ok(!protocols.is_empty() && protocols.iter().all(|name| is_for_streams(name)))

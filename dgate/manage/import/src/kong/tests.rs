@@ -1,4 +1,5 @@
-//! Unit tests for the Kong import. `tests/it/client/import_kong.rs` tests the output with real requests.
+//! Unit tests for the Kong import. `tests/it/client/import_kong.rs` tests the output with real
+//! requests.
 
 use dgate_model::config::{Format, parse};
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! Replaces environment variable references in a Kong file with markers. This runs before parsing, because decK's syntax is not always valid YAML.
+//! Replaces environment variable references in a Kong file with markers. This runs before parsing,
+//! because decK's syntax is not always valid YAML.
 
 use crate::draft::{ImportWarning, SourcePos};
 use crate::literals::{VARIABLE_END, VARIABLE_START};
@@ -104,7 +105,8 @@ fn parse_vault(inner: &str) -> Option<VariableRef> {
     })
 }
 
-/// Parses `${NAME}`. The name must be uppercase, because `${id}` is usually JavaScript or a template.
+/// Parses `${NAME}`. The name must be uppercase, because `${id}` is usually JavaScript or a
+/// template.
 fn parse_braced(inner: &str) -> Option<VariableRef> {
     let name = inner.split(":-").next()?;
     let is_safe_in_yaml = !inner.contains([' ', '"', '\'', '\\', '{', '[', ']']);

@@ -1,4 +1,5 @@
-//! Translates nginx's access control into plugins: rate and connection limits, `allow`/`deny`, `auth_basic` and `auth_request`.
+//! Translates nginx's access control into plugins: rate and connection limits, `allow`/`deny`,
+//! `auth_basic` and `auth_request`.
 
 use super::action::Action;
 use super::auth_request;
@@ -22,13 +23,15 @@ pub(super) fn has_auth(scope: &Scope<'_>) -> bool {
     password_file(scope).is_some() || scope.active("auth_request").is_some()
 }
 
-/// Returns `auth_basic_user_file` if basic authentication is enabled. nginx requires no password without it.
+/// Returns `auth_basic_user_file` if basic authentication is enabled. nginx requires no password
+/// without it.
 fn password_file<'a>(scope: &Scope<'a>) -> Option<&'a Directive> {
     scope.active("auth_basic")?;
     scope.get("auth_basic_user_file")
 }
 
-/// Returns whether `satisfy any` applies, so that either an allowed IP address or authentication grants access.
+/// Returns whether `satisfy any` applies, so that either an allowed IP address or authentication
+/// grants access.
 pub(super) fn uses_satisfy_any(scope: &Scope<'_>) -> bool {
     scope.value("satisfy") == Some("any") && has_auth(scope)
 }
@@ -37,7 +40,8 @@ pub(super) fn denies_all(scope: &Scope<'_>) -> Result<bool, ImportWarning> {
     Ok(!uses_satisfy_any(scope) && address_rules(scope)?.denies_all())
 }
 
-/// Splits requests for `satisfy any`: first the clients allowed by IP address, then the clients that must authenticate.
+/// Splits requests for `satisfy any`: first the clients allowed by IP address, then the clients
+/// that must authenticate.
 pub(super) fn split_by_trust<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<SymbolicRequest<'a>>, ImportWarning> {

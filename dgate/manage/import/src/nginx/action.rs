@@ -29,14 +29,16 @@ pub(super) struct Action {
     pub(super) cookie_module: Option<String>,
     /// Whether this action redirects `/app` to the proxied location `/app/`.
     pub(super) adds_slash: bool,
-    /// The request body limit, or 0 for no limit. `None` if nginx responds before checking the size.
+    /// The request body limit, or 0 for no limit. `None` if nginx responds before checking the
+    /// size.
     pub(super) max_body: Option<u64>,
 
     /// Whether the route's prefix pattern must capture the `rest` parameter.
     pub(super) uses_rest: bool,
     /// The capture groups of the path regex that must be named.
     pub(super) used_groups: BTreeSet<usize>,
-    /// The groups of host regexes that the action uses, as pairs of the regex's origin and the group number.
+    /// The groups of host regexes that the action uses, as pairs of the regex's origin and the
+    /// group number.
     pub(super) used_host_groups: BTreeSet<(String, usize)>,
     pub(super) warnings: Vec<ImportWarning>,
 }
@@ -68,7 +70,8 @@ impl Action {
             .any(|plugin| plugin["name"] == "files" && plugin["config"]["accel_redirect"].is_null())
     }
 
-    /// Resolves dot segments and `%2F` before rewriting, so that requests cannot escape the new prefix.
+    /// Resolves dot segments and `%2F` before rewriting, so that requests cannot escape the new
+    /// prefix.
     pub(super) fn normalize_path(&mut self) {
         self.fields.insert("normalize_path".to_owned(), json!(true));
     }
@@ -114,12 +117,14 @@ impl Action {
             .all(|field| self.fields.get(*field) == other.fields.get(*field))
     }
 
-    /// Renders a template with DGate placeholders. Returns `None` if a route with `paths` cannot capture a required value.
+    /// Renders a template with DGate placeholders. Returns `None` if a route with `paths` cannot
+    /// capture a required value.
     pub(super) fn render(&mut self, template: &Template, paths: &Paths) -> Option<String> {
         self.render_as(template, paths, false)
     }
 
-    /// Like [`Self::render`], for a redirect URL. As in nginx, parts of the request URL are inserted into the query without encoding.
+    /// Like [`Self::render`], for a redirect URL. As in nginx, parts of the request URL are
+    /// inserted into the query without encoding.
     pub(super) fn render_url(&mut self, template: &Template, paths: &Paths) -> Option<String> {
         self.render_as(template, paths, true)
     }
@@ -141,7 +146,8 @@ impl Action {
                 }
                 (Piece::Placeholder(name), _) => text.push_str(&format!("{{{name}}}")),
                 (Piece::PathAfter(0), _) => text.push_str(&format!("{{{raw}request.path}}")),
-                // Non-regex routes use `{rest}` instead, which can drop repeated leading slashes as nginx does.
+                // Non-regex routes use `{rest}` instead, which can drop repeated leading slashes as
+                // nginx does.
                 (Piece::PathAfter(1), Paths::Regex(_)) if text.ends_with('/') => {
                     text.pop();
                     text.push_str(&format!("{{{raw}request.path}}"));
@@ -169,7 +175,8 @@ impl Action {
         Some(text.replace("{request.path}?{request.query}", "{request.uri}"))
     }
 
-    /// Rewrites the request path to `path`. Returns the prefix that the caller must add to the service URL or file root.
+    /// Rewrites the request path to `path`. Returns the prefix that the caller must add to the
+    /// service URL or file root.
     pub(super) fn set_path(&mut self, path: &Template, paths: &Paths) -> Option<String> {
         match (path.pieces(), path.for_paths(paths).pieces(), paths) {
             ([Piece::PathAfter(0)], ..) => return Some(String::new()),
@@ -211,7 +218,8 @@ impl Action {
     }
 }
 
-/// Returns the raw variant of a placeholder for part of the request URL. Other placeholders stay encoded.
+/// Returns the raw variant of a placeholder for part of the request URL. Other placeholders stay
+/// encoded.
 fn raw_value(placeholder: &str) -> String {
     if let Some(name) = placeholder.strip_prefix("request.query.") {
         return format!("raw.request.raw_query.{name}");

@@ -1,4 +1,5 @@
-//! Converts a regex on nginx's `$remote_addr`, such as `^(10|192\.168)\.`, into a list of IPv4 networks.
+//! Converts a regex on nginx's `$remote_addr`, such as `^(10|192\.168)\.`, into a list of IPv4
+//! networks.
 
 use super::expression::{Expression, any_string_matches};
 use super::networks;
@@ -8,7 +9,8 @@ use ipnet::IpNet;
 const MAX_PARTIAL_PREFIXES: usize = 24;
 const BYTES: usize = 4;
 
-/// Returns the matching networks, or `None` if the regex also matches IPv6 addresses or needs too many networks.
+/// Returns the matching networks, or `None` if the regex also matches IPv6 addresses or needs too
+/// many networks.
 pub(super) fn networks(regex: &Expression) -> Option<Vec<IpNet>> {
     let ipv6 = Expression::from_source("^[0-9a-f]*:[0-9a-f:]*$")?;
     if any_string_matches("", &[&ipv6, regex], &[]) {

@@ -1,4 +1,5 @@
-//! Translates nginx's `auth_request`, and the location that proxies to the authentication service, into the `forward-auth` plugin.
+//! Translates nginx's `auth_request`, and the location that proxies to the authentication service,
+//! into the `forward-auth` plugin.
 
 use super::action::Action;
 use super::auth_variables::{copied_header, with_unset_variables};
@@ -95,7 +96,8 @@ pub(super) fn add(
     Ok(())
 }
 
-/// Returns whether the client receives the service's `Set-Cookie`, which nginx drops unless a directive copies it. `scope` contains the `auth_request`, and `sender` produces the response.
+/// Returns whether the client receives the service's `Set-Cookie`, which nginx drops unless a
+/// directive copies it. `scope` contains the `auth_request`, and `sender` produces the response.
 fn passes_cookies(scope: &Scope<'_>, sender: &Scope<'_>) -> bool {
     let headers = [sender.all("add_header"), sender.all("more_set_headers")].concat();
     let args = headers.iter().flat_map(|header| &header.args);
@@ -284,7 +286,8 @@ fn find_descendants<'a>(block: &'a Directive, name: &str) -> Vec<&'a Directive> 
     found
 }
 
-/// Expands the sign-in URL. Untranslatable `auth_request_set` variables in its query are left empty.
+/// Expands the sign-in URL. Untranslatable `auth_request_set` variables in its query are left
+/// empty.
 fn login_url(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
@@ -312,7 +315,8 @@ fn login_url(
     known.expand(directive, url).ok()
 }
 
-/// Returns the request state with the values that `auth_request_set` assigns after the service responds with 401.
+/// Returns the request state with the values that `auth_request_set` assigns after the service
+/// responds with 401.
 fn after_check<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> SymbolicRequest<'a> {
     let mut after = with_unset_variables(request);
     after
@@ -328,7 +332,8 @@ fn after_check<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> Symbolic
     after
 }
 
-/// Checks that response header placeholders appear only where `sign_in` allows them: as the whole URL or in the query.
+/// Checks that response header placeholders appear only where `sign_in` allows them: as the whole
+/// URL or in the query.
 fn has_valid_headers(url: &str) -> bool {
     let (base_url, _query) = url.split_once('?').unwrap_or((url, ""));
     let is_whole = url.starts_with('{') && url.find('}') == Some(url.len() - 1);
@@ -351,7 +356,8 @@ fn sign_in(
     };
     let inner = enter(request, &blocks);
     let Some(redirect) = inner.block().child("return") else {
-        // nginx serves the sign-in page at the original URL. A redirect must pass that URL explicitly.
+        // nginx serves the sign-in page at the original URL. A redirect must pass that URL
+        // explicitly.
         let page = Template::from(format!("{target}?rd=").as_str());
         let is_oauth2_proxy = target.starts_with("/oauth2/");
         return is_oauth2_proxy

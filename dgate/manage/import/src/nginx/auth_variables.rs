@@ -1,11 +1,13 @@
-//! Resolves the nginx variables that `auth_request_set` assigns from the authentication service's response.
+//! Resolves the nginx variables that `auth_request_set` assigns from the authentication service's
+//! response.
 
 use super::scope::Scope;
 use super::symbolic_request::{SymbolicRequest, variable_name};
 use super::syntax::Directive;
 use super::template::Template;
 
-/// Returns the name of the response header that `auth_request_set` copies into the variable `value`.
+/// Returns the name of the response header that `auth_request_set` copies into the variable
+/// `value`.
 pub(super) fn copied_header(scope: &Scope<'_>, value: &str) -> Option<String> {
     scope.active("auth_request")?;
     let settings = scope.all("auth_request_set");
@@ -32,7 +34,8 @@ pub(super) fn copied_header_in_any_scope(
     checking_scopes(request).find_map(|scope| copied_header(scope, value))
 }
 
-/// Returns a copy of the request in which variables are empty if their `auth_request_set` did not run. This includes directives in the subrequest's location, which nginx never runs.
+/// Returns a copy of the request in which variables are empty if their `auth_request_set` did not
+/// run. This includes directives in the subrequest's location, which nginx never runs.
 pub(super) fn with_unset_variables<'a>(request: &SymbolicRequest<'a>) -> SymbolicRequest<'a> {
     let mut unset = request.http.assigned.by_auth_request.clone();
     for set in checking_scopes(request).flat_map(|scope| scope.all("auth_request_set")) {

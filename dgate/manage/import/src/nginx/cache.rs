@@ -63,7 +63,8 @@ fn config(scope: &Scope<'_>, exceptions: &[&str]) -> Option<Value> {
     Some(config)
 }
 
-/// Returns the request headers in `proxy_cache_key`, or `None` if the key uses an unsupported variable.
+/// Returns the request headers in `proxy_cache_key`, or `None` if the key uses an unsupported
+/// variable.
 fn headers_in_key(scope: &Scope<'_>) -> Option<Vec<String>> {
     let mut headers = Vec::new();
     for name in variables_in(scope.value("proxy_cache_key").unwrap_or_default()) {
@@ -120,7 +121,8 @@ fn ignores_header(scope: &Scope<'_>, name: &str) -> bool {
     ignored.any(|header| header.eq_ignore_ascii_case(name))
 }
 
-/// Translates `proxy_cache_use_stale`. nginx serves a stale response until the zone's `inactive` time evicts it.
+/// Translates `proxy_cache_use_stale`. nginx serves a stale response until the zone's `inactive`
+/// time evicts it.
 fn set_stale_times(request: &SymbolicRequest<'_>, cache: &Directive, config: &mut Value) {
     let Some(cases) = request.scope.active("proxy_cache_use_stale") else {
         return;

@@ -1,6 +1,9 @@
-//! Translates an nginx `try_files` that uses a capture group, such as `try_files /media/$1 @app` in `location ~ ^/files/(.*)$`.
+//! Translates an nginx `try_files` that uses a capture group, such as `try_files /media/$1 @app` in
+//! `location ~ ^/files/(.*)$`.
 //!
-//! In DGate, the `files` plugin and the upstream receive the same path. The route therefore rewrites the path to `/$1`, and `/media` is appended to the plugin's root and `/files` to the service URL.
+//! In DGate, the `files` plugin and the upstream receive the same path. The route therefore
+//! rewrites the path to `/$1`, and `/media` is appended to the plugin's root and `/files` to the
+//! service URL.
 
 use super::action::{Action, is_plain};
 use super::paths::Paths;
@@ -40,7 +43,8 @@ impl CapturedFiles {
         Some(Self { start, rest, roots })
     }
 
-    /// Handles `alias` with `try_files $uri @app`. The `files` plugin is then added in the same way as for `root`.
+    /// Handles `alias` with `try_files $uri @app`. The `files` plugin is then added in the same way
+    /// as for `root`.
     fn below_alias(
         lookup: &SymbolicRequest<'_>,
         paths: &Paths,
@@ -71,7 +75,8 @@ impl CapturedFiles {
     }
 }
 
-/// Returns the text before a group that captures the rest of the path, such as `/files` for `^/files/(.*)$`.
+/// Returns the text before a group that captures the rest of the path, such as `/files` for
+/// `^/files/(.*)$`.
 fn text_before_group(source: &str) -> Option<&str> {
     let (start, group) = source
         .strip_prefix('^')?

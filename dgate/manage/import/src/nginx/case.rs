@@ -5,7 +5,8 @@ use super::selection::Selection;
 use super::symbolic_request::SymbolicRequest;
 use super::template::{Captures, captures_in_text};
 
-/// A subset of requests and the condition's result for them. Cases can overlap, and the first matching case applies.
+/// A subset of requests and the condition's result for them. Cases can overlap, and the first
+/// matching case applies.
 pub(super) struct Case<'a> {
     pub(super) request: SymbolicRequest<'a>,
     pub(super) is_match: bool,

@@ -1,4 +1,5 @@
-//! Detects IP address rules and rate limits for which DGate would determine a different client IP address than nginx.
+//! Detects IP address rules and rate limits for which DGate would determine a different client IP
+//! address than nginx.
 
 use super::networks;
 use super::real_ip::RealIp;
@@ -7,14 +8,16 @@ use super::symbolic_request::SymbolicRequest;
 use crate::draft::ImportWarning;
 use ipnet::IpNet;
 
-/// Returns whether DGate may skip more entries of a forwarding header than nginx. Without `real_ip_recursive`, nginx uses the last address, whereas DGate uses the last untrusted one.
+/// Returns whether DGate may skip more entries of a forwarding header than nginx. Without
+/// `real_ip_recursive`, nginx uses the last address, whereas DGate uses the last untrusted one.
 pub(super) fn skips_more_proxies(request: &SymbolicRequest<'_>) -> bool {
     let scopes = [&request.server.scope, &request.scope];
     let mut scopes = scopes.into_iter().chain(&request.passed_scopes);
     request.http.real_ip.reads_list() && !scopes.all(|scope| scope.is_on("real_ip_recursive"))
 }
 
-/// Checks that a rule allowing only the `admitted` networks behaves as it does in nginx. Only the trusted proxies in `admitted` affect the result.
+/// Checks that a rule allowing only the `admitted` networks behaves as it does in nginx. Only the
+/// trusted proxies in `admitted` affect the result.
 pub(super) fn check_rule(
     request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
@@ -33,7 +36,8 @@ pub(super) fn check_rule(
     if real_ip != request.http.real_ip {
         return problem("its `set_real_ip_from` differs from the global `proxy` setting");
     }
-    // DGate and nginx see different client addresses only if the address that nginx picks is a trusted proxy.
+    // DGate and nginx see different client addresses only if the address that nginx picks is a
+    // trusted proxy.
     let rejects_a_proxy = !networks::subtract(&real_ip.proxies, admitted).is_empty();
     if rejects_a_proxy && skips_more_proxies(request) {
         return problem(

@@ -1,6 +1,7 @@
 //! Splits a set of requests by the condition of an nginx `if`, `rewrite` or `map`.
 //!
-//! Routes cannot negate a condition, so negation is expressed by ordering: the matching requests come first, followed by a catch-all case.
+//! Routes cannot negate a condition, so negation is expressed by ordering: the matching requests
+//! come first, followed by a catch-all case.
 
 use super::action::is_plain;
 use super::address_patterns;
@@ -19,10 +20,12 @@ use super::referers;
 use super::symbolic_request::SymbolicRequest;
 use super::template::{Piece, Template, captures_in_new_path, captures_in_paths};
 
-/// A pseudo-variable for `$request_uri` without the query. The space prevents a collision with nginx variables.
+/// A pseudo-variable for `$request_uri` without the query. The space prevents a collision with
+/// nginx variables.
 pub(super) const RAW_PATH: &str = "sent path";
 
-/// Prefixes a variable such as `arg_page` to test the decoded parameter, as a route's `query` field does.
+/// Prefixes a variable such as `arg_page` to test the decoded parameter, as a route's `query` field
+/// does.
 pub(super) const DECODED: &str = "decoded ";
 
 /// Splits requests by a predicate on a variable. Returns `None` if routes cannot express it.
@@ -77,7 +80,8 @@ pub(super) fn split<'a>(
     Some(cases)
 }
 
-/// Returns whether the result can differ between equivalent paths. `$request_uri` is not normalized, so `/%61pi` and `//api` do not match the prefix `/api`.
+/// Returns whether the result can differ between equivalent paths. `$request_uri` is not
+/// normalized, so `/%61pi` and `//api` do not match the prefix `/api`.
 fn depends_on_normalization(test: &Predicate) -> bool {
     !test.accepts("/%61") || !test.accepts("//")
 }
@@ -129,8 +133,8 @@ fn ignores_query(test: &Predicate) -> bool {
     is_anchored && rest.is_some_and(|rest| rest.chars().all(is_plain))
 }
 
-/// Splits requests by a `$request_uri` regex such as `/api/(.*)`, whose group captures the rest of the encoded path and the
-/// query.
+/// Splits requests by a `$request_uri` regex such as `/api/(.*)`, whose group captures the rest of
+/// the encoded path and the query.
 fn by_rest_of_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
     let Predicate::Matches(regex) = test else {
         return None;
@@ -179,7 +183,8 @@ fn by_question_mark<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Opti
     )
 }
 
-/// Splits requests by a `$request_uri` predicate that combines one literal path with a condition on the query.
+/// Splits requests by a `$request_uri` predicate that combines one literal path with a condition on
+/// the query.
 fn by_path_and_query<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
     let (path_test, query_test) = tests_of_path_and_query(test)?;
     let mut cases = Vec::new();
@@ -230,7 +235,8 @@ fn tests_of_path_and_query(test: &Predicate) -> Option<(Predicate, Predicate)> {
     }
 }
 
-/// Splits requests by a regex such as `wp-admin|\.env`, which looks for words anywhere in `$request_uri`.
+/// Splits requests by a regex such as `wp-admin|\.env`, which looks for words anywhere in
+/// `$request_uri`.
 fn by_words_in_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
     let Predicate::Matches(regex) = test else {
         return None;
@@ -254,8 +260,8 @@ fn by_words_in_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Optio
     Some(cases)
 }
 
-/// Splits requests by a regex for `$request_uri` that cannot match a `?`, such as `^/(\w+$|docs/)`. Its `$` matches only
-/// if there is no query.
+/// Splits requests by a regex for `$request_uri` that cannot match a `?`, such as `^/(\w+$|docs/)`.
+/// Its `$` matches only if there is no query.
 fn by_path_before_query<'a>(
     request: &SymbolicRequest<'a>,
     test: &Predicate,

@@ -1,4 +1,5 @@
-//! Collects the directive arguments that nginx evaluates while serving a request, after all rewrites.
+//! Collects the directive arguments that nginx evaluates while serving a request, after all
+//! rewrites.
 
 use super::request_headers;
 use super::symbolic_request::SymbolicRequest;

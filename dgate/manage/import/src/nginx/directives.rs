@@ -1,4 +1,5 @@
-//! Classifies nginx directives as translated, irrelevant or safe to omit. Any other directive is assumed to restrict access, so its routes fail closed.
+//! Classifies nginx directives as translated, irrelevant or safe to omit. Any other directive is
+//! assumed to restrict access, so its routes fail closed.
 
 use super::syntax::Directive;
 use crate::draft::ImportWarning;

@@ -1,4 +1,5 @@
-//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and `try_files /$host/public/$uri @app`.
+//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and
+//! `try_files /$host/public/$uri @app`.
 
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, variables_in};
@@ -17,7 +18,8 @@ pub(super) fn uses_host(directive: &Directive) -> bool {
     matches!(directive.name.as_str(), "root" | "try_files") && variables.any(|name| name == "host")
 }
 
-/// Returns whether `try_files /$host/$uri @app` always falls through because no directory is known for the host.
+/// Returns whether `try_files /$host/$uri @app` always falls through because no directory is known
+/// for the host.
 pub(super) fn lacks_host_dir(request: &SymbolicRequest<'_>, try_files: &Directive) -> bool {
     let Some((last, files)) = try_files.args.split_last() else {
         return false;
@@ -29,7 +31,8 @@ pub(super) fn lacks_host_dir(request: &SymbolicRequest<'_>, try_files: &Directiv
             .all(|file| variables_in(file) == ["host", "uri"])
 }
 
-/// Returns the hosts that have a directory on this machine, such as `a.test` for `/srv/$host/public$uri`.
+/// Returns the hosts that have a directory on this machine, such as `a.test` for
+/// `/srv/$host/public$uri`.
 fn hosts_on_disk(request: &SymbolicRequest<'_>) -> Option<Vec<Host>> {
     let first_file = request
         .block()
@@ -54,7 +57,8 @@ fn hosts_on_disk(request: &SymbolicRequest<'_>) -> Option<Vec<Host>> {
     )
 }
 
-/// Splits requests into one set per exact host name and one for all other hosts. Returns `None` if file paths do not depend on the host.
+/// Splits requests into one set per exact host name and one for all other hosts. Returns `None` if
+/// file paths do not depend on the host.
 pub(super) fn split_by_host<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<SymbolicRequest<'a>>> {
     let mut directives = request.scope.all("root");
     directives.extend(request.block().child("try_files"));
@@ -123,7 +127,8 @@ fn with_known_host<'a>(request: &SymbolicRequest<'a>) -> SymbolicRequest<'a> {
     known
 }
 
-/// A `try_files` whose entries share a prefix with capture groups, as in `try_files /zip/$1 /zip/$1.zip =404`.
+/// A `try_files` whose entries share a prefix with capture groups, as in
+/// `try_files /zip/$1 /zip/$1.zip =404`.
 pub(super) struct CapturedPath {
     pub(super) path: Template,
     /// The entries, with `path` replaced by `$uri`.

@@ -1,4 +1,5 @@
-//! Translates nginx's `error_page` into the `error-pages` plugin. The target may be a file, a fixed body, a redirect or a fixed upstream path.
+//! Translates nginx's `error_page` into the `error-pages` plugin. The target may be a file, a fixed
+//! body, a redirect or a fixed upstream path.
 
 use super::action::Action;
 use super::expression::Expression;
@@ -105,7 +106,8 @@ fn config(
     Some(config)
 }
 
-/// Returns whether the request is already in the proxying named location that an inherited `error_page` targets.
+/// Returns whether the request is already in the proxying named location that an inherited
+/// `error_page` targets.
 fn leads_here(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
     let name = request.location.map(|location| location.arg(0));
     request.pass_directive().is_some()
@@ -139,7 +141,8 @@ fn page(
         (None, Some(pass)) => upstream_page(&page_request, pass, action)?,
         (None, None) => file_page(&page_request)?,
     };
-    // Requests for missing files are redirected internally to the page's location, which determines the status.
+    // Requests for missing files are redirected internally to the page's location, which determines
+    // the status.
     let is_redirected = directive.has_arg("404") && request.pass_directive().is_none();
     let status = match new_status {
         Some("") if return_directive.is_none() && !is_redirected => Some(200),
@@ -223,7 +226,8 @@ fn returned_redirect(
     redirect_page(page_request, return_directive, status, action)
 }
 
-/// Translates a page at a fixed path of an upstream. The plugin fetches it without credentials, so it must be public.
+/// Translates a page at a fixed path of an upstream. The plugin fetches it without credentials, so
+/// it must be public.
 fn upstream_page(
     page_request: &SymbolicRequest<'_>,
     pass: &Directive,

@@ -1,6 +1,8 @@
 //! Compiles nginx regular expressions and compares the sets of strings that they match.
 //!
-//! Unlike nginx locations, routes are not tried in source order, so the translation must know whether two regexes overlap and whether one contains the other. [`any_string_matches`] decides this by searching their product automaton.
+//! Unlike nginx locations, routes are not tried in source order, so the translation must know
+//! whether two regexes overlap and whether one contains the other. [`any_string_matches`] decides
+//! this by searching their product automaton.
 
 use super::{pcre, work_budget};
 use crate::regex::split_literal;
@@ -201,7 +203,8 @@ impl Expression {
         spans.map(|span| span.map(|span| span.range())).collect()
     }
 
-    /// Returns whether the regex matches the file `name` in some directory under `prefix` without matching that directory. Returns `true` if the search is inconclusive.
+    /// Returns whether the regex matches the file `name` in some directory under `prefix` without
+    /// matching that directory. Returns `true` if the search is inconclusive.
     pub(super) fn matches_only_the_file(&self, prefix: &str, name: &str) -> bool {
         self.search_for_dir(prefix, name).unwrap_or(true)
     }
@@ -277,7 +280,8 @@ fn lowercase_prefix(source: &str) -> String {
     }
 }
 
-/// Returns whether any string starts with `prefix` and matches all of `required` but none of `excluded`. Returns `true` if the search is inconclusive.
+/// Returns whether any string starts with `prefix` and matches all of `required` but none of
+/// `excluded`. Returns `true` if the search is inconclusive.
 pub(super) fn any_string_matches(
     prefix: &str,
     required: &[&Expression],
@@ -314,7 +318,8 @@ pub(super) fn any_string_matches(
     })
 }
 
-/// Searches for a string that matches only the first `required` regexes. Returns `None` if a limit is exceeded.
+/// Searches for a string that matches only the first `required` regexes. Returns `None` if a limit
+/// is exceeded.
 fn search(prefix: &str, expressions: &[&Expression], required: usize) -> Option<bool> {
     let start = expressions
         .iter()

@@ -1,4 +1,5 @@
-//! Splits requests by an nginx condition on a header, cookie, query parameter or the whole query. nginx treats missing values as empty.
+//! Splits requests by an nginx condition on a header, cookie, query parameter or the whole query.
+//! nginx treats missing values as empty.
 
 use super::case::Case;
 use super::expression::{Expression, any_string_matches};
@@ -20,7 +21,9 @@ pub(super) enum Field<'n> {
 }
 
 impl Field<'_> {
-    /// Intersects a selection with a condition, producing at most one selection. A route allows one condition per field, so this returns `None` if an existing condition overlaps only partially.
+    /// Intersects a selection with a condition, producing at most one selection. A route allows one
+    /// condition per field, so this returns `None` if an existing condition overlaps only
+    /// partially.
     pub(super) fn narrow(self, selection: &Selection, condition: &str) -> Option<Vec<Selection>> {
         let mut narrowed = selection.clone();
         let earlier = match self {
@@ -92,7 +95,8 @@ pub(super) fn by_query<'a>(
     by_field(request, Field::Query(WHOLE_QUERY), test)
 }
 
-/// Like [`by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining requests are known to have none.
+/// Like [`by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining
+/// requests are known to have none.
 pub(super) fn by_args<'a>(
     request: &SymbolicRequest<'a>,
     test: &Predicate,
@@ -116,7 +120,8 @@ fn text_of(test: &Predicate) -> &str {
     }
 }
 
-/// Returns whether a predicate mentions a character that the gateway percent-encodes before routing, without also accepting the encoded form.
+/// Returns whether a predicate mentions a character that the gateway percent-encodes before
+/// routing, without also accepting the encoded form.
 fn depends_on_encoding(test: &Predicate) -> bool {
     let mut text = text_of(test).replace('\\', "");
     for both_forms in ["(<|%3C)", "(>|%3E)", "(\"|%22)"] {
@@ -125,7 +130,8 @@ fn depends_on_encoding(test: &Predicate) -> bool {
     text.contains(['<', '>', '"'])
 }
 
-/// Splits by a decoded parameter, for requests that already have a condition on the whole query. The result is approximate; see [`Selection::inexact_condition`].
+/// Splits by a decoded parameter, for requests that already have a condition on the whole query.
+/// The result is approximate; see [`Selection::inexact_condition`].
 pub(super) fn by_decoded_parameter<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
@@ -171,7 +177,8 @@ fn by_item<'a>(
     cases(request, field, test, &condition, &not_empty)
 }
 
-/// Builds the cases for a field. `condition` matches the accepted values, and `not_empty` matches all non-empty values.
+/// Builds the cases for a field. `condition` matches the accepted values, and `not_empty` matches
+/// all non-empty values.
 fn cases<'a>(
     request: &SymbolicRequest<'a>,
     field: Field<'_>,
@@ -200,7 +207,8 @@ fn cases<'a>(
 /// Returns whether routing sees the same header value as nginx's `$http_…` variable.
 fn routes_see_header(request: &SymbolicRequest<'_>, name: &str) -> bool {
     let real_ip = &request.http.real_ip;
-    // Behind trusted proxies, `X-Forwarded-Proto` is accurate enough for a redirect: see `Selection::inexact_condition`.
+    // Behind trusted proxies, `X-Forwarded-Proto` is accurate enough for a redirect: see
+    // `Selection::inexact_condition`.
     let trusts_proxies = request.http.is_behind_tls_proxy || !real_ip.proxies.is_empty();
     if name == "x-forwarded-proto" && trusts_proxies {
         return true;

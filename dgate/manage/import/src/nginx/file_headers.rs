@@ -1,6 +1,8 @@
 //! Translates nginx response headers for static files.
 //!
-//! One route can combine the files of one location with the fallback or upstream of another. Headers common to both locations stay in `response-transform`, and file-specific headers go to the `files` plugin.
+//! One route can combine the files of one location with the fallback or upstream of another.
+//! Headers common to both locations stay in `response-transform`, and file-specific headers go to
+//! the `files` plugin.
 
 use super::action::Action;
 use super::responses::{self, Headers};
@@ -16,7 +18,8 @@ pub(super) fn set_default_type(lookup: &SymbolicRequest<'_>, config: &mut Value)
     }
 }
 
-/// Adds file-specific headers to a route that tries files before its upstream. `is_error` means that the fallback location always returns an error.
+/// Adds file-specific headers to a route that tries files before its upstream. `is_error` means
+/// that the fallback location always returns an error.
 pub(super) fn add_for_tried_files(
     lookup: &SymbolicRequest<'_>,
     upstream: &SymbolicRequest<'_>,
@@ -53,7 +56,8 @@ fn is_tried_first(plugin: &Value) -> bool {
     plugin["name"] == "files" && plugin["config"].get("accel_redirect").is_none()
 }
 
-/// Returns whether the `from_files` condition matches exactly the `try_files` responses. It also matches `X-Accel-Redirect` downloads, and misses responses replaced by a cache or module.
+/// Returns whether the `from_files` condition matches exactly the `try_files` responses. It also
+/// matches `X-Accel-Redirect` downloads, and misses responses replaced by a cache or module.
 fn can_separate_transforms(action: &Action) -> bool {
     let conflicts = |plugin: &Value| {
         plugin == "cache"
@@ -117,7 +121,8 @@ pub(super) fn set_cache_control(lookup: &SymbolicRequest<'_>, config: &mut Value
     set_headers(config, &headers);
 }
 
-/// Adds the security headers of the location that serves a single-page application's fallback page. The `files` plugin already disables caching for that page.
+/// Adds the security headers of the location that serves a single-page application's fallback page.
+/// The `files` plugin already disables caching for that page.
 pub(super) fn add_fallback_headers(
     lookup: &SymbolicRequest<'_>,
     page: &SymbolicRequest<'_>,

@@ -1,4 +1,5 @@
-//! Creates separate routes for static file requests that the `files` plugin would handle differently from nginx.
+//! Creates separate routes for static file requests that the `files` plugin would handle
+//! differently from nginx.
 
 use super::expression::Expression;
 use super::handlers;
@@ -15,7 +16,8 @@ use crate::draft::ImportWarning;
 use crate::regex::escape;
 use std::path::PathBuf;
 
-/// Returns the outcomes for file requests that need their own routes. These routes precede the general one.
+/// Returns the outcomes for file requests that need their own routes. These routes precede the
+/// general one.
 pub(super) fn exceptions<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
@@ -30,7 +32,8 @@ pub(super) fn exceptions<'a>(
     Ok(outcomes)
 }
 
-/// Narrows the request to GET, HEAD and POST. nginx rejects other methods before looking up the file.
+/// Narrows the request to GET, HEAD and POST. nginx rejects other methods before looking up the
+/// file.
 pub(super) fn with_lookup_methods<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Option<SymbolicRequest<'a>> {
@@ -38,7 +41,8 @@ pub(super) fn with_lookup_methods<'a>(
     Some(request.with_selection(request.selection.with_methods(methods)?))
 }
 
-/// Splits off the methods that get 405. Without `try_files`, nginx rejects a DELETE before the file lookup, so it never reaches `error_page 404 = @app`.
+/// Splits off the methods that get 405. Without `try_files`, nginx rejects a DELETE before the file
+/// lookup, so it never reaches `error_page 404 = @app`.
 pub(super) fn without_other_methods<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<Outcome<'a>>> {
     static_files::not_found_handler(request)?;
     let pages = request.scope.all("error_page");
@@ -79,8 +83,8 @@ fn for_dir<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<SymbolicRequ
     Some(dir)
 }
 
-/// Handles a request for `/media` in `location /media { alias /srv/media/; }`, which names a directory without a trailing
-/// slash.
+/// Handles a request for `/media` in `location /media { alias /srv/media/; }`, which names a
+/// directory without a trailing slash.
 fn alias_slash_redirect<'a>(request: &SymbolicRequest<'a>) -> Option<Outcome<'a>> {
     let (alias, prefix) = alias_and_prefix(request)?;
     if !alias.ends_with('/') || prefix.ends_with('/') {
@@ -91,7 +95,8 @@ fn alias_slash_redirect<'a>(request: &SymbolicRequest<'a>) -> Option<Outcome<'a>
     Some(Outcome::ended(dir, action))
 }
 
-/// Redirects requests for the location's top directory to the location that handles its `index.php`.
+/// Redirects requests for the location's top directory to the location that handles its
+/// `index.php`.
 fn to_index_script<'a>(request: &SymbolicRequest<'a>) -> Option<SymbolicRequest<'a>> {
     let (Paths::Exact(path) | Paths::Prefix(path)) = &request.selection.paths else {
         return None;
@@ -130,7 +135,8 @@ fn alias_and_prefix<'a>(request: &SymbolicRequest<'a>) -> Option<(&'a str, &'a s
     (!modifier.starts_with('~')).then(|| (alias.arg(0), prefix))
 }
 
-/// Handles a regex location nested in a location with `alias`, by capturing the path after the prefix as a route parameter.
+/// Handles a regex location nested in a location with `alias`, by capturing the path after the
+/// prefix as a route parameter.
 pub(super) fn with_group_below_alias<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Option<SymbolicRequest<'a>> {
@@ -168,7 +174,8 @@ pub(super) fn with_group_below_alias<'a>(
     Some(named)
 }
 
-/// Strips the location prefix from a `try_files` fallback with variables, such as `/app//index.php?$args`, as nginx does under `alias`.
+/// Strips the location prefix from a `try_files` fallback with variables, such as
+/// `/app//index.php?$args`, as nginx does under `alias`.
 pub(super) fn without_alias_prefix(
     request: &SymbolicRequest<'_>,
     directive: &Directive,

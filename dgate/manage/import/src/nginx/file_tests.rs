@@ -1,4 +1,6 @@
-//! Translates nginx file existence checks, such as `if (-f $request_filename.html) { rewrite (.*) $1.html break; }`, into the `files` plugin's `try_files` setting.
+//! Translates nginx file existence checks, such as
+//! `if (-f $request_filename.html) { rewrite (.*) $1.html break; }`, into the `files` plugin's
+//! `try_files` setting.
 
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
@@ -11,7 +13,8 @@ pub(super) fn tests_file(branch: &Directive) -> bool {
     words.any(|word| word.contains("$request_filename"))
 }
 
-/// Returns whether an `if` only serves the file that it tests for, and is followed only by other file checks.
+/// Returns whether an `if` only serves the file that it tests for, and is followed only by other
+/// file checks.
 pub(super) fn serves_tested_file(
     request: &SymbolicRequest<'_>,
     branch: &Directive,

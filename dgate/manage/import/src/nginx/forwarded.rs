@@ -1,6 +1,7 @@
 //! Translates nginx's handling of forwarding headers: `Host`, `X-Forwarded-*` and `X-Real-IP`.
 //!
-//! nginx accepts forwarding headers from any client, whereas DGate accepts them only from `proxy.trusted_proxies`.
+//! nginx accepts forwarding headers from any client, whereas DGate accepts them only from
+//! `proxy.trusted_proxies`.
 
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, single_variable, variables_in};
@@ -36,8 +37,8 @@ pub(super) fn is_set_by_the_gateway(header: &str) -> bool {
     names.any(|name| name.eq_ignore_ascii_case(header))
 }
 
-/// Translates a `proxy_set_header` that gives a forwarding header a common value. Returns `None` for any other header or
-/// value.
+/// Translates a `proxy_set_header` that gives a forwarding header a common value. Returns `None`
+/// for any other header or value.
 pub(super) fn standard_value(
     request: &SymbolicRequest<'_>,
     set: &Directive,
@@ -46,7 +47,8 @@ pub(super) fn standard_value(
     let name = set.arg(0).to_ascii_lowercase();
     let own_value = match (name.as_str(), set.arg(1)) {
         ("x-forwarded-host", "$host") => Some("{request.direct.host}".to_owned()),
-        // nginx appends the resolved client IP address, whereas the gateway appends the proxy's address.
+        // nginx appends the resolved client IP address, whereas the gateway appends the proxy's
+        // address.
         ("x-forwarded-for", "$proxy_add_x_forwarded_for")
             if request.http.real_ip.reads_forwarded_for() =>
         {
@@ -89,7 +91,8 @@ fn only_host<'v>(request: &'v SymbolicRequest<'_>) -> Option<&'v str> {
     }
 }
 
-/// Replaces placeholders that honor a trusted proxy's `X-Forwarded-*` headers, because nginx's `$host` and `$scheme` ignore them.
+/// Replaces placeholders that honor a trusted proxy's `X-Forwarded-*` headers, because nginx's
+/// `$host` and `$scheme` ignore them.
 pub(super) fn ignoring_forwarded_headers(
     request: &SymbolicRequest<'_>,
     template: &Template,
@@ -118,7 +121,8 @@ fn scheme(request: &SymbolicRequest<'_>) -> Option<&'static str> {
     Some(if request.has_tls()? { "https" } else { "http" })
 }
 
-/// Recognizes the conventional `map` that formats the client IP address as the `for=` parameter of `Forwarded`.
+/// Recognizes the conventional `map` that formats the client IP address as the `for=` parameter of
+/// `Forwarded`.
 fn is_forwarded_for_map(map: &Directive) -> bool {
     let [ipv4, ipv6, default] = map.children() else {
         return false;
@@ -144,7 +148,8 @@ pub(super) fn appended_element(map: &Directive) -> Option<&str> {
     is_standard.then_some(element)
 }
 
-/// Returns the value of a conventional forwarding `map`: one that builds `Forwarded`, or one that, like the gateway, prefers an `X-Forwarded-*` header and falls back to a variable.
+/// Returns the value of a conventional forwarding `map`: one that builds `Forwarded`, or one that,
+/// like the gateway, prefers an `X-Forwarded-*` header and falls back to a variable.
 pub(super) fn value_of_map(map: &Directive) -> Option<Template> {
     if is_forwarded_for_map(map) {
         return Some(Template::from("for=").followed_by(&Template::placeholder("client.node")));
@@ -164,7 +169,8 @@ pub(super) fn value_of_map(map: &Directive) -> Option<Template> {
     is_standard.then(|| Template::placeholder(&format!("request.header.x-forwarded-{part}")))
 }
 
-/// Returns whether a `map` passes `https` (and optionally `http`) through and defaults to `$scheme`.
+/// Returns whether a `map` passes `https` (and optionally `http`) through and defaults to
+/// `$scheme`.
 fn passes_known_schemes(map: &Directive) -> bool {
     let is_standard = |entry: &Directive| match entry.name.as_str() {
         "default" | "" => entry.arg(0) == "$scheme",
@@ -176,7 +182,8 @@ fn passes_known_schemes(map: &Directive) -> bool {
         && map.children().iter().all(is_standard)
 }
 
-/// Returns a warning if the value depends, directly or through a `map`, on a header that only trusted proxies may send.
+/// Returns a warning if the value depends, directly or through a `map`, on a header that only
+/// trusted proxies may send.
 pub(super) fn note_about_trust(
     request: &SymbolicRequest<'_>,
     set: &Directive,
@@ -212,7 +219,8 @@ fn find_proxy_header(request: &SymbolicRequest<'_>, text: &str) -> Option<String
     None
 }
 
-/// Returns whether the configuration relays `X-Forwarded-Proto` and trusting a proxy's other headers is also safe.
+/// Returns whether the configuration relays `X-Forwarded-Proto` and trusting a proxy's other
+/// headers is also safe.
 pub(super) fn is_behind_tls_proxy(directives: &[Directive]) -> bool {
     has_any(directives, passes_scheme_on) && !has_any(directives, forbids_trust)
 }
@@ -232,8 +240,8 @@ fn passes_scheme_on(directive: &Directive) -> bool {
         && reads(directive, "http_x_forwarded_proto")
 }
 
-/// Whether this directive rules out trusting private networks: the config lists its own proxies, or `X-Forwarded-Host` could
-/// send a request to another site.
+/// Whether this directive rules out trusting private networks: the config lists its own proxies, or
+/// `X-Forwarded-Host` could send a request to another site.
 fn forbids_trust(directive: &Directive) -> bool {
     match directive.name.as_str() {
         "set_real_ip_from" | "auth_request" => true,
@@ -256,7 +264,8 @@ fn forbids_trust(directive: &Directive) -> bool {
     }
 }
 
-/// Trusts private networks to report the scheme. As in nginx, the client IP address remains the peer address.
+/// Trusts private networks to report the scheme. As in nginx, the client IP address remains the
+/// peer address.
 pub(super) fn trust_private_networks(proxy: &mut Value) {
     proxy["trusted_proxies"] = json!(PRIVATE_NETWORKS);
     proxy["client_ip_headers"] = json!([]);

@@ -1,4 +1,5 @@
-//! Fuzzes the nginx importer. Every input must produce a translation or an error with a line number.
+//! Fuzzes the nginx importer. Every input must produce a translation or an error with a line
+//! number.
 
 use super::syntax;
 use dgate_core::fuzz::FuzzTarget;

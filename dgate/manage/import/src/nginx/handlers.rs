@@ -1,4 +1,5 @@
-//! Builds a route action for each way that nginx can handle a request: proxying, serving a file, returning a fixed response or redirecting.
+//! Builds a route action for each way that nginx can handle a request: proxying, serving a file,
+//! returning a fixed response or redirecting.
 
 use super::action::Action;
 use super::missing_files::put_files_first;
@@ -32,7 +33,8 @@ fn base_action(request: &SymbolicRequest<'_>) -> Action {
     action
 }
 
-/// Returns the smallest applicable body limit. nginx checks it in every location that a request enters, except named locations.
+/// Returns the smallest applicable body limit. nginx checks it in every location that a request
+/// enters, except named locations.
 fn max_body(request: &SymbolicRequest<'_>) -> u64 {
     let own_scope = Some(&request.scope).filter(|_| request.entered_scopes.is_empty());
     let scopes = request.entered_scopes.iter().chain(own_scope);
@@ -41,7 +43,8 @@ fn max_body(request: &SymbolicRequest<'_>) -> u64 {
     limits.filter(|limit| *limit > 0).min().unwrap_or(0)
 }
 
-/// Builds an action that fails closed with status 500. Access checks are kept so that the route is protected once it is completed by hand.
+/// Builds an action that fails closed with status 500. Access checks are kept so that the route is
+/// protected once it is completed by hand.
 pub(super) fn fail_closed(request: &SymbolicRequest<'_>, reason: ImportWarning) -> Action {
     let mut action = base_action(request);
     responses::add_headers(request, true, &mut action);
@@ -51,7 +54,8 @@ pub(super) fn fail_closed(request: &SymbolicRequest<'_>, reason: ImportWarning) 
     action
 }
 
-/// Starts an action for a response that nginx generates. Such a response precedes the current block's access checks, so only earlier blocks' checks apply.
+/// Starts an action for a response that nginx generates. Such a response precedes the current
+/// block's access checks, so only earlier blocks' checks apply.
 fn fixed_response_action(
     request: &SymbolicRequest<'_>,
     status: u16,
@@ -73,7 +77,8 @@ pub(super) fn status(request: &SymbolicRequest<'_>, status: u16) -> Result<Actio
     Ok(put_files_first(request, action))
 }
 
-/// Translates `stub_status` or `empty_gif` into an empty response that keeps the access checks of its block.
+/// Translates `stub_status` or `empty_gif` into an empty response that keeps the access checks of
+/// its block.
 pub(super) fn built_in_page(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
@@ -203,7 +208,8 @@ pub(super) fn upstream(
 ) -> Result<Action, ImportWarning> {
     let mut action = content_action(request, request)?;
     let mut passed = request.clone();
-    // After `try_files $uri /real$uri`, the next location's prefix `/real/` includes the leading slash of `$uri`.
+    // After `try_files $uri /real$uri`, the next location's prefix `/real/` includes the leading
+    // slash of `$uri`.
     if request.file_lookup.is_some() && !request.path.start().is_empty() {
         passed.path = request.path.for_paths(&request.selection.paths);
     }
@@ -222,7 +228,8 @@ pub(super) fn upstream(
     Ok(action)
 }
 
-/// Adds the `files` plugin for `try_files $uri @app`. The plugin and the upstream receive the same path.
+/// Adds the `files` plugin for `try_files $uri @app`. The plugin and the upstream receive the same
+/// path.
 fn add_files_before_upstream(
     lookup: &SymbolicRequest<'_>,
     request: &SymbolicRequest<'_>,
@@ -258,7 +265,8 @@ fn add_files_before_upstream(
     }
 }
 
-/// Builds an action that serves files, or responds with status `missing` if neither `root` nor `alias` is set.
+/// Builds an action that serves files, or responds with status `missing` if neither `root` nor
+/// `alias` is set.
 pub(super) fn files(request: &SymbolicRequest<'_>, missing: u16) -> Result<Action, ImportWarning> {
     let lookup = request.file_lookup.as_deref().unwrap_or(request);
     let mut action = content_action(request, lookup)?;

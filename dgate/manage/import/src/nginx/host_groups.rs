@@ -1,4 +1,5 @@
-//! Translates capture groups in nginx host regexes, as in `server_name ~^www\.(.*)$`, into route parameters.
+//! Translates capture groups in nginx host regexes, as in `server_name ~^www\.(.*)$`, into route
+//! parameters.
 
 use super::action::Action;
 use super::expression::{Expression, any_string_matches};
@@ -39,7 +40,8 @@ pub(super) fn split(mut request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>
     requests
 }
 
-/// Returns whether a directive or its children use the regex's groups. `keeps_numbers` is true while `$1` still refers to the host regex.
+/// Returns whether a directive or its children use the regex's groups. `keeps_numbers` is true
+/// while `$1` still refers to the host regex.
 fn reads_groups(directive: &Directive, regex: &Expression, keeps_numbers: bool) -> bool {
     let is_test = |arg: &String| arg.starts_with('~');
     let has_expression = directive.name == "rewrite" || directive.args.iter().any(is_test);
@@ -53,7 +55,8 @@ fn reads_groups(directive: &Directive, regex: &Expression, keeps_numbers: bool) 
     names.any(is_group) || children.any(|child| reads_groups(child, regex, keeps_numbers))
 }
 
-/// Names the host capture groups that the action uses. Returns `None` if the hosts do not provide all of them.
+/// Names the host capture groups that the action uses. Returns `None` if the hosts do not provide
+/// all of them.
 pub(super) fn named(hosts: &[Host], action: &Action) -> Option<Vec<Host>> {
     let used = &action.used_host_groups;
     if used.is_empty() {

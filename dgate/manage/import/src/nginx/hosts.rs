@@ -18,7 +18,8 @@ pub(super) enum Host {
 }
 
 impl Host {
-    /// Parses a server name. Returns an empty list for names that never match, such as `_`, and `None` for an untranslatable regex.
+    /// Parses a server name. Returns an empty list for names that never match, such as `_`, and
+    /// `None` for an untranslatable regex.
     pub(super) fn from_server_name(name: &str) -> Option<Vec<Self>> {
         if let Some(regex) = name.strip_prefix('~') {
             return Some(vec![Self::Regex(Expression::from_pcre(regex, false)?)]);
@@ -79,7 +80,8 @@ impl Host {
         }
     }
 
-    /// Intersects this pattern with `regex`, or returns `None` if the result cannot be expressed. Resulting regexes keep the origin of `regex` if they have the same capture groups.
+    /// Intersects this pattern with `regex`, or returns `None` if the result cannot be expressed.
+    /// Resulting regexes keep the origin of `regex` if they have the same capture groups.
     pub(super) fn intersection(&self, regex: &Expression) -> Option<Vec<Self>> {
         let source = match self {
             Self::Exact(name) => format!("^{}$", escape(name)),
@@ -135,7 +137,8 @@ impl Host {
         candidates.into_iter().flatten().collect()
     }
 
-    /// Returns the precedence in nginx. The lowest rank wins, and regexes are tried in source order.
+    /// Returns the precedence in nginx. The lowest rank wins, and regexes are tried in source
+    /// order.
     pub(super) fn rank_in_nginx(&self) -> (u8, Reverse<usize>) {
         match self {
             Self::Exact(_) => (0, Reverse(0)),

@@ -1,6 +1,8 @@
-//! Loads an nginx configuration and expands its `include` directives, from disk or from `nginx -T` output.
+//! Loads an nginx configuration and expands its `include` directives, from disk or from `nginx -T`
+//! output.
 //!
-//! An `include` of a missing file stays in the tree, which makes the enclosing block's routes fail closed.
+//! An `include` of a missing file stays in the tree, which makes the enclosing block's routes fail
+//! closed.
 
 use super::expression::Expression;
 use super::syntax::{self, Directive};
@@ -20,7 +22,8 @@ const MAX_BYTES: usize = 16 << 20;
 const DUMP_MARK: &str = "# configuration file ";
 const SITE_DIRS: [&str; 4] = ["sites-enabled", "sites-available", "conf.d", "http.d"];
 
-/// Substitutes for standard distribution and Certbot files, reduced to the content that affects the translation.
+/// Substitutes for standard distribution and Certbot files, reduced to the content that affects the
+/// translation.
 const WELL_KNOWN_FILES: [(&str, &str); 8] = [
     ("proxy_params", "proxy_set_header Host $http_host;"),
     ("mime.types", ""),
@@ -197,7 +200,8 @@ impl Loader {
         })
     }
 
-    /// Returns whether a pattern's directory is missing, ignoring the usually empty directories that distributions include.
+    /// Returns whether a pattern's directory is missing, ignoring the usually empty directories
+    /// that distributions include.
     fn lacks_dir(&self, pattern: &Path) -> bool {
         let Some(dir) = pattern.parent() else {
             return false;
@@ -240,17 +244,20 @@ impl Loader {
     }
 }
 
-/// Returns whether an `include` pattern appears to be written for this machine, so that nginx would also find no files.
+/// Returns whether an `include` pattern appears to be written for this machine, so that nginx would
+/// also find no files.
 fn is_local_include(pattern: &Path) -> bool {
     let Some(dir) = pattern.parent() else {
         return false;
     };
     if pattern.is_absolute() {
-        // The parent `/` does not count: it exists everywhere, so it does not show that the config is from this machine.
+        // The parent `/` does not count: it exists everywhere, so it does not show that the config
+        // is from this machine.
         let parent = dir.parent().filter(|parent| parent.parent().is_some());
         return parent.is_some_and(Path::is_dir);
     }
-    // A relative path's parent exists wherever the file is copied, so only well-known directory names qualify.
+    // A relative path's parent exists wherever the file is copied, so only well-known directory
+    // names qualify.
     SITE_DIRS.iter().any(|name| dir == Path::new(name))
 }
 

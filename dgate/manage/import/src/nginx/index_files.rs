@@ -1,6 +1,8 @@
 //! Translates nginx's `index` directive without bypassing access control.
 //!
-//! nginx redirects internally to a directory's index file, which may select another location. The `files` plugin would bypass that location and could expose the source of `index.php`. An index file is therefore omitted if it has a *guard*: another location that restricts or processes it.
+//! nginx redirects internally to a directory's index file, which may select another location. The
+//! `files` plugin would bypass that location and could expose the source of `index.php`. An index
+//! file is therefore omitted if it has a *guard*: another location that restricts or processes it.
 
 use super::action::Action;
 use super::directives;
@@ -50,7 +52,8 @@ pub(super) fn names(request: &SymbolicRequest<'_>, action: &mut Action) -> Vec<S
     names
 }
 
-/// Splits off the directories with a guarded index file, so that other directories keep their index. Returns `None` if there are none.
+/// Splits off the directories with a guarded index file, so that other directories keep their
+/// index. Returns `None` if there are none.
 pub(super) fn split_by_guards<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Option<Vec<SymbolicRequest<'a>>> {
@@ -82,7 +85,8 @@ pub(super) fn split_by_guards<'a>(
             }
         }
     }
-    // If a guard covers an unknown set of directories, split off the top directory, which may still keep its index.
+    // If a guard covers an unknown set of directories, split off the top directory, which may still
+    // keep its index.
     if has_wide_guard && prefix.ends_with('/') {
         dirs.push(Paths::Exact(prefix.clone()));
     }
@@ -204,7 +208,8 @@ fn locations_in_subdirs<'a>(
         (Paths::Regex(regex), Paths::Prefix(prefix)) => regex.matches_only_the_file(prefix, name),
         (Paths::Regex(regex), Paths::Regex(_)) => regex.matches_only_the_file("/", name),
     };
-    // A prefix location that covers the directories also covers their files, so nginx tries no later location.
+    // A prefix location that covers the directories also covers their files, so nginx tries no
+    // later location.
     let has_all =
         |entry: &LocationEntry| matches!(entry.paths, Paths::Prefix(_)) && entry.paths.covers(own);
     let earlier = request.locations.iter().take_while(|entry| !has_all(entry));

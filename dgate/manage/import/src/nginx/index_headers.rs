@@ -1,6 +1,7 @@
 //! Applies the correct response headers to directory requests.
 //!
-//! nginx redirects internally to a directory's index file, so the headers come from the location that matches that file.
+//! nginx redirects internally to a directory's index file, so the headers come from the location
+//! that matches that file.
 
 use super::action::{Action, is_plain};
 use super::expression::Expression;
@@ -18,7 +19,8 @@ use std::collections::BTreeSet;
 /// Evaluates the next step of the configuration for a request.
 type Step = fn(SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning>;
 
-/// Returns separate outcomes for the directories whose index file is handled differently from other files under `action`.
+/// Returns separate outcomes for the directories whose index file is handled differently from other
+/// files under `action`.
 pub(super) fn outcomes<'a>(
     request: &SymbolicRequest<'a>,
     action: &Action,
@@ -69,7 +71,8 @@ fn dir_outcome<'a>(
     let reached = match redirect(&dirs, file, step)? {
         Outcome::Continues(reached) => reached,
         Outcome::Ends(_, response) => {
-            // A redirect may contain the path, which is only a sample when several directories are selected.
+            // A redirect may contain the path, which is only a sample when several directories are
+            // selected.
             let is_one_folder = matches!(dirs.selection.paths, Paths::Exact(_));
             if !is_one_folder && response.is_redirect() {
                 return None;
@@ -154,7 +157,8 @@ fn top_dir(request: &SymbolicRequest<'_>) -> Option<String> {
     own.contains(&dir).then_some(dir)
 }
 
-/// Returns a pattern for all directories, and a sample path that the configuration is unlikely to mention.
+/// Returns a pattern for all directories, and a sample path that the configuration is unlikely to
+/// mention.
 fn subdirs(request: &SymbolicRequest<'_>) -> Option<(Paths, String)> {
     let dir = top_dir(request)?;
     let example = format!("{dir}folder/");
@@ -165,7 +169,8 @@ fn subdirs(request: &SymbolicRequest<'_>) -> Option<(Paths, String)> {
     Some((Paths::Regex(regex), example))
 }
 
-/// Returns the top directory and every directory whose index file appears in a `location`, `if` or `map`.
+/// Returns the top directory and every directory whose index file appears in a `location`, `if` or
+/// `map`.
 fn mentioned_dirs(request: &SymbolicRequest<'_>, name: &str) -> BTreeSet<String> {
     let mut words = Vec::new();
     add_tested_words(request.server.block, &mut words);

@@ -1,6 +1,7 @@
 //! Translates nginx `internal` locations that serve `X-Accel-Redirect` downloads.
 //!
-//! An internal location that no directive targets is assumed to exist for this purpose. It becomes a `files` plugin on every proxying route.
+//! An internal location that no directive targets is assumed to exist for this purpose. It becomes
+//! a `files` plugin on every proxying route.
 
 use super::action::{Action, is_plain};
 use super::locations::{LocationEntry, expression_of, modifier_and_path};
@@ -43,7 +44,8 @@ pub(super) fn add_downloads(request: &SymbolicRequest<'_>, action: &mut Action) 
     if is_grpc || ignored.any(|name| name.eq_ignore_ascii_case("x-accel-redirect")) {
         return;
     }
-    // Responses traverse plugins in reverse order, so sorting by prefix gives longer prefixes precedence.
+    // Responses traverse plugins in reverse order, so sorting by prefix gives longer prefixes
+    // precedence.
     let mut by_prefix = BTreeMap::new();
     for entry in request.locations {
         let Some(internal) = entry
@@ -87,7 +89,8 @@ pub(super) fn add_downloads(request: &SymbolicRequest<'_>, action: &mut Action) 
     action.plugins.splice(at..at, by_prefix.into_values());
 }
 
-/// Returns the `files` config for an internal location, or `None` if the location does more than serve a directory.
+/// Returns the `files` config for an internal location, or `None` if the location does more than
+/// serve a directory.
 fn config<'a>(upstream: &SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Option<Value> {
     let location = *entry.blocks.last()?;
     let mut inside = upstream.clone();
@@ -117,7 +120,8 @@ fn config<'a>(upstream: &SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Opti
     Some(config)
 }
 
-/// Returns whether the internal location has access checks that the proxying location did not apply.
+/// Returns whether the internal location has access checks that the proxying location did not
+/// apply.
 fn has_other_checks(inside: &SymbolicRequest<'_>, upstream: &SymbolicRequest<'_>) -> bool {
     let has_same_mode = inside.scope.value("satisfy") == upstream.scope.value("satisfy");
     CHECKS.iter().any(|names| {

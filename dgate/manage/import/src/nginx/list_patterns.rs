@@ -1,6 +1,7 @@
 //! Builds a regex that tests one cookie in a `Cookie` header or one parameter in a query string.
 //!
-//! Like nginx, the regex uses the first item with the given name, compares names case-insensitively and does not decode the value.
+//! Like nginx, the regex uses the first item with the given name, compares names case-insensitively
+//! and does not decode the value.
 
 use super::expression::{Expression, any_string_matches};
 use super::pcre;
@@ -33,7 +34,8 @@ impl List {
         }
     }
 
-    /// Returns a route condition that requires the entire value of the item `name` to match `value`.
+    /// Returns a route condition that requires the entire value of the item `name` to match
+    /// `value`.
     pub(super) fn condition(self, name: &str, value: &str) -> Option<String> {
         if name.len() > MAX_NAME_LENGTH {
             return None;
@@ -75,7 +77,8 @@ impl List {
         format!("[^{separator}{}][^{separator}]*", self.skipped())
     }
 
-    /// Returns a regex for the values that satisfy a predicate, or `None` if a match could extend into the next item.
+    /// Returns a regex for the values that satisfy a predicate, or `None` if a match could extend
+    /// into the next item.
     pub(super) fn passing_values(self, test: &Predicate) -> Option<String> {
         let separator = self.separator();
         let source = match test {

@@ -1,4 +1,5 @@
-//! Translates nginx's `listen` and `ssl_*` directives into listener settings, certificates and domains.
+//! Translates nginx's `listen` and `ssl_*` directives into listener settings, certificates and
+//! domains.
 
 use super::hosts::Host;
 use super::includes;
@@ -48,7 +49,8 @@ pub(super) fn settings(servers: &[Server<'_>], dir: &Path) -> Value {
 /// The maximum request target length that the gateway supports, in bytes.
 const MAX_URI: u64 = 65_534;
 
-/// Translates the largest `large_client_header_buffers`. Each line of a request head must fit into one buffer.
+/// Translates the largest `large_client_header_buffers`. Each line of a request head must fit into
+/// one buffer.
 fn head_limits(servers: &[Server<'_>]) -> Option<Value> {
     let directives = servers
         .iter()
@@ -142,7 +144,8 @@ pub(super) fn add_domains(servers: &mut [Server<'_>], dir: &Path, draft: &mut Dr
     }
 }
 
-/// Adds a catch-all domain without mTLS. If every domain required a client certificate, DGate would require one for other hosts too.
+/// Adds a catch-all domain without mTLS. If every domain required a client certificate, DGate would
+/// require one for other hosts too.
 fn add_domain_for_other_hosts(draft: &mut Draft) {
     let name = draft.reserve_name(Kind::Domain, "other hosts");
     let domain = json!({"name": name, "patterns": ["*"], "priority": -1});
@@ -216,13 +219,15 @@ fn only_tls_1_3<'a>(server: &Server<'a>) -> Option<&'a Directive> {
     lists.first().copied()
 }
 
-/// Reads a PEM certificate file, unless it contains a private key, which must not appear in the output.
+/// Reads a PEM certificate file, unless it contains a private key, which must not appear in the
+/// output.
 pub(super) fn certificates_in(file: &Path) -> Option<String> {
     let text = includes::read(file)?;
     (text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY")).then_some(text)
 }
 
-/// Warns if listeners expect the PROXY protocol but no load balancers are trusted, because DGate would reject the header.
+/// Warns if listeners expect the PROXY protocol but no load balancers are trusted, because DGate
+/// would reject the header.
 pub(super) fn check_proxy_protocol(servers: &[Server<'_>], proxy: &Value) -> Option<ImportWarning> {
     if !has_listen_option(servers, "proxy_protocol") || proxy.get("proxy_protocol").is_some() {
         return None;
@@ -234,7 +239,8 @@ pub(super) fn check_proxy_protocol(servers: &[Server<'_>], proxy: &Value) -> Opt
     ))
 }
 
-/// Warns about certificates managed by an ACME client such as Certbot. Renewal relies on nginx, so it stops after the migration.
+/// Warns about certificates managed by an ACME client such as Certbot. Renewal relies on nginx, so
+/// it stops after the migration.
 pub(super) fn note_about_renewal(scope: &Scope<'_>) -> Option<ImportWarning> {
     let certificate = scope.get("ssl_certificate")?;
     let is_renewed = [
@@ -251,7 +257,8 @@ pub(super) fn note_about_renewal(scope: &Scope<'_>) -> Option<ImportWarning> {
     is_renewed.then(|| ImportWarning::note(&certificate.source_pos, text))
 }
 
-/// Warns that an nginx without TLS is often behind another proxy, whose headers nginx relays implicitly.
+/// Warns that an nginx without TLS is often behind another proxy, whose headers nginx relays
+/// implicitly.
 pub(super) fn note_about_outer_proxy(
     servers: &[Server<'_>],
     proxy: &Value,

@@ -1,6 +1,9 @@
-//! Flattens a server's locations into a list in which the first match is the location that nginx would choose.
+//! Flattens a server's locations into a list in which the first match is the location that nginx
+//! would choose.
 //!
-//! nginx tries exact locations first, then exact and regex locations nested in the longest matching prefix. Next it tries regex locations in order, unless that prefix uses `^~`. Finally, it falls back to the prefix.
+//! nginx tries exact locations first, then exact and regex locations nested in the longest matching
+//! prefix. Next it tries regex locations in order, unless that prefix uses `^~`. Finally, it falls
+//! back to the prefix.
 
 use super::expression::Expression;
 use super::paths::Paths;
@@ -14,7 +17,8 @@ const MAX_ENTRIES: usize = 10_000;
 #[derive(Clone)]
 pub(super) struct LocationEntry<'a> {
     pub(super) paths: Paths,
-    /// The enclosing locations and the location itself, outermost first. Empty for paths that match no location.
+    /// The enclosing locations and the location itself, outermost first. Empty for paths that match
+    /// no location.
     pub(super) blocks: Vec<&'a Directive>,
     pub(super) role: LocationKind,
     /// Whether this entry takes precedence over regex locations in enclosing blocks.

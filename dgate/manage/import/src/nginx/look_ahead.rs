@@ -1,4 +1,5 @@
-//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does not support lookahead.
+//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does
+//! not support lookahead.
 
 use super::pcre_scanner::top_level_chars;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
@@ -53,7 +54,8 @@ fn before_last_class(source: &str) -> Option<Expanded> {
     })
 }
 
-/// Splits a word into atoms, including any final `$`. Returns `None` unless every character is in `class`.
+/// Splits a word into atoms, including any final `$`. Returns `None` unless every character is in
+/// `class`.
 fn word_in_class(word: &str, class: &str) -> Option<Vec<String>> {
     let text = word.strip_suffix('$').unwrap_or(word);
     let mut builder = PikeVM::builder();
@@ -133,7 +135,8 @@ fn before_any_text(words: &[&[String]], after: &str) -> Option<String> {
     let repetition = after.strip_prefix(group)?.strip_prefix('.')?;
     let tail = repetition.strip_prefix(['*', '+'])?;
     let next = tail.trim_start_matches(')');
-    // If the repetition ends partway through a word, the rest of the pattern must not complete that word.
+    // If the repetition ends partway through a word, the rest of the pattern must not complete that
+    // word.
     let stop = if matches!(next, "" | "$") {
         "$"
     } else {
@@ -156,7 +159,8 @@ fn before_any_text(words: &[&[String]], after: &str) -> Option<String> {
     Some(format!("{group}(?:{choices}){tail}"))
 }
 
-/// Returns an alternation for the non-empty strings that start with none of the words. `tail` follows the first character that differs from all words, and `stop` follows a partial word.
+/// Returns an alternation for the non-empty strings that start with none of the words. `tail`
+/// follows the first character that differs from all words, and `stop` follows a partial word.
 fn complement(words: &[&[String]], tail: &str, stop: &str) -> String {
     let firsts = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
     let class = String::from_iter(firsts.iter().map(|first| first.trim_matches(['[', ']'])));

@@ -8,7 +8,8 @@ use super::template::Template;
 use crate::regex::escape;
 
 const SEPARATORS: [char; 7] = [':', '|', ',', ';', '=', '#', ' '];
-/// Variables whose values never start with a word followed by a separator, so their boundaries are unambiguous.
+/// Variables whose values never start with a word followed by a separator, so their boundaries are
+/// unambiguous.
 const WORD_VARIABLES: [&str; 5] = ["request_method", "scheme", "https", "server_port", "host"];
 
 pub(super) fn test(key: &str, variable: &str) -> Option<Predicate> {
@@ -62,7 +63,8 @@ impl JoinedSource {
         }
     }
 
-    /// Returns the conditions that must all hold for `key` to match, or `None` if it cannot be split exactly.
+    /// Returns the conditions that must all hold for `key` to match, or `None` if it cannot be
+    /// split exactly.
     pub(super) fn conditions(&self, key: &str) -> Option<Vec<Condition>> {
         if let Some((regex, ignores_case)) = regex_of(key) {
             return self.split_regex(regex, ignores_case);

@@ -31,7 +31,8 @@ const NEVER_EMPTY: [&str; 5] = [
 /// The conditions of an entry, and its value.
 type MapEntry<'a> = (Vec<Condition>, &'a str);
 
-/// Splits requests by the first unresolved map variable in `texts`. Returns `None` if all variables are resolved.
+/// Splits requests by the first unresolved map variable in `texts`. Returns `None` if all variables
+/// are resolved.
 pub(super) fn split<'a>(
     request: &SymbolicRequest<'a>,
     texts: &[String],
@@ -97,7 +98,8 @@ fn max_table_entries(map: &Directive) -> Option<usize> {
     }
 }
 
-/// Returns a map's entry limit. The higher redirect table limit applies only when a directive such as `if` or `return` reads the map.
+/// Returns a map's entry limit. The higher redirect table limit applies only when a directive such
+/// as `if` or `return` reads the map.
 fn max_entries(request: &SymbolicRequest<'_>, map: &Directive) -> usize {
     if request.script.is_empty() {
         return MAX_ENTRIES;
@@ -119,7 +121,8 @@ fn default_value(map: &Directive) -> &str {
     map.child("default").map_or("", |line| line.arg(0))
 }
 
-/// Clears map variables that depend on `$uri` before an internal redirect. nginx evaluates a map once, on first use, and header directives use it only after the redirect.
+/// Clears map variables that depend on `$uri` before an internal redirect. nginx evaluates a map
+/// once, on first use, and header directives use it only after the redirect.
 pub(super) fn clear_uri_maps(request: &mut SymbolicRequest<'_>) {
     let mut used = Vec::new();
     add_early_variables(request.server.block, &mut used);
@@ -194,7 +197,8 @@ fn split_by_tls<'a>(
     )
 }
 
-/// Follows a map's dependencies to a map with no unresolved inputs. Returns `None` if the chain is too long.
+/// Follows a map's dependencies to a map with no unresolved inputs. Returns `None` if the chain is
+/// too long.
 fn innermost<'a>(
     request: &SymbolicRequest<'a>,
     mut current: (String, &'a Directive),
@@ -227,7 +231,8 @@ fn unresolved_map<'a>(
     Some((name, map))
 }
 
-/// Assigns `name` for each map entry. The variable stays unknown for requests whose entry cannot be determined.
+/// Assigns `name` for each map entry. The variable stays unknown for requests whose entry cannot be
+/// determined.
 fn split_by_map<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
@@ -301,7 +306,8 @@ fn split_by_entries<'a>(
     Some(requests)
 }
 
-/// A cheap test that rules out most entries of a `$request_uri` table for requests whose path is already narrowed.
+/// A cheap test that rules out most entries of a `$request_uri` table for requests whose path is
+/// already narrowed.
 fn names_other_uri(conditions: &[Condition], request: &SymbolicRequest<'_>) -> bool {
     let [
         Condition {

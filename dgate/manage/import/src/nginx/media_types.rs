@@ -1,4 +1,5 @@
-//! Determines nginx's media types for `return` responses and for headers selected by `map $sent_http_content_type`.
+//! Determines nginx's media types for `return` responses and for headers selected by
+//! `map $sent_http_content_type`.
 
 use super::map_keys;
 use super::paths::Paths;
@@ -35,7 +36,8 @@ const TYPES: [(&str, &str); 24] = [
     ("video/webm", "webm"),
 ];
 
-/// Returns the media type for the path's extension. A prefix such as `/robots.txt` is treated as an exact path.
+/// Returns the media type for the path's extension. A prefix such as `/robots.txt` is treated as an
+/// exact path.
 pub(super) fn by_extension<'a>(request: &SymbolicRequest<'a>) -> Option<&'a str> {
     let path = match (request.path.constant(), &request.selection.paths) {
         (Some(path), _) => path,
@@ -80,7 +82,8 @@ fn value_for<'a>(map: &'a Directive, media_type: &str) -> Option<&'a str> {
     entry.map(|entry| entry.arg(0))
 }
 
-/// Groups common media types by their mapped value, if `text` is a variable mapped from the response's content type.
+/// Groups common media types by their mapped value, if `text` is a variable mapped from the
+/// response's content type.
 pub(super) fn by_value<'a>(
     request: &SymbolicRequest<'a>,
     text: &str,

@@ -1,6 +1,7 @@
 //! Converts an nginx condition on `$request_method` into a list of methods.
 //!
-//! A route lists its methods, but `^(GET|HEAD)` also matches `GETX`. Such a condition is exact only for known methods.
+//! A route lists its methods, but `^(GET|HEAD)` also matches `GETX`. Such a condition is exact only
+//! for known methods.
 
 use super::expression::{Expression, any_string_matches};
 use super::predicate::{Condition, Predicate};
@@ -10,7 +11,8 @@ use super::template::Template;
 const COMMON_METHODS: &str =
     "GET HEAD POST PUT PATCH DELETE OPTIONS TRACE PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK";
 
-/// Returns the known methods that satisfy a predicate, or `None` if it does not list methods by name.
+/// Returns the known methods that satisfy a predicate, or `None` if it does not list methods by
+/// name.
 pub(super) fn accepted_by(request: &SymbolicRequest<'_>, test: &Predicate) -> Option<Vec<String>> {
     let text = match test {
         Predicate::Equals(method) => method.clone(),
@@ -62,7 +64,8 @@ fn names_its_methods(regex: &Expression) -> bool {
     !regex.matches("OTHER") && words.all(|word| word.is_empty() || is_name(word))
 }
 
-/// Returns whether an unlisted method can satisfy the predicate, or `true` if that cannot be decided.
+/// Returns whether an unlisted method can satisfy the predicate, or `true` if that cannot be
+/// decided.
 fn accepts_others(test: &Predicate, listed: &[String]) -> bool {
     let Predicate::Matches(regex) = test else {
         return false;

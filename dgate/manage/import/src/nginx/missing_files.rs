@@ -1,6 +1,8 @@
-//! Translates nginx `try_files` fallbacks that target a named location with `return`, or a fixed proxied path such as `/app`.
+//! Translates nginx `try_files` fallbacks that target a named location with `return`, or a fixed
+//! proxied path such as `/app`.
 //!
-//! The `mock` and `redirect` plugins would respond before `files` can look for a file, so their response is converted into a 404 error page.
+//! The `mock` and `redirect` plugins would respond before `files` can look for a file, so their
+//! response is converted into a 404 error page.
 
 use super::action::Action;
 use super::error_pages;
@@ -14,7 +16,8 @@ use super::upstreams::Target;
 use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
-/// Converts the action's final `mock` or `redirect` plugin into a fallback if nginx tries files first.
+/// Converts the action's final `mock` or `redirect` plugin into a fallback if nginx tries files
+/// first.
 pub(super) fn put_files_first(request: &SymbolicRequest<'_>, action: Action) -> Action {
     let Some(lookup) = request.file_lookup.as_deref() else {
         return action;
@@ -53,7 +56,8 @@ pub(super) fn move_path_to_handler(action: &mut Action) {
     ));
 }
 
-/// Returns the file path if `rewrite (.*) /$1` only prepends a second slash to it. The translation forwards the path without that slash.
+/// Returns the file path if `rewrite (.*) /$1` only prepends a second slash to it. The translation
+/// forwards the path without that slash.
 pub(super) fn path_before_doubled_slash<'v>(
     request: &'v SymbolicRequest<'_>,
     pass: &Directive,

@@ -1,6 +1,8 @@
 //! Translates an nginx configuration.
 //!
-//! nginx executes directives for each request, whereas DGate looks up a route. The translation therefore executes the configuration symbolically for all requests, and splits them wherever nginx would branch:
+//! nginx executes directives for each request, whereas DGate looks up a route. The translation
+//! therefore executes the configuration symbolically for all requests, and splits them wherever
+//! nginx would branch:
 //!
 //! | Step | Files |
 //! | --- | --- |
@@ -11,7 +13,8 @@
 //! | preserve the order with as few priorities as possible | `precedence` |
 //! | deduplicate shared settings and write the routes | `placement`, `resources` |
 //!
-//! If a directive has no exact translation and might reject a request, the affected route fails closed with status 500.
+//! If a directive has no exact translation and might reject a request, the affected route fails
+//! closed with status 500.
 
 mod access;
 mod action;

@@ -1,4 +1,5 @@
-//! Parses `more_set_headers` and `more_clear_headers` from nginx's headers-more module. Directives inherited from outer blocks apply first.
+//! Parses `more_set_headers` and `more_clear_headers` from nginx's headers-more module. Directives
+//! inherited from outer blocks apply first.
 
 use super::action::Action;
 use super::symbolic_request::SymbolicRequest;

@@ -64,7 +64,8 @@ impl AddressRules {
         subtract(&self.allowed, &self.denied)
     }
 
-    /// Returns whether every address is denied. This is much cheaper than [`Self::passing`] for a long denylist.
+    /// Returns whether every address is denied. This is much cheaper than [`Self::passing`] for a
+    /// long denylist.
     pub(super) fn denies_all(&self) -> bool {
         let all = everything();
         let mut passing = remainder(self.allow_list().unwrap_or(&all), &self.denied);

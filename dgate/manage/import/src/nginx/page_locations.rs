@@ -1,4 +1,5 @@
-//! Inspects the target location of an nginx `error_page` or `try_files` without evaluating its directives.
+//! Inspects the target location of an nginx `error_page` or `try_files` without evaluating its
+//! directives.
 
 use super::directives;
 use super::locations::{LocationKind, expression_of};

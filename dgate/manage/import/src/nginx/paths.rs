@@ -62,7 +62,8 @@ impl Paths {
         }
     }
 
-    /// Returns the intersection, or `None` if patterns cannot express it. Capture groups in `other` are preserved where possible.
+    /// Returns the intersection, or `None` if patterns cannot express it. Capture groups in `other`
+    /// are preserved where possible.
     pub(super) fn intersection(&self, other: &Self) -> Option<Vec<Self>> {
         if !self.overlaps(other) {
             return Some(Vec::new());
@@ -87,7 +88,8 @@ impl Paths {
         }
     }
 
-    /// Expands a regex such as `^/(a|b)($|/)` into a short list of prefixes and exact paths, if possible.
+    /// Expands a regex such as `^/(a|b)($|/)` into a short list of prefixes and exact paths, if
+    /// possible.
     pub(super) fn literal_parts(&self) -> Option<Vec<Self>> {
         let Self::Regex(regex) = self else {
             return None;
@@ -149,7 +151,8 @@ fn flag_and_body(regex: &Expression) -> (&str, &str) {
     }
 }
 
-/// Intersects a prefix with a regex by trying common combinations. Succeeds only if they cover the intersection exactly.
+/// Intersects a prefix with a regex by trying common combinations. Succeeds only if they cover the
+/// intersection exactly.
 fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
     let (flag, body) = flag_and_body(regex);
     let start = format!("^{}", escape(prefix));

@@ -11,7 +11,8 @@ pub(super) struct Converted {
     pub(super) source: String,
     /// The original group names and their indices.
     pub(super) names: Vec<(String, usize)>,
-    /// Whether the result matches more than the original, because the possessive `a++` is parsed as `(a+)+`.
+    /// Whether the result matches more than the original, because the possessive `a++` is parsed as
+    /// `(a+)+`.
     pub(super) is_wider: bool,
     pub(super) has_exact_groups: bool,
 }

@@ -18,7 +18,8 @@ pub(super) fn copy_escape(rest: &mut &str, source: &mut String) {
     }
 }
 
-/// Copies a character class, escaping syntax that the `regex` crate interprets differently: nested classes, set operators and the hyphen in `[\w-.]`.
+/// Copies a character class, escaping syntax that the `regex` crate interprets differently: nested
+/// classes, set operators and the hyphen in `[\w-.]`.
 pub(super) fn copy_class(rest: &mut &str, source: &mut String) {
     source.push('[');
     if rest.starts_with('^') {
@@ -44,7 +45,8 @@ pub(super) fn copy_class(rest: &mut &str, source: &mut String) {
     }
 }
 
-/// Returns the characters outside groups, classes and escapes, with their byte offsets. An unmatched `)` is included.
+/// Returns the characters outside groups, classes and escapes, with their byte offsets. An
+/// unmatched `)` is included.
 pub(super) fn top_level_chars(source: &str) -> Vec<(usize, char)> {
     let mut chars = Vec::new();
     let mut depth = 0_usize;

@@ -1,6 +1,9 @@
-//! Deduplicates imported plugins by moving them from routes to the namespace or service that the routes share.
+//! Deduplicates imported plugins by moving them from routes to the namespace or service that the
+//! routes share.
 //!
-//! Namespace plugins run first, so only the first plugin of each name can move without changing the order. Authentication and other access checks stay on their routes, so that a route remains protected when it is copied to another file.
+//! Namespace plugins run first, so only the first plugin of each name can move without changing the
+//! order. Authentication and other access checks stay on their routes, so that a route remains
+//! protected when it is copied to another file.
 
 use super::action::Action;
 use super::responses::is_security_header;
@@ -115,12 +118,15 @@ fn first_movable<'a>(action: &'a Action, name: &str) -> Option<&'a Value> {
     (name_of(first) == name).then_some(first)
 }
 
-/// Returns whether `plugin` can be applied to a fixed-response route in addition to `own`, the route's plugin of the same name. Redirects and rejections may gain compression and security headers, but successful responses must not change.
+/// Returns whether `plugin` can be applied to a fixed-response route in addition to `own`, the
+/// route's plugin of the same name. Redirects and rejections may gain compression and security
+/// headers, but successful responses must not change.
 fn suits_fixed_response(plugin: &Value, own: Option<&Value>, action: &Action) -> bool {
     let config = &plugin["config"];
     match name_of(plugin) {
         "compress" => !action.has_fixed_success(),
-        // With `upstream`, the page would replace the `return` body. A status override could mask a rejection.
+        // With `upstream`, the page would replace the `return` body. A status override could mask a
+        // rejection.
         "error-pages" => config["upstream"] != true && !config.to_string().contains("\"status\""),
         "response-transform" if own.is_none() && !action.has_fixed_success() => {
             let mut settings = config.as_object().into_iter().flatten();
@@ -143,7 +149,8 @@ fn depends_on_route(plugin: &Value) -> bool {
         .any(|start| json.contains(start))
 }
 
-/// Whether the plugin comes from `proxy_hide_header`, and changes nothing on this route without an upstream.
+/// Whether the plugin comes from `proxy_hide_header`, and changes nothing on this route without an
+/// upstream.
 fn only_hides_headers(plugin: &Value, action: &Action) -> bool {
     let only_removes = plugin["config"]
         .as_object()

@@ -1,4 +1,5 @@
-//! Converts ordered nginx rules into routes with path patterns. A `priority` is assigned only where DGate's default precedence would change the order.
+//! Converts ordered nginx rules into routes with path patterns. A `priority` is assigned only where
+//! DGate's default precedence would change the order.
 
 use super::action::is_plain;
 use super::hosts::Host;
@@ -115,7 +116,8 @@ fn patterns(rule: &Rule) -> Vec<String> {
     }
 }
 
-/// Simplifies the prefix `/a/` to `/a/**`. That pattern also matches `/a`, so an earlier rule must handle that path.
+/// Simplifies the prefix `/a/` to `/a/**`. That pattern also matches `/a`, so an earlier rule must
+/// handle that path.
 fn shorten_prefix(route: &mut Route, earlier: &[(usize, &Route)]) {
     let selection = &route.rule.selection;
     let Paths::Prefix(prefix) = &selection.paths else {
@@ -136,8 +138,9 @@ fn shorten_prefix(route: &mut Route, earlier: &[(usize, &Route)]) {
     route.bare_path = Some(bare.paths);
 }
 
-/// Replaces the route that redirects `/a` to `/a/` by `trailing_slash`, unless another route would then get `/a`.
-/// `earlier` contains routes with their positions. Returns the position of the replaced route.
+/// Replaces the route that redirects `/a` to `/a/` by `trailing_slash`, unless another route would
+/// then get `/a`. `earlier` contains routes with their positions. Returns the position of the
+/// replaced route.
 fn take_over_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> Option<usize> {
     let Paths::Prefix(prefix) = &route.rule.selection.paths else {
         return None;
@@ -179,7 +182,8 @@ impl Route {
         redirects_their_path || shares_bare_path || own.overlaps(theirs)
     }
 
-    /// Returns whether, at equal priority, DGate prefers this route for every request that both routes match.
+    /// Returns whether, at equal priority, DGate prefers this route for every request that both
+    /// routes match.
     fn wins_over(&self, later: &Self) -> bool {
         let Some(own_hosts) = self.host_patterns() else {
             return later.host_patterns().is_none() && self.wins_by_path(later);
@@ -213,8 +217,8 @@ impl Route {
             && !later.has_fixed_pattern_for(&self.rule.selection.paths)
     }
 
-    /// Whether the route has both a fixed and a wildcard pattern (`/a/` and `/a/{*rest}`), and `paths` contains the fixed
-    /// one.
+    /// Whether the route has both a fixed and a wildcard pattern (`/a/` and `/a/{*rest}`), and
+    /// `paths` contains the fixed one.
     fn has_fixed_pattern_for(&self, paths: &Paths) -> bool {
         self.patterns.len() > 1 && paths.contains(&self.patterns[0])
     }

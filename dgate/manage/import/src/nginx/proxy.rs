@@ -93,7 +93,8 @@ pub(super) fn add(
     Ok(())
 }
 
-/// Returns a warning for the first `proxy_pass` that buffers requests. The import does not enable buffering, because nginx spills large bodies to disk, while DGate would hold them in memory.
+/// Returns a warning for the first `proxy_pass` that buffers requests. The import does not enable
+/// buffering, because nginx spills large bodies to disk, while DGate would hold them in memory.
 pub(super) fn note_about_buffering(
     block: &[Directive],
     is_inherited: bool,
@@ -137,7 +138,8 @@ fn label(request: &SymbolicRequest<'_>, target: &Target<'_>) -> String {
     target.address.replace("127.0.0.1", "localhost")
 }
 
-/// Translates `proxy_next_upstream` and `proxy_next_upstream_tries`. Without them, DGate's defaults apply.
+/// Translates `proxy_next_upstream` and `proxy_next_upstream_tries`. Without them, DGate's defaults
+/// apply.
 fn retry(scope: &Scope<'_>, module: &str, endpoints: usize) -> Value {
     let cases = scope.get(&format!("{module}_next_upstream"));
     let has = |case: &str| match cases {
@@ -145,7 +147,8 @@ fn retry(scope: &Scope<'_>, module: &str, endpoints: usize) -> Value {
         None => matches!(case, "error" | "timeout"),
     };
     if has("off") {
-        // Unless `methods` is empty, a request is resent when a pooled connection closes, regardless of `attempts`.
+        // Unless `methods` is empty, a request is resent when a pooled connection closes,
+        // regardless of `attempts`.
         return json!({"attempts": 0, "methods": []});
     }
     let limit = scope.value(&format!("{module}_next_upstream_tries"));

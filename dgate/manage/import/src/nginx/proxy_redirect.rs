@@ -1,4 +1,5 @@
-//! Translates nginx's `proxy_redirect` into the service's `rewrite_location` setting where possible, and into `replace_urls` rules for `response-transform` otherwise.
+//! Translates nginx's `proxy_redirect` into the service's `rewrite_location` setting where
+//! possible, and into `replace_urls` rules for `response-transform` otherwise.
 
 use super::action::{Action, is_plain};
 use super::expression::Expression;
@@ -57,7 +58,8 @@ fn rewrite_strategy(
     }
 }
 
-/// Returns the URI part of `proxy_pass`. Unix sockets yield `None`, because redirects never contain a socket path.
+/// Returns the URI part of `proxy_pass`. Unix sockets yield `None`, because redirects never contain
+/// a socket path.
 fn uri<'a>(pass: &'a Directive, target: &Target<'_>) -> Option<&'a str> {
     let (_, rest) = pass.arg(0).split_once("://")?;
     let uri = rest.strip_prefix(target.address.as_str())?;
@@ -70,7 +72,8 @@ fn location_path<'a>(request: &SymbolicRequest<'a>) -> &'a str {
         .map_or("/", |location| modifier_and_path(location).1)
 }
 
-/// Returns whether the URI translates to `strip_path` and a service URL path, the only rewrites that `rewrite_location` can reverse.
+/// Returns whether the URI translates to `strip_path` and a service URL path, the only rewrites
+/// that `rewrite_location` can reverse.
 fn service_undoes(request: &SymbolicRequest<'_>, uri: &str) -> bool {
     let prefix = location_path(request);
     if prefix == uri {
@@ -92,7 +95,8 @@ pub(super) fn rewrites_location(
     rewrite_strategy(request, pass, target) == RedirectRewrite::ByService
 }
 
-/// Adds `replace_urls` rules if `rewrite_location` is insufficient. `request` must define `$proxy_host` and `$proxy_port`.
+/// Adds `replace_urls` rules if `rewrite_location` is insufficient. `request` must define
+/// `$proxy_host` and `$proxy_port`.
 pub(super) fn add_rules(
     request: &SymbolicRequest<'_>,
     pass: &Directive,

@@ -37,7 +37,8 @@ impl RealIp {
         }
     }
 
-    /// Takes the settings of the first server that lists proxies, because DGate has one setting for all servers.
+    /// Takes the settings of the first server that lists proxies, because DGate has one setting for
+    /// all servers.
     pub(super) fn from_servers(servers: &[Server<'_>]) -> Self {
         let mut all = servers.iter().map(|server| Self::from_scope(&server.scope));
         all.find(|found| !found.proxies.is_empty())
@@ -56,7 +57,8 @@ impl RealIp {
         self.header.eq_ignore_ascii_case(name)
     }
 
-    /// Whether the header holds a list of addresses. Proxies append to headers like `X-Forwarded-For`, and replace others.
+    /// Whether the header holds a list of addresses. Proxies append to headers like
+    /// `X-Forwarded-For`, and replace others.
     pub(super) fn reads_list(&self) -> bool {
         self.header.to_ascii_lowercase().contains("forwarded")
     }

@@ -1,4 +1,5 @@
-//! Translates conditions on nginx's `$invalid_referer`, as defined by `valid_referers`, into `Referer` header conditions.
+//! Translates conditions on nginx's `$invalid_referer`, as defined by `valid_referers`, into
+//! `Referer` header conditions.
 
 use super::case::Case;
 use super::field_conditions::Field;
@@ -8,11 +9,13 @@ use super::predicate::Predicate;
 use super::symbolic_request::SymbolicRequest;
 use crate::regex::escape;
 
-/// Matches values that look like URLs. nginx classifies shorter values, or other schemes, as `blocked`.
+/// Matches values that look like URLs. nginx classifies shorter values, or other schemes, as
+/// `blocked`.
 const URL: &str = "/(?i)^(?:http://.{4}|https://.{3})/";
 const ANY_VALUE: &str = "//";
 
-/// Splits requests by referer. Returns `None` if an entry is untranslatable, such as a name with a path.
+/// Splits requests by referer. Returns `None` if an entry is untranslatable, such as a name with a
+/// path.
 pub(super) fn split<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
     let directives = request.scope.all("valid_referers");
     let mut sites = Vec::new();

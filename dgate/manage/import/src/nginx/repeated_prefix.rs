@@ -1,7 +1,8 @@
 //! Translates a location that removes its own prefix, such as
 //! `location ~ ^/static/\w+/(.*) { rewrite ^/static/\w+/(.*) /$1 last; }`.
 //!
-//! nginx re-enters the location for as long as the rewritten path still starts with the prefix. The translation strips all repetitions with a single regex.
+//! nginx re-enters the location for as long as the rewritten path still starts with the prefix. The
+//! translation strips all repetitions with a single regex.
 
 use super::expression::Expression;
 use super::index_files::is_current;
@@ -11,7 +12,8 @@ use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::{Piece, Template};
 
-/// Returns the request after all `rewrite` iterations, or `None` if the location does not follow this pattern.
+/// Returns the request after all `rewrite` iterations, or `None` if the location does not follow
+/// this pattern.
 pub(super) fn remove<'a>(
     request: &SymbolicRequest<'a>,
     rewrite: &Directive,
@@ -49,7 +51,8 @@ fn prefix_of(regex: &Expression) -> Option<&str> {
     (prefix.starts_with('/') && is_definite).then_some(prefix)
 }
 
-/// Returns whether this location wins for all of its paths, so that no other location can match an intermediate path.
+/// Returns whether this location wins for all of its paths, so that no other location can match an
+/// intermediate path.
 fn wins_all_paths(request: &SymbolicRequest<'_>) -> bool {
     let own = &request.selection.paths;
     let entries = request.locations.iter();

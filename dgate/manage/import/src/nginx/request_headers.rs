@@ -1,4 +1,5 @@
-//! Translates nginx's `proxy_set_header`, `proxy_method` and query rewrites into `preserve_host` and the `request-transform` plugin.
+//! Translates nginx's `proxy_set_header`, `proxy_method` and query rewrites into `preserve_host`
+//! and the `request-transform` plugin.
 
 use super::action::Action;
 use super::auth_request::is_auth_location;
@@ -24,7 +25,8 @@ pub(super) fn needs_value(request: &SymbolicRequest<'_>, set: &Directive) -> boo
     !is_connection_header(set.arg(0)) && !is_left_to_trusted_proxies(request, set)
 }
 
-/// Whether this header can be left to the gateway, which keeps a trusted proxy's value and otherwise sets its own.
+/// Whether this header can be left to the gateway, which keeps a trusted proxy's value and
+/// otherwise sets its own.
 fn is_left_to_trusted_proxies(request: &SymbolicRequest<'_>, set: &Directive) -> bool {
     forwarded::is_set_by_the_gateway(set.arg(0))
         && single_variable(set.arg(1)).is_some()
@@ -158,8 +160,8 @@ fn sends_id(plugin: &Value, header: &str) -> bool {
     plugin["name"] == "request-id" && name.eq_ignore_ascii_case(header)
 }
 
-/// Echoes the request id that the upstream gets in this header. `{request.id}` is not used, as the client may have chosen
-/// it.
+/// Echoes the request id that the upstream gets in this header. `{request.id}` is not used, as the
+/// client may have chosen it.
 pub(super) fn echo_request_id(header: &str, action: &mut Action) {
     let mut config = request_id_config(header);
     if let Some(fields) = config.as_object_mut() {

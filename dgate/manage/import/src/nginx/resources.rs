@@ -1,4 +1,5 @@
-//! Writes the routes of an nginx configuration, with their services and modules, and names them after their locations.
+//! Writes the routes of an nginx configuration, with their services and modules, and names them
+//! after their locations.
 
 use super::action::{Action, Service};
 use super::handlers::DEFAULT_MAX_BODY;
@@ -36,7 +37,8 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
         services: BTreeMap::new(),
         modules: BTreeMap::new(),
     };
-    // A site's most general route comes last. Iterate in reverse so that it and its service get names without a numeric suffix.
+    // A site's most general route comes last. Iterate in reverse so that it and its service get
+    // names without a numeric suffix.
     let mut names = Vec::new();
     for route in routes.iter().rev() {
         names.push(
@@ -73,7 +75,8 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
     }
 }
 
-/// Merges routes that differ only in their paths, if they serve files or come from the same location. Each path keeps its precedence.
+/// Merges routes that differ only in their paths, if they serve files or come from the same
+/// location. Each path keeps its precedence.
 fn join_equal_routes(routes: Vec<Route>) -> Vec<Route> {
     let mut joined: Vec<Route> = Vec::new();
     let mut positions = BTreeMap::<String, usize>::new();

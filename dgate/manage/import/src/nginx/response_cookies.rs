@@ -1,4 +1,5 @@
-//! Translates nginx's `proxy_cookie_*` directives. Path and domain rewrites become service fields, and a generated module adds security attributes such as `Secure`.
+//! Translates nginx's `proxy_cookie_*` directives. Path and domain rewrites become service fields,
+//! and a generated module adds security attributes such as `Secure`.
 
 use super::action::Action;
 use super::expression::Expression;
@@ -72,7 +73,8 @@ fn add_domain(rule: &Directive, service: &mut Value) -> Option<()> {
     add_change(&mut service["cookie_domain"], rule.arg(0), new)
 }
 
-/// Translates `proxy_cookie_path`, including the `proxy_cookie_path / "/; Secure"` idiom for adding attributes.
+/// Translates `proxy_cookie_path`, including the `proxy_cookie_path / "/; Secure"` idiom for adding
+/// attributes.
 fn add_path(rule: &Directive, service: &mut Value, statements: &mut Vec<String>) -> Option<()> {
     let (path, attributes) = rule.arg(1).split_once(';').unwrap_or((rule.arg(1), ""));
     let path = path.trim();
@@ -137,7 +139,8 @@ fn add_flags(rule: &Directive, statements: &mut Vec<String>) -> Option<()> {
         .then_some(())
 }
 
-/// Builds a suffix such as `; Secure; HttpOnly`. Appending is enough because browsers use the last occurrence of an attribute.
+/// Builds a suffix such as `; Secure; HttpOnly`. Appending is enough because browsers use the last
+/// occurrence of an attribute.
 fn suffix_for<'a>(flags: impl Iterator<Item = &'a str>) -> Option<String> {
     let mut suffix = String::new();
     for flag in flags {

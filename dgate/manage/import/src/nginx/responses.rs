@@ -1,4 +1,5 @@
-//! Translates nginx's response header directives: `add_header`, `expires`, `proxy_hide_header` and `more_set_headers`.
+//! Translates nginx's response header directives: `add_header`, `expires`, `proxy_hide_header` and
+//! `more_set_headers`.
 
 use super::action::Action;
 use super::request_headers::render;
@@ -20,7 +21,8 @@ const CUMULATIVE_HEADERS: [&str; 6] = [
     "vary",
     "www-authenticate",
 ];
-/// Headers that are not added to upstream errors without `always`, because they could cache the error or start a session.
+/// Headers that are not added to upstream errors without `always`, because they could cache the
+/// error or start a session.
 const ONLY_FOR_SUCCESS: [&str; 3] = ["cache-control", "expires", "set-cookie"];
 
 /// Security headers, which restrict what a browser allows.
@@ -55,7 +57,9 @@ struct AddedHeader {
 }
 
 impl AddedHeader {
-    /// Returns whether two headers can use the same plugin. Security headers get a separate plugin so that all routes can share it. Repeated names, such as a second cookie, also need one because a plugin holds one value per name.
+    /// Returns whether two headers can use the same plugin. Security headers get a separate plugin
+    /// so that all routes can share it. Repeated names, such as a second cookie, also need one
+    /// because a plugin holds one value per name.
     fn shares_plugin_with(&self, next: &Self) -> bool {
         self.condition == next.condition
             && self.name != next.name
@@ -78,7 +82,8 @@ fn is_listed(names: &[&str], name: &str) -> bool {
     names.iter().any(|listed| listed.eq_ignore_ascii_case(name))
 }
 
-/// Adds headers to a fixed-response route. If `is_error` is set, only security headers and headers marked `always` are added.
+/// Adds headers to a fixed-response route. If `is_error` is set, only security headers and headers
+/// marked `always` are added.
 pub(super) fn add_headers(request: &SymbolicRequest<'_>, is_error: bool, action: &mut Action) {
     let headers = added_headers(request, is_error, action);
     add_transforms(headers, Vec::new(), action);
@@ -106,7 +111,8 @@ pub(super) fn add_headers_to_content(request: &SymbolicRequest<'_>, action: &mut
     response_text::add(request, action);
 }
 
-/// Returns the `Content-Type` forced by an empty `types` block, which is used to stop browsers from executing uploads.
+/// Returns the `Content-Type` forced by an empty `types` block, which is used to stop browsers from
+/// executing uploads.
 fn forced_type(request: &SymbolicRequest<'_>) -> Option<AddedHeader> {
     request
         .scope
@@ -155,7 +161,8 @@ fn add_transforms(mut headers: Vec<AddedHeader>, hidden: Vec<&str>, action: &mut
     }
 }
 
-/// Collects `expires`, `add_header` and `more_set_headers`. An empty value means that the header is removed.
+/// Collects `expires`, `add_header` and `more_set_headers`. An empty value means that the header is
+/// removed.
 fn added_headers(
     request: &SymbolicRequest<'_>,
     is_error: bool,
@@ -196,7 +203,8 @@ fn added_headers(
     headers
 }
 
-/// Returns the directive once for each value of a `map` on the media type, with the condition for that value.
+/// Returns the directive once for each value of a `map` on the media type, with the condition for
+/// that value.
 fn variants_by_type(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
@@ -298,7 +306,8 @@ fn read(
     })
 }
 
-/// Whether the gateway, `mock` or `forward-auth` sets this header, or its value is always empty here.
+/// Whether the gateway, `mock` or `forward-auth` sets this header, or its value is always empty
+/// here.
 fn is_set_elsewhere(request: &SymbolicRequest<'_>, header: &Directive) -> bool {
     let name = header.arg(0).to_ascii_lowercase();
     let is_own_type = request.pass_directive().is_none() && name == "content-type";
@@ -358,7 +367,8 @@ fn set_removed(mut names: Vec<&str>, config: &mut Value) {
     }
 }
 
-/// Returns the default value of an untranslatable `map`, if always sending it is safer than omitting the header.
+/// Returns the default value of an untranslatable `map`, if always sending it is safer than
+/// omitting the header.
 fn safe_default<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Option<&'a str> {
     let variable = single_variable(header.arg(1))?;
     let is_unknown = request.variables.get(&variable)?.is_none();

@@ -1,4 +1,5 @@
-//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each pairing a set of requests with an action.
+//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each
+//! pairing a set of requests with an action.
 
 use super::action::Action;
 use super::file_requests;
@@ -17,7 +18,8 @@ const MAX_STEPS: usize = 100_000;
 const STEP_COST: usize = 500;
 /// Charged per variable, because each step clones all variables.
 const VARIABLE_COST: usize = 100;
-/// Each non-terminal condition doubles the number of routes, so this many would exceed [`MAX_ROUTES`].
+/// Each non-terminal condition doubles the number of routes, so this many would exceed
+/// [`MAX_ROUTES`].
 const MAX_COMBINED_CONDITIONS: usize = 12;
 /// The maximum number of routes per server that test more than two headers or parameters.
 const MAX_COMBINATIONS: usize = 500;
@@ -32,7 +34,8 @@ pub(super) struct Rule {
     /// The YAML comment that identifies the `server` block. `origins` does the same for locations.
     pub(super) server_origin: String,
     pub(super) origins: Vec<String>,
-    /// The block's source line, if nginx reaches it only for canonical paths (`/api` but not `/%61pi`).
+    /// The block's source line, if nginx reaches it only for canonical paths (`/api` but not
+    /// `/%61pi`).
     canonical_only_at: Option<SourcePos>,
 }
 
@@ -57,7 +60,8 @@ pub(super) fn for_site(request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String
     Ok(rules)
 }
 
-/// Makes a rule fail closed if nginx is stricter for non-canonical forms of its paths, because a route matches all forms.
+/// Makes a rule fail closed if nginx is stricter for non-canonical forms of its paths, because a
+/// route matches all forms.
 fn block_noncanonical_bypasses(rules: &mut [Rule], noncanonical: &[Rule]) {
     let rule_index = SelectionIndex::new(rules.iter().map(|rule| &rule.selection));
     let noncanonical_index = SelectionIndex::new(noncanonical.iter().map(|rule| &rule.selection));

@@ -4,7 +4,8 @@ use super::syntax::Directive;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// A block with an index by name, because it can contain thousands of servers, rewrites or address rules.
+/// A block with an index by name, because it can contain thousands of servers, rewrites or address
+/// rules.
 struct IndexedBlock<'a> {
     directives: &'a [Directive],
     positions: BTreeMap<&'a str, Vec<usize>>,
@@ -83,7 +84,8 @@ impl<'a> Scope<'a> {
         Vec::new()
     }
 
-    /// Returns the matching directives from all blocks, outermost first. Use this for cumulative directives.
+    /// Returns the matching directives from all blocks, outermost first. Use this for cumulative
+    /// directives.
     pub(super) fn all_inherited(&self, names: &[&str]) -> Vec<&'a Directive> {
         self.blocks
             .iter()

@@ -1,4 +1,5 @@
-//! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`, `set` and `break`.
+//! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`,
+//! `set` and `break`.
 
 use super::expression::Expression;
 use super::file_tests;
@@ -78,7 +79,8 @@ fn is_harmless(directive: &Directive) -> bool {
     HARMLESS_IN_IF.contains(&directive.name.as_str()) && variable_name(directive.arg(0)) != "args"
 }
 
-/// Whether requests may safely skip this directive of an `if`. A permanent redirect does not restrict access.
+/// Whether requests may safely skip this directive of an `if`. A permanent redirect does not
+/// restrict access.
 fn is_safe_to_skip(directive: &Directive) -> bool {
     match directive.name.as_str() {
         "return" => matches!(directive.arg(0), "301" | "308"),
@@ -114,7 +116,8 @@ fn run_if<'a>(
     Ok(vec![Outcome::Continues(request)])
 }
 
-/// Whether this is an `if ($moved) { return 301 $moved; }` with a map above the size limit. The site works without it.
+/// Whether this is an `if ($moved) { return 301 $moved; }` with a map above the size limit. The
+/// site works without it.
 fn redirects_by_omitted_table(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
     let words = condition_words(directive);
     let variable = match words.as_slice() {
@@ -214,7 +217,8 @@ fn only_rejects(request: &SymbolicRequest<'_>, block: &Directive) -> bool {
     only.name == "return" && is_error && return_handler(request, only).is_none()
 }
 
-/// Returns whether an `if` only selects an upstream by the presence of a query parameter. Any client can reach both upstreams, so this is not access control.
+/// Returns whether an `if` only selects an upstream by the presence of a query parameter. Any
+/// client can reach both upstreams, so this is not access control.
 fn only_chooses_upstream(
     request: &SymbolicRequest<'_>,
     block: &Directive,
@@ -237,7 +241,8 @@ fn split_by_condition<'a>(
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let mut outcomes = Vec::new();
     let mut variable = condition.variable.clone();
-    // An `if` that only sets `expires` does not need the long regex that reproduces nginx's query parsing.
+    // An `if` that only sets `expires` does not need the long regex that reproduces nginx's query
+    // parsing.
     if variable.starts_with("arg_")
         && directive
             .children()

@@ -73,7 +73,8 @@ impl Selection {
             && is_part_of(&self.query, &other.query)
     }
 
-    /// If this selection adds a condition to `wider` that is too inexact for access control, returns the reason.
+    /// If this selection adds a condition to `wider` that is too inexact for access control,
+    /// returns the reason.
     pub(super) fn inexact_condition(&self, wider: &Self) -> Option<&'static str> {
         let is_new = |(name, value): (&String, &String)| {
             name != WHOLE_QUERY && wider.query.get(name) != Some(value)

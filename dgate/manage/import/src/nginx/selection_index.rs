@@ -1,6 +1,8 @@
-//! An index that finds potentially overlapping selections (route match conditions) without comparing all pairs.
+//! An index that finds potentially overlapping selections (route match conditions) without
+//! comparing all pairs.
 //!
-//! Two selections can overlap only if their literal host suffixes are compatible and their literal path prefixes are compatible, meaning that one extends the other.
+//! Two selections can overlap only if their literal host suffixes are compatible and their literal
+//! path prefixes are compatible, meaning that one extends the other.
 
 use super::hosts::Host;
 use super::paths::Paths;
@@ -32,7 +34,8 @@ impl SelectionIndex {
         }
     }
 
-    /// Returns the positions of all overlapping selections in ascending order. May include false positives.
+    /// Returns the positions of all overlapping selections in ascending order. May include false
+    /// positives.
     pub(super) fn candidates(&self, selection: &Selection) -> Vec<usize> {
         let path = path_key(&selection.paths);
         let mut positions: Vec<usize> = Vec::new();
@@ -66,7 +69,8 @@ fn host_keys(selection: &Selection) -> Vec<Vec<u8>> {
     keys.unwrap_or_else(|| vec![Vec::new()])
 }
 
-/// Returns the literal path prefix without a trailing slash, because the route for `/a/` can also match `/a`.
+/// Returns the literal path prefix without a trailing slash, because the route for `/a/` can also
+/// match `/a`.
 fn path_key(paths: &Paths) -> Vec<u8> {
     let start = match paths {
         Paths::Exact(path) | Paths::Prefix(path) => path.as_str(),

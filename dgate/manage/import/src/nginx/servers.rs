@@ -1,4 +1,5 @@
-//! Parses the listeners and names of nginx `server` blocks, and orders them by nginx's host precedence.
+//! Parses the listeners and names of nginx `server` blocks, and orders them by nginx's host
+//! precedence.
 
 use super::expression::Expression;
 use super::hosts::Host;
@@ -155,7 +156,8 @@ impl<'a> Server<'a> {
         let mut own = self.listeners.iter().map(|listener| listener.address);
         own.any(|own| {
             let both_are_local = own.ip().is_loopback() && address.ip().is_loopback();
-            // A wildcard listener does not receive addresses that another server binds explicitly. Loopback is allowed anyway because it exposes the server to no new clients.
+            // A wildcard listener does not receive addresses that another server binds explicitly.
+            // Loopback is allowed anyway because it exposes the server to no new clients.
             let is_included = own.ip().is_unspecified()
                 && (address.ip().is_unspecified() || address.ip().is_loopback());
             let has_ip = is_included || own.ip() == address.ip() || both_are_local;
@@ -198,7 +200,8 @@ pub(super) fn share_tls(servers: &mut [Server<'_>], tls_ports: &BTreeSet<u16>) {
     }
 }
 
-/// Makes a server fail closed if it listens on only some of its port's addresses. Routes match ports but not local addresses, so the server would otherwise be exposed on all of them.
+/// Makes a server fail closed if it listens on only some of its port's addresses. Routes match
+/// ports but not local addresses, so the server would otherwise be exposed on all of them.
 pub(super) fn deny_address_bound_servers(servers: &mut [Server<'_>]) {
     let listeners = servers.iter().flat_map(|server| &server.listeners);
     let addresses = BTreeSet::from_iter(listeners.map(|listener| listener.address));
@@ -234,7 +237,8 @@ pub(super) struct Site {
     pub(super) selection: Selection,
 }
 
-/// Returns the sites in nginx's precedence order. A server is split into several sites only if that order requires it.
+/// Returns the sites in nginx's precedence order. A server is split into several sites only if that
+/// order requires it.
 pub(super) fn sites(servers: &[Server<'_>]) -> Vec<Site> {
     let mut names = single_names(servers);
     names.sort_by_key(|site| site.selection.hosts.first().map(Host::rank_in_nginx));
@@ -243,7 +247,8 @@ pub(super) fn sites(servers: &[Server<'_>]) -> Vec<Site> {
     let mut strongest_of_server = BTreeMap::<_, usize>::new();
     for name in names.into_iter().rev() {
         let server = (name.server, name.selection.ports.clone());
-        // Merge the name into the server's existing site, unless a higher-precedence site would then shadow it.
+        // Merge the name into the server's existing site, unless a higher-precedence site would
+        // then shadow it.
         let joined = strongest_of_server.get(&server).copied().filter(|own| {
             let mut others = index.candidates(&name.selection).into_iter();
             !others.any(|other| {
@@ -279,7 +284,8 @@ fn single_names(servers: &[Server<'_>]) -> Vec<Site> {
     }
     let mut defaults = BTreeMap::new();
     for (index, server) in servers.iter().enumerate() {
-        // mTLS is configured per domain, so unknown hosts would reach this server without a client certificate.
+        // mTLS is configured per domain, so unknown hosts would reach this server without a client
+        // certificate.
         if server.requests_client_certificates() && !server.hosts.is_empty() {
             continue;
         }

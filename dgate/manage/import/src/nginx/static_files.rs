@@ -40,7 +40,8 @@ pub(super) fn looks_for_file(request: &SymbolicRequest<'_>) -> bool {
     root_or_alias(request).is_some() && tried_files(request).is_none_or(has_variables)
 }
 
-/// Resolves a request path to a base directory and a path within it. Returns `None` if neither `root` nor `alias` is set.
+/// Resolves a request path to a base directory and a path within it. Returns `None` if neither
+/// `root` nor `alias` is set.
 pub(super) fn resolve_file_path(
     request: &SymbolicRequest<'_>,
     path: &Template,
@@ -75,7 +76,8 @@ pub(super) fn resolve_file_path(
     )))
 }
 
-/// Returns the `files` configuration for a route with `paths`, or `None` if neither `root` nor `alias` is set.
+/// Returns the `files` configuration for a route with `paths`, or `None` if neither `root` nor
+/// `alias` is set.
 pub(super) fn config(
     request: &SymbolicRequest<'_>,
     paths: &Paths,
@@ -140,7 +142,8 @@ pub(super) fn config(
     Ok(Some(config))
 }
 
-/// Returns whether the path is appended to an `alias` without a separator. In `location /u/ { alias /w; }`, `/u/a` resolves to `/wa`.
+/// Returns whether the path is appended to an `alias` without a separator. In
+/// `location /u/ { alias /w; }`, `/u/a` resolves to `/wa`.
 fn alias_lacks_separator(request: &SymbolicRequest<'_>) -> bool {
     let Some(alias) = root_or_alias(request).filter(|found| found.name == "alias") else {
         return false;
@@ -152,7 +155,8 @@ fn alias_lacks_separator(request: &SymbolicRequest<'_>) -> bool {
     matches!(modifier, "" | "^~") && prefix.ends_with('/') && !alias.arg(0).ends_with('/')
 }
 
-/// Returns whether to enable directory listings for `autoindex`. `index` lists the translated index files.
+/// Returns whether to enable directory listings for `autoindex`. `index` lists the translated index
+/// files.
 fn has_listing(request: &SymbolicRequest<'_>, index: &[String], action: &mut Action) -> bool {
     let Some(directive) = request.scope.active("autoindex") else {
         return false;
@@ -224,7 +228,8 @@ fn add_tried_files(
     Ok(())
 }
 
-/// Rewrites a `try_files` entry relative to `root`. Returns `None` if the entry cannot refer to a file.
+/// Rewrites a `try_files` entry relative to `root`. Returns `None` if the entry cannot refer to a
+/// file.
 fn tried_file(
     request: &SymbolicRequest<'_>,
     file: &str,
@@ -264,8 +269,8 @@ fn tried_file(
     Ok(Some(format!("{below}{index}")))
 }
 
-/// Whether `try_files` looks for a fixed page, as in `try_files /maintenance.html @app`. A name without an extension is
-/// assumed never to exist.
+/// Whether `try_files` looks for a fixed page, as in `try_files /maintenance.html @app`. A name
+/// without an extension is assumed never to exist.
 pub(super) fn looks_for_page(request: &SymbolicRequest<'_>) -> bool {
     let Some(directive) = request.block().child("try_files") else {
         return false;
@@ -279,7 +284,8 @@ pub(super) fn looks_for_page(request: &SymbolicRequest<'_>) -> bool {
     root_or_alias(request).is_some() && redirects_internally && has_page
 }
 
-/// Finds the directive that passes requests for missing files to another location, as in `error_page 404 = @app`.
+/// Finds the directive that passes requests for missing files to another location, as in
+/// `error_page 404 = @app`.
 pub(super) fn not_found_handler<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Directive> {
     let mut pages = request.scope.all("error_page").into_iter();
     let page = pages.find(|page| page.has_arg("404"))?;
@@ -302,7 +308,8 @@ fn leads_to_upstream(request: &SymbolicRequest<'_>, page: &Directive) -> bool {
             .is_none()
 }
 
-/// Removes `strict` and `try_files` where the defaults of `files` serve the same files, on a route without an upstream.
+/// Removes `strict` and `try_files` where the defaults of `files` serve the same files, on a route
+/// without an upstream.
 pub(super) fn remove_needless_settings(config: &mut Value) {
     let tried = config["try_files"].as_array().into_iter().flatten();
     let tried = Vec::from_iter(tried.filter_map(Value::as_str));
@@ -324,8 +331,8 @@ pub(super) fn remove_needless_settings(config: &mut Value) {
     }
 }
 
-/// Turns an entry of `try_files` such as `/index.html$is_args$args` into `/index.html`, unless it is the last one.
-/// Files seldom have a query in their names, and most requests have none.
+/// Turns an entry of `try_files` such as `/index.html$is_args$args` into `/index.html`, unless it
+/// is the last one. Files seldom have a query in their names, and most requests have none.
 pub(super) fn remove_queries_from_file_names(block: &mut [Directive]) {
     for directive in block {
         if let Some(children) = &mut directive.block {

@@ -18,7 +18,8 @@ use crate::regex::escape;
 const MAX_REDIRECTS: usize = 10;
 const SCRIPT_DIRECTIVES: [&str; 5] = ["if", "return", "rewrite", "set", "break"];
 
-/// The result of one evaluation step. Outcomes are ordered, and the first one that matches a request applies.
+/// The result of one evaluation step. Outcomes are ordered, and the first one that matches a
+/// request applies.
 pub(super) enum Outcome<'a> {
     Continues(SymbolicRequest<'a>),
     Ends(SymbolicRequest<'a>, Box<Action>),
@@ -112,7 +113,8 @@ fn choose_for_new_path<'a>(
     Ok(outcomes)
 }
 
-/// Returns the subset of `current` that is rewritten into `target`. `new_path` must be a literal followed by the rest of the original path.
+/// Returns the subset of `current` that is rewritten into `target`. `new_path` must be a literal
+/// followed by the rest of the original path.
 fn paths_that_lead_to(target: &Paths, new_path: &Template, current: &Paths) -> Option<Paths> {
     let [Piece::Text(start), rest] = new_path.pieces() else {
         return None;
@@ -131,7 +133,8 @@ fn paths_that_lead_to(target: &Paths, new_path: &Template, current: &Paths) -> O
         (Piece::Group(origin, number), Paths::Regex(regex), _) => {
             let head = regex.source().trim_end_matches('$').strip_suffix("(.*)")?;
             let is_last_group = origin == regex.origin() && number + 1 == regex.group_count();
-            // Without a fixed boundary, the group could start at a different offset in the narrowed regex.
+            // Without a fixed boundary, the group could start at a different offset in the narrowed
+            // regex.
             let has_fixed_end = head.starts_with('^')
                 && head.ends_with('/')
                 && !head.replace("\\.", "").contains(['.', '|']);
@@ -212,7 +215,8 @@ fn set_location<'a>(request: &mut SymbolicRequest<'a>, blocks: &[&'a Directive])
     }
 }
 
-/// Splits requests by `limit_except`. Unlisted methods use the block's settings and skip the location's `return` and `rewrite`.
+/// Splits requests by `limit_except`. Unlisted methods use the block's settings and skip the
+/// location's `return` and `rewrite`.
 fn split_by_limit_except(request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>> {
     let Some(block) = request
         .location
@@ -248,7 +252,8 @@ pub(super) fn count_redirect(
     Ok(())
 }
 
-/// Redirects internally to the last argument of `try_files` or `error_page`, which is a named location or a path.
+/// Redirects internally to the last argument of `try_files` or `error_page`, which is a named
+/// location or a path.
 pub(super) fn internal_redirect<'a>(
     mut request: SymbolicRequest<'a>,
     directive: &Directive,

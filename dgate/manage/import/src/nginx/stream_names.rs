@@ -1,4 +1,5 @@
-//! Translates the server names of nginx TCP streams, for SNI routing with `ssl_preread` and for TLS termination.
+//! Translates the server names of nginx TCP streams, for SNI routing with `ssl_preread` and for TLS
+//! termination.
 
 use super::hosts::Host;
 use super::listeners;
@@ -13,7 +14,8 @@ use std::path::Path;
 /// Limits the wildcards and regexes in a `map`, because they are compared pairwise.
 const MAX_PATTERNS: usize = 200;
 
-/// An upstream or address, and the server names routed to it. An empty `hosts` list marks the default.
+/// An upstream or address, and the server names routed to it. An empty `hosts` list marks the
+/// default.
 pub(super) struct Destination<'a> {
     pub(super) target: &'a str,
     pub(super) hosts: Vec<String>,
@@ -101,7 +103,8 @@ fn fixed_target(directive: &Directive) -> Option<&str> {
     (!target.is_empty() && !target.contains('$') && !target.starts_with("unix:")).then_some(target)
 }
 
-/// Adds the domain for a stream with `listen … ssl` and returns the stream's hosts. `proxy` contains the HTTP settings.
+/// Adds the domain for a stream with `listen … ssl` and returns the stream's hosts. `proxy`
+/// contains the HTTP settings.
 pub(super) fn add_domain(
     server: &Directive,
     scope: &Scope<'_>,

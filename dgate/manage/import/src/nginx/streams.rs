@@ -1,4 +1,5 @@
-//! Translates nginx's `stream` block. A server with an untranslatable directive is omitted, so its port stays closed.
+//! Translates nginx's `stream` block. A server with an untranslatable directive is omitted, so its
+//! port stays closed.
 
 use super::networks::{self, AddressRules};
 use super::scope::Scope;

@@ -31,7 +31,8 @@ pub(super) struct HttpContext<'a> {
     /// The largest `burst` for each `limit_req` zone.
     pub(super) largest_bursts: BTreeMap<&'a str, u32>,
     pub(super) assigned: AssignedVariables,
-    /// Whether the output trusts private networks, so that a proxy there can send `X-Forwarded-Proto`.
+    /// Whether the output trusts private networks, so that a proxy there can send
+    /// `X-Forwarded-Proto`.
     pub(super) is_behind_tls_proxy: bool,
 }
 
@@ -42,7 +43,8 @@ impl<'a> HttpContext<'a> {
     }
 }
 
-/// Represents all requests that have taken the same branches so far, with their current location and variables.
+/// Represents all requests that have taken the same branches so far, with their current location
+/// and variables.
 #[derive(Clone)]
 pub(super) struct SymbolicRequest<'a> {
     pub(super) http: &'a HttpContext<'a>,
@@ -64,9 +66,11 @@ pub(super) struct SymbolicRequest<'a> {
     /// Whether `$uri` includes the query, as it does after `rewrite ^ $request_uri`.
     pub(super) path_has_query: bool,
 
-    /// Whether to assume a non-canonical path, such as `/%61pi`, that fails `$request_uri` conditions.
+    /// Whether to assume a non-canonical path, such as `/%61pi`, that fails `$request_uri`
+    /// conditions.
     pub(super) has_noncanonical_path: bool,
-    /// Whether the request matched a `$request_uri` condition that non-canonical forms of the path would fail.
+    /// Whether the request matched a `$request_uri` condition that non-canonical forms of the path
+    /// would fail.
     pub(super) needs_canonical_path: bool,
     pub(super) needs_location: bool,
     /// Whether `rewrite … break` has changed the path.
@@ -262,7 +266,8 @@ impl<'a> SymbolicRequest<'a> {
         Some(Template::placeholder(placeholder))
     }
 
-    /// Returns whether a variable is assigned only by `auth_request_set` and no `auth_request` can have run yet.
+    /// Returns whether a variable is assigned only by `auth_request_set` and no `auth_request` can
+    /// have run yet.
     pub(super) fn awaits_auth_request(&self, name: &str) -> bool {
         let assigned = &self.http.assigned;
         let is_named = self
@@ -280,7 +285,8 @@ impl<'a> SymbolicRequest<'a> {
         self.has_tls() == Some(true) && self.server.scope.is_on("ssl_verify_client")
     }
 
-    /// Returns whether a variable is assigned only by `set` directives that did not run for this request.
+    /// Returns whether a variable is assigned only by `set` directives that did not run for this
+    /// request.
     fn is_only_set_elsewhere(&self, name: &str) -> bool {
         let assigned = &self.http.assigned;
         if !assigned.by_set.contains(name) || assigned.by_auth_request.contains(name) {

@@ -117,7 +117,8 @@ impl Template {
         })
     }
 
-    /// Substitutes the part of the path that `paths` determines. For a prefix, only the remainder stays symbolic.
+    /// Substitutes the part of the path that `paths` determines. For a prefix, only the remainder
+    /// stays symbolic.
     pub(super) fn for_paths(&self, paths: &Paths) -> Self {
         let restrict_to_known =
             |text: &str, skipped: usize| Some(Piece::Text(text.get(skipped..)?.to_owned()));
@@ -164,7 +165,8 @@ pub(super) fn captures_in_paths(regex: &Expression, paths: &Paths) -> Captures {
     }
 }
 
-/// Uses sample paths to find groups that capture a fixed part of the prefix, or the rest of the path from a fixed offset.
+/// Uses sample paths to find groups that capture a fixed part of the prefix, or the rest of the
+/// path from a fixed offset.
 fn captures_below(regex: &Expression, prefix: &str) -> Captures {
     let mut rests = vec!["a/B-1.c/", "", "7", "a.b"];
     if !prefix.ends_with('/') {
@@ -201,7 +203,8 @@ fn captures_below(regex: &Expression, prefix: &str) -> Captures {
     (0..regex.group_count()).map(capture).collect()
 }
 
-/// Returns the captures for a rewritten path, or `None` unless its literal prefix guarantees a match.
+/// Returns the captures for a rewritten path, or `None` unless its literal prefix guarantees a
+/// match.
 pub(super) fn captures_in_new_path(regex: &Expression, path: &Template) -> Option<Captures> {
     let start = path.start();
     let possible = Paths::Prefix(start.to_owned());

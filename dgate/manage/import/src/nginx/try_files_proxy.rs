@@ -1,6 +1,8 @@
 //! Translates an nginx location that contains both `try_files` and `proxy_pass`.
 //!
-//! nginx serves no files in this case. It proxies the request if the file exists, and uses the fallback otherwise. A route cannot make that distinction, so both branches must behave identically, or the file must never exist.
+//! nginx serves no files in this case. It proxies the request if the file exists, and uses the
+//! fallback otherwise. A route cannot make that distinction, so both branches must behave
+//! identically, or the file must never exist.
 
 use super::action::Action;
 use super::steps::{self, Outcome};
@@ -30,7 +32,8 @@ pub(super) fn serve<'a>(
     Ok(vec![Outcome::ended(request, Ok(action))])
 }
 
-/// Returns whether the lookup always fails, because there is no root or the entries are assumed not to exist.
+/// Returns whether the lookup always fails, because there is no root or the entries are assumed not
+/// to exist.
 fn finds_nothing(request: &SymbolicRequest<'_>) -> bool {
     let tried = static_files::tried_files(request).unwrap_or_default();
     // A directory entry can match nginx's default root.

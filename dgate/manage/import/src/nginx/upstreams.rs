@@ -184,7 +184,8 @@ fn split_address(text: &str) -> (&str, &str) {
     }
 }
 
-/// Computes the upstream path and query. A URI with variables replaces both, whereas a literal URI replaces only the location's prefix.
+/// Computes the upstream path and query. A URI with variables replaces both, whereas a literal URI
+/// replaces only the location's prefix.
 fn path_and_query(
     request: &SymbolicRequest<'_>,
     pass: &Directive,

@@ -1,6 +1,8 @@
-//! Translates an nginx `if` that only redirects to a canonical URL, as in `if ($request_uri ~ ^/(.*)\.html$) { return 302 /$1; }`.
+//! Translates an nginx `if` that only redirects to a canonical URL, as in
+//! `if ($request_uri ~ ^/(.*)\.html$) { return 302 /$1; }`.
 //!
-//! `$request_uri` includes the query, which a route cannot match together with the path. Such a redirect does not restrict access, so matching only the path is safe.
+//! `$request_uri` includes the query, which a route cannot match together with the path. Such a
+//! redirect does not restrict access, so matching only the path is safe.
 
 use super::predicate::{Condition, Predicate};
 use super::steps::{self, Outcome};
@@ -10,7 +12,8 @@ use super::template::Piece;
 use super::{conditions, handlers};
 use crate::draft::ImportWarning;
 
-/// Splits the requests by an `if` that only redirects to a corrected URL. Returns `None` for any other `if`.
+/// Splits the requests by an `if` that only redirects to a corrected URL. Returns `None` for any
+/// other `if`.
 pub(super) fn split<'a>(
     request: &SymbolicRequest<'a>,
     block: &Directive,
@@ -55,7 +58,8 @@ fn tests_whole_path(condition: &Condition) -> bool {
     condition.variable == "request_uri" && !condition.is_negated && is_whole && !names_query
 }
 
-/// Whether the URL's path ends with a capture group. This excludes login redirects, which have a fixed path.
+/// Whether the URL's path ends with a capture group. This excludes login redirects, which have a
+/// fixed path.
 fn ends_path_with_group(url: &str) -> bool {
     let ends_with_number = url
         .trim_end_matches('/')

@@ -73,7 +73,8 @@ impl AssignedVariables {
     }
 }
 
-/// Normalizes `$Name` and `${name}` to `name`. Parameter and cookie names keep their case, because they are case-sensitive in DGate.
+/// Normalizes `$Name` and `${name}` to `name`. Parameter and cookie names keep their case, because
+/// they are case-sensitive in DGate.
 pub(super) fn variable_name(text: &str) -> String {
     let name = text.trim_matches(['$', '{', '}']);
     if name.starts_with("arg_") || name.starts_with("cookie_") {
@@ -115,7 +116,8 @@ pub(super) fn split_at_variable(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, name, after))
 }
 
-/// Indexes `map` and `geo` blocks by the variable that they define. As in nginx, the last definition wins.
+/// Indexes `map` and `geo` blocks by the variable that they define. As in nginx, the last
+/// definition wins.
 pub(super) fn maps_by_name(http: &[Directive]) -> BTreeMap<String, &Directive> {
     let maps = http
         .iter()

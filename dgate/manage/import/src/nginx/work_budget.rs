@@ -1,6 +1,7 @@
 //! Bounds the work of an nginx translation, which can grow much faster than its input.
 //!
-//! One unit is roughly one automaton step or one comparison of two request sets. Once the budget is exhausted, comparisons return early and the result must be discarded.
+//! One unit is roughly one automaton step or one comparison of two request sets. Once the budget is
+//! exhausted, comparisons return early and the result must be discarded.
 
 use super::syntax::{Directive, named};
 use std::cell::Cell;
@@ -8,7 +9,8 @@ use std::cell::Cell;
 /// The work budget of one translation, which amounts to a few seconds.
 pub(super) const LIMIT: usize = 200_000_000;
 
-/// The maximum count of each directive per block, because directives of one kind are compared pairwise.
+/// The maximum count of each directive per block, because directives of one kind are compared
+/// pairwise.
 const MAX_COUNTS: [(&str, usize); 10] = [
     ("server_name", 4_000),
     ("map", 1_000),

@@ -11,7 +11,8 @@ pub(super) fn burst_of(limit: &Directive) -> u32 {
         .unwrap_or(0)
 }
 
-/// Returns the largest burst of each zone. `rate-limit` plugins share counters only if their settings are equal, so all use the largest burst and express smaller ones with `reserve`.
+/// Returns the largest burst of each zone. `rate-limit` plugins share counters only if their
+/// settings are equal, so all use the largest burst and express smaller ones with `reserve`.
 pub(super) fn largest_bursts(http: &[Directive]) -> BTreeMap<&str, u32> {
     let mut by_zone = BTreeMap::new();
     let mut pending = Vec::from_iter(http);
@@ -27,7 +28,8 @@ pub(super) fn largest_bursts(http: &[Directive]) -> BTreeMap<&str, u32> {
     by_zone
 }
 
-/// Returns the keys of the zones that apply to a block. A `map` can exempt requests by producing an empty key.
+/// Returns the keys of the zones that apply to a block. A `map` can exempt requests by producing an
+/// empty key.
 pub(super) fn keys(scope: &Scope<'_>) -> Vec<String> {
     let limits = enforced_limits(scope);
     let is_used = |zone: &&Directive| {

@@ -1,10 +1,12 @@
-//! Preserves `proxy.global_headers` values from DGate 1 and 2, which treated unquoted values as strings.
+//! Preserves `proxy.global_headers` values from DGate 1 and 2, which treated unquoted values as
+//! strings.
 
 use dgate_cli::translate::table::text;
 use dgate_model::config::{Format, Node, parse};
 use serde_json::Value;
 
-/// Converts the file to JSON, keeping header values as written in `source`, so that `007` does not become 7.
+/// Converts the file to JSON, keeping header values as written in `source`, so that `007` does not
+/// become 7.
 pub(crate) fn with_text_headers(tree: &Node, source: &str) -> Value {
     const HEADERS: &str = "/proxy/global_headers";
     let mut old = tree.to_json();

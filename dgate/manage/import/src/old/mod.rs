@@ -1,4 +1,5 @@
-//! Imports from DGate 1 and 2, using either a configuration file or the Admin API. Resources are converted by `dgate_cli::translate`.
+//! Imports from DGate 1 and 2, using either a configuration file or the Admin API. Resources are
+//! converted by `dgate_cli::translate`.
 
 mod headers;
 mod running;

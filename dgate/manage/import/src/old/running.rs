@@ -1,4 +1,5 @@
-//! Reads the resources of a running DGate 1 or 2 from its Admin API. Only `GET` requests are sent, and redirects are not followed.
+//! Reads the resources of a running DGate 1 or 2 from its Admin API. Only `GET` requests are sent,
+//! and redirects are not followed.
 
 use data_encoding::BASE64;
 use dgate_cli::commands::{Failure, sanitize, tls};

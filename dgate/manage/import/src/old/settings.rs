@@ -198,7 +198,8 @@ fn guess_origin(old: &Value, notes: &mut Notes) -> OldVersion {
     OldVersion::One
 }
 
-/// Configures the Admin API's address and authentication. The API is disabled if it was disabled before or its authentication cannot be translated.
+/// Configures the Admin API's address and authentication. The API is disabled if it was disabled
+/// before or its authentication cannot be translated.
 fn admin(new: &mut Value, old: &Value, exists: bool, notes: &mut Notes) -> Result<(), String> {
     let configured = ["basic", "key", "jwt"]
         .into_iter()

@@ -1,4 +1,5 @@
-//! Wraps a parsed OpenAPI document to check its version, resolve `$ref` values and report errors with line numbers.
+//! Wraps a parsed OpenAPI document to check its version, resolve `$ref` values and report errors
+//! with line numbers.
 
 use crate::draft::SourcePos;
 use dgate_model::config::{Key, Node, Span, Value};

@@ -104,7 +104,8 @@ struct Translation<'a> {
     routes: Vec<UnnamedRoute>,
     servers: Servers<'a>,
     draft: Draft,
-    /// The source line of each operation, keyed by method and path shape (the pattern without parameter names).
+    /// The source line of each operation, keyed by method and path shape (the pattern without
+    /// parameter names).
     route_lines: BTreeMap<(String, String), usize>,
     security_note: Option<ImportWarning>,
     /// The first operation for each path shape.
@@ -120,7 +121,8 @@ struct PreflightTarget {
 }
 
 impl Translation<'_> {
-    /// Adds routes that forward CORS preflights, because documents rarely list `OPTIONS` operations.
+    /// Adds routes that forward CORS preflights, because documents rarely list `OPTIONS`
+    /// operations.
     fn add_preflights(&mut self) {
         // A preflight pattern could also match a path that must fail closed.
         if let Some(source_pos) = &self.first_closed {
@@ -201,7 +203,8 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Adds the route for an operation. `owners` contains the operation, its path item and the path item's `$ref` target.
+    /// Adds the route for an operation. `owners` contains the operation, its path item and the path
+    /// item's `$ref` target.
     fn add_operation(
         &mut self,
         template: &paths::Template,

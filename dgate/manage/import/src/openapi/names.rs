@@ -1,4 +1,5 @@
-//! Names imported OpenAPI routes independently of their order in the document, because overlays attach plugins to routes by name.
+//! Names imported OpenAPI routes independently of their order in the document, because overlays
+//! attach plugins to routes by name.
 
 use crate::draft::{Draft, ImportWarning, Kind, SourcePos, valid_name};
 use dgate_model::config::openapi::digest;

@@ -1,6 +1,7 @@
 //! Produces warnings about OpenAPI `security` requirements.
 //!
-//! The upstream usually enforces them. If the document targets another gateway, that gateway may have enforced them instead, so the routes fail closed.
+//! The upstream usually enforces them. If the document targets another gateway, that gateway may
+//! have enforced them instead, so the routes fail closed.
 
 use super::document::{Document, entries, items};
 use crate::draft::ImportWarning;
@@ -28,7 +29,8 @@ const EXTENSIONS: [&str; 18] = [
     "x-zuplo-route",
 ];
 
-/// Extension prefixes that identify gateways which may enforce `security` without any of [`EXTENSIONS`].
+/// Extension prefixes that identify gateways which may enforce `security` without any of
+/// [`EXTENSIONS`].
 const GATEWAYS: [&str; 8] = [
     "x-amazon-apigateway-",
     "x-apisix-",
@@ -60,7 +62,8 @@ pub(super) fn note(document: &Document, operation: &Node) -> Option<ImportWarnin
     Some(ImportWarning::note(&document.source_pos(key.span), text))
 }
 
-/// Returns blocking warnings for access control that another gateway enforced. `owners` contains the operation and its path items.
+/// Returns blocking warnings for access control that another gateway enforced. `owners` contains
+/// the operation and its path items.
 pub(super) fn other_gateway_warnings(
     document: &Document,
     owners: &[&Node],

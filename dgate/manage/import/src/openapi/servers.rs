@@ -1,4 +1,5 @@
-//! Creates a service for each OpenAPI server in use. The upstream path is the server's path followed by the operation's path.
+//! Creates a service for each OpenAPI server in use. The upstream path is the server's path
+//! followed by the operation's path.
 
 use super::document::{Document, entries, items};
 use crate::draft::{Draft, Kind};
@@ -46,7 +47,8 @@ impl<'a> Servers<'a> {
         })
     }
 
-    /// Returns the service name for an operation, using the first of `owners` that defines `servers`, or the document's default.
+    /// Returns the service name for an operation, using the first of `owners` that defines
+    /// `servers`, or the document's default.
     pub(super) fn service(
         &mut self,
         owners: &[&Node],

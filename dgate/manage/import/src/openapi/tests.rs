@@ -1,4 +1,5 @@
-//! Unit tests for the OpenAPI import. `tests/it/client/import_openapi.rs` tests the output with real requests.
+//! Unit tests for the OpenAPI import. `tests/it/client/import_openapi.rs` tests the output with
+//! real requests.
 
 use super::Options;
 use dgate_model::config::{Format, parse};

@@ -1,4 +1,5 @@
-//! The list of the built-in DNS providers, with their sources and variables. The variables have the names that lego uses.
+//! The list of the built-in DNS providers, with their sources and variables. The variables have the
+//! names that lego uses.
 
 use dgate_model::config::DnsProvider;
 

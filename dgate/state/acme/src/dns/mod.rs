@@ -89,7 +89,8 @@ impl Provider {
             .await
     }
 
-    /// Runs `present` or `cleanup`. Errors never contain credentials, even if the provider echoes them.
+    /// Runs `present` or `cleanup`. Errors never contain credentials, even if the provider echoes
+    /// them.
     pub(crate) async fn call(
         &self,
         action: &'static str,
@@ -135,7 +136,8 @@ impl Provider {
         Err("this build has no module runtime: build with feature `js`".to_owned())
     }
 
-    /// Waits for the record to propagate and returns its TTL. The order proceeds after the `wait` timeout, because the gateway's view of the DNS may differ from the CA's.
+    /// Waits for the record to propagate and returns its TTL. The order proceeds after the `wait`
+    /// timeout, because the gateway's view of the DNS may differ from the CA's.
     pub(crate) async fn wait_for_record(&self, name: &str, value: &str) -> Duration {
         let dns = PublicDns::new(&self.resolvers);
         let Ok(ttl) = tokio::time::timeout(self.wait, dns.wait_for(name, value)).await else {

@@ -1,6 +1,7 @@
 //! Compiles the TypeScript module of a built-in DNS provider.
 //!
-//! The module is not a resource, so it and its credentials are invisible to exports, rollouts and other modules. It runs only a few times every two months, so nothing is cached between calls.
+//! The module is not a resource, so it and its credentials are invisible to exports, rollouts and
+//! other modules. It runs only a few times every two months, so nothing is cached between calls.
 
 use super::catalog::{ProviderSpec, SOURCES};
 use super::variables::Variables;

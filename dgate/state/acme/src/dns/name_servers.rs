@@ -1,6 +1,7 @@
 //! Follows the CNAME records of a DNS-01 challenge and waits for its TXT record to propagate.
 //!
-//! The zone's authoritative name servers are queried directly, because resolvers cache negative responses for minutes. The resolvers are the fallback if a firewall blocks direct queries.
+//! The zone's authoritative name servers are queried directly, because resolvers cache negative
+//! responses for minutes. The resolvers are the fallback if a firewall blocks direct queries.
 
 use super::LOG_TARGET;
 use super::query::lookup;
@@ -63,7 +64,8 @@ impl PublicDns {
         ))
     }
 
-    /// Returns the CNAME target, unless it comes from a wildcard record. Wildcards are meant for websites, and the new TXT record will override them.
+    /// Returns the CNAME target, unless it comes from a wildcard record. Wildcards are meant for
+    /// websites, and the new TXT record will override them.
     async fn explicit_alias(&self, name: &Name) -> Option<Name> {
         let target = self.alias(name).await?;
         let sibling = name.base_name().prepend_label(UNUSED_LABEL).ok()?;
@@ -84,7 +86,8 @@ impl PublicDns {
         })
     }
 
-    /// Waits until every responding server serves `value`, and returns the longest TTL. The caller must apply a timeout.
+    /// Waits until every responding server serves `value`, and returns the longest TTL. The caller
+    /// must apply a timeout.
     pub(super) async fn wait_for(&self, name: &str, value: &str) -> Option<Duration> {
         let name = Name::from_ascii(name).ok()?;
         let mut answers = self.first_answers(&name, value).await;
@@ -113,7 +116,8 @@ impl PublicDns {
         }
     }
 
-    /// Returns the name server addresses of the closest enclosing zone. Top-level domains are skipped because they hold no challenge records.
+    /// Returns the name server addresses of the closest enclosing zone. Top-level domains are
+    /// skipped because they hold no challenge records.
     async fn name_servers(&self, name: &Name) -> Vec<SocketAddr> {
         let mut zone = name.clone();
         while zone.num_labels() > 1 {

@@ -1,4 +1,5 @@
-//! Sends a single query to a specific DNS server. A resolver library is unsuitable because it caches negative responses and follows CNAME records automatically.
+//! Sends a single query to a specific DNS server. A resolver library is unsuitable because it
+//! caches negative responses and follows CNAME records automatically.
 
 use hickory_resolver::proto::op::{Message, MessageType, Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, Record, RecordType};
@@ -11,12 +12,14 @@ use tokio::time::timeout;
 
 /// The response timeout, applied separately to UDP and TCP.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The UDP receive buffer size. Without EDNS, responses are limited to 512 bytes (RFC 1035 §4.2.1), but some servers send more.
+/// The UDP receive buffer size. Without EDNS, responses are limited to 512 bytes (RFC 1035 §4.2.1),
+/// but some servers send more.
 const MAX_DATAGRAM: usize = 4096;
 /// The TC (truncated) flag in the third header byte.
 const TRUNCATED: u8 = 0x02;
 
-/// Returns the records for `name`. Address queries include the records of CNAME targets. Returns `None` on a timeout or an error response.
+/// Returns the records for `name`. Address queries include the records of CNAME targets. Returns
+/// `None` on a timeout or an error response.
 pub(super) async fn lookup(
     server: SocketAddr,
     name: &Name,

@@ -1,4 +1,5 @@
-//! Reads a DNS provider's variables from `dns_hook.env` or the process environment. `NAME_FILE` may point to a file that contains the value of `NAME`.
+//! Reads a DNS provider's variables from `dns_hook.env` or the process environment. `NAME_FILE` may
+//! point to a file that contains the value of `NAME`.
 
 use super::catalog::ProviderSpec;
 use dgate_model::config::{SecretText, text};
@@ -24,7 +25,8 @@ impl Variables {
         let from_environment = |name: &str| std::env::var(name).ok();
         let mut variables = Self(BTreeMap::new());
         variables.fill(entry, &from_settings)?;
-        // Ignore the environment if the settings are complete, so that its session token is not sent with an unrelated key.
+        // Ignore the environment if the settings are complete, so that its session token is not
+        // sent with an unrelated key.
         if !variables.are_complete(entry) {
             variables.fill(entry, &from_environment)?;
         }
@@ -76,7 +78,8 @@ impl Variables {
     }
 }
 
-/// Rejects unknown variables. The error omits the name, which could be a mistyped `NAME=VALUE` that contains a secret.
+/// Rejects unknown variables. The error omits the name, which could be a mistyped `NAME=VALUE` that
+/// contains a secret.
 fn check_names(
     entry: &ProviderSpec,
     settings: &BTreeMap<String, SecretText>,
@@ -111,7 +114,8 @@ fn first_value(
         }
         let file_variable = format!("{name}{FILE_SUFFIX}");
         if let Some(path) = non_empty(&file_variable) {
-            // Omit the path from the error, because the variable may hold the credential itself by mistake.
+            // Omit the path from the error, because the variable may hold the credential itself by
+            // mistake.
             let value = text::read(Path::new(&path))
                 .map_err(|error| format!("cannot read the file in {file_variable}: {error}"))?;
             return checked(&file_variable, &value).map(Some);

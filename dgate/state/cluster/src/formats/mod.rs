@@ -1,6 +1,8 @@
-//! Wire format compatibility tests. The fixtures contain messages and log entries of released versions, one frame per line.
+//! Wire format compatibility tests. The fixtures contain messages and log entries of released
+//! versions, one frame per line.
 //!
-//! During a rolling upgrade, this release must read them and write what the previous release can read. Never change a fixture; add new files for a new format.
+//! During a rolling upgrade, this release must read them and write what the previous release can
+//! read. Never change a fixture; add new files for a new format.
 
 use super::snapshot::Incoming;
 use super::tests::Builder;

@@ -1,4 +1,5 @@
-//! The state machine: applies the log to the control plane of this node. `snapshots` makes and installs snapshots.
+//! The state machine: applies the log to the control plane of this node. `snapshots` makes and
+//! installs snapshots.
 
 mod snapshots;
 
@@ -60,7 +61,8 @@ fn as_store_error(error: &Rejection) -> Option<&StoreError> {
 }
 
 impl StateMachine {
-    /// Opens the state machine in the storage directory `folder`, and completes any snapshot installation that a crash interrupted.
+    /// Opens the state machine in the storage directory `folder`, and completes any snapshot
+    /// installation that a crash interrupted.
     pub(super) fn new(control: Arc<Control>, folder: &Path) -> io::Result<Self> {
         snapshots::recover(&control, folder)?;
         let applied_state = control.ledger().position().map_err(io::Error::other)?;
@@ -133,7 +135,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Blocks until the entries or snapshot in progress have been applied, and rejects further ones. openraft does not wait for them on shutdown.
+    /// Blocks until the entries or snapshot in progress have been applied, and rejects further
+    /// ones. openraft does not wait for them on shutdown.
     pub(super) fn close(&self) {
         *self.0.closed.lock() = true;
     }
@@ -155,7 +158,8 @@ impl StateMachine {
         })
     }
 
-    /// Modifies the applied state without a log entry. openraft must not be applying entries concurrently.
+    /// Modifies the applied state without a log entry. openraft must not be applying entries
+    /// concurrently.
     pub(super) fn edit_applied_state(
         &self,
         change: impl FnOnce(&mut AppliedState),
@@ -237,7 +241,8 @@ impl StateMachine {
             }
             *self.0.applied_state.lock() = applied_state;
         }
-        // Sync configuration changes immediately, because a node that restarts without a quorum must still have them.
+        // Sync configuration changes immediately, because a node that restarts without a quorum
+        // must still have them.
         if document_entries == count {
             self.0.flush.schedule_sync();
         } else {

@@ -1,8 +1,12 @@
-//! Creates and installs Raft snapshots: copies of the whole state for nodes that are too far behind to catch up from the log.
+//! Creates and installs Raft snapshots: copies of the whole state for nodes that are too far behind
+//! to catch up from the log.
 //!
-//! The store already contains the state, so a snapshot is just a log position until another node needs a file. The file can be newer than that position, so the receiver uses the position recorded in the file.
+//! The store already contains the state, so a snapshot is just a log position until another node
+//! needs a file. The file can be newer than that position, so the receiver uses the position
+//! recorded in the file.
 //!
-//! An installation spans many batches. The file name is recorded in the store throughout, so that an interrupted installation can be completed at the next startup.
+//! An installation spans many batches. The file name is recorded in the store throughout, so that
+//! an interrupted installation can be completed at the next startup.
 
 use super::{StateMachine, as_store_error};
 use crate::snapshot_space::{SnapshotSpace, SnapshotStep};
@@ -25,7 +29,8 @@ pub(super) struct Snapshots {
     folder: PathBuf,
     /// The position of the last snapshot reported to openraft.
     announced: Mutex<Option<AppliedState>>,
-    /// The most recent outgoing file, shared while transfers use it. Locked while a file is being written.
+    /// The most recent outgoing file, shared while transfers use it. Locked while a file is being
+    /// written.
     written: Mutex<Weak<Spool>>,
     progress: Mutex<SnapshotProgress>,
     space: SnapshotSpace,
@@ -130,7 +135,8 @@ impl StateMachine {
         SnapshotFile::Unwritten(Box::new(move || this.write_file(None, &|| true)))
     }
 
-    /// Returns a file that contains the log at least up to `last`. Dropping the future stops the work.
+    /// Returns a file that contains the log at least up to `last`. Dropping the future stops the
+    /// work.
     pub(crate) async fn snapshot_file_up_to(
         &self,
         last: Option<LogId<u64>>,
@@ -173,7 +179,8 @@ impl StateMachine {
         Ok(file)
     }
 
-    /// Replaces the state with a snapshot. Blocks the thread, and retries while the disk is full or read-only.
+    /// Replaces the state with a snapshot. Blocks the thread, and retries while the disk is full or
+    /// read-only.
     pub(super) fn install(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let file = match snapshot {
             SnapshotFile::Received(file) => file,
@@ -186,7 +193,8 @@ impl StateMachine {
             let synced = written.and_then(|()| store.sync());
             synced.map_err(io::Error::other)
         };
-        // After an error, `busy` stays set, so this node accepts no further snapshot until it restarts.
+        // After an error, `busy` stays set, so this node accepts no further snapshot until it
+        // restarts.
         self.0.snapshots.progress.lock().busy = true;
         file.keep(true);
         record_installing(Some(&file))?;
@@ -203,7 +211,8 @@ impl StateMachine {
     fn replace(&self, file: &Arc<Spool>, applied_state: &AppliedState) -> Result<(), Rejection> {
         let mut needed_space = 0;
         let mut attempt = || -> Result<(), Rejection> {
-            // Each attempt rereads the whole file, so first check for the space that the previous attempt needed.
+            // Each attempt rereads the whole file, so first check for the space that the previous
+            // attempt needed.
             check_room(&self.0.snapshots.folder, needed_space)?;
             let mut lines = file
                 .lines()

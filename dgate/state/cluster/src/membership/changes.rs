@@ -1,4 +1,5 @@
-//! Membership changes: adding learners, promoting them to voters once they have caught up, removing nodes and transferring leadership.
+//! Membership changes: adding learners, promoting them to voters once they have caught up, removing
+//! nodes and transferring leadership.
 
 use super::queue::MemberUpdate;
 use crate::peers::{CallError, Recipient};
@@ -51,7 +52,8 @@ fn reject<T>(reason: String) -> Result<T, MembershipOutcome> {
 /// Converts an openraft write error to the outcome reported to the caller.
 fn write_failure(error: RaftError<u64, ClientWriteError<u64, Member>>) -> MembershipOutcome {
     match error {
-        // An earlier change was cancelled or lost its leader, and is still uncommitted. `NotLeader` makes the caller retry.
+        // An earlier change was cancelled or lost its leader, and is still uncommitted. `NotLeader`
+        // makes the caller retry.
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),
         )) => MembershipOutcome::NotLeader { leader: None },
@@ -242,7 +244,8 @@ impl Cluster {
         self.members().has_voter(id)
     }
 
-    /// Handles a join request: adds a new node, or records an existing member's restart, new address or new release.
+    /// Handles a join request: adds a new node, or records an existing member's restart, new
+    /// address or new release.
     async fn accept_join(&self, id: u64, member: Member) -> Result<(), MembershipOutcome> {
         self.check_not_retired(id)?;
         let Some(existing) = self.members().get_node(&id).cloned() else {
@@ -286,10 +289,13 @@ impl Cluster {
         .await
     }
 
-    /// Transfers a stopping node's vote, and marks the node as stopped unless it must remain a voter. The node stays a member, so that after a restart it resumes from its log and becomes ready even without a leader.
+    /// Transfers a stopping node's vote, and marks the node as stopped unless it must remain a
+    /// voter. The node stays a member, so that after a restart it resumes from its log and becomes
+    /// ready even without a leader.
     async fn accept_stop(&self, id: u64) -> Result<(), MembershipOutcome> {
         if self.config.expect.is_some() && self.is_voter(id) {
-            // Machines are under load while many nodes stop. A slow response must not be mistaken for a lost quorum or successor.
+            // Machines are under load while many nodes stop. A slow response must not be mistaken
+            // for a lost quorum or successor.
             self.poll_active_members_for(self.timeouts.poll_timeout)
                 .await;
             let _guard = self.lock_as_leader().await?;
@@ -299,7 +305,8 @@ impl Cluster {
         let Some(member) = members.get_node(&id) else {
             return Ok(());
         };
-        // A voter running an older release could be the leader when the node returns, and would be unable to clear `stopped`.
+        // A voter running an older release could be the leader when the node returns, and would be
+        // unable to clear `stopped`.
         let mut voters = members
             .voter_ids()
             .filter_map(|voter| self.statuses.get(voter)?.status);
@@ -351,7 +358,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Allows a removed node ID to be reused. The node must have empty storage, because its old storage records the removal.
+    /// Allows a removed node ID to be reused. The node must have empty storage, because its old
+    /// storage records the removal.
     async fn renew(&self, id: u64, address: &str) -> Result<(), MembershipOutcome> {
         if self.verify_address(id, address).await?.has_state() {
             return reject(format!(
@@ -393,7 +401,8 @@ impl Cluster {
 
     /// Checks that a member is running, is allowed to vote and has caught up.
     async fn check_current(&self, id: u64, member: &Member) -> Result<(), MembershipOutcome> {
-        // After a node restarts, the leader learns its progress only on the next replication attempt.
+        // After a node restarts, the leader learns its progress only on the next replication
+        // attempt.
         let deadline = Instant::now() + self.timeouts.response_timeout;
         while !self.has_caught_up(id) && Instant::now() < deadline {
             sleep(Duration::from_millis(50)).await;
@@ -413,7 +422,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that the remaining voters have a quorum without voter `id`, and transfers leadership if `id` is the leader.
+    /// Checks that the remaining voters have a quorum without voter `id`, and transfers leadership
+    /// if `id` is the leader.
     async fn prepare_voter_removal(&self, id: u64) -> Result<(), MembershipOutcome> {
         let others: Vec<u64> = self
             .members()
@@ -449,7 +459,8 @@ impl Cluster {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
         };
-        // A node without ownership support would drop the owners from its state, and after an upgrade would delete different resources than its peers.
+        // A node without ownership support would drop the owners from its state, and after an
+        // upgrade would delete different resources than its peers.
         let has_owners = || self.control.ledger().has_owners().unwrap_or(true);
         if !member.commands.contains('w') && has_owners() {
             return reject(format!(
@@ -491,7 +502,8 @@ impl Cluster {
             .map_err(write_failure)
     }
 
-    /// Runs the leader's periodic maintenance: steps down if the disk is unwritable, completes interrupted membership changes, and maintains the expected number of voters.
+    /// Runs the leader's periodic maintenance: steps down if the disk is unwritable, completes
+    /// interrupted membership changes, and maintains the expected number of voters.
     pub(crate) async fn maintain_as_leader(&self) {
         let Some(_guard) = self.member_changes.try_lock() else {
             return;
@@ -539,7 +551,8 @@ impl Cluster {
         matched.is_some_and(|matched| matched + MAX_LAG >= metrics.last_log_index.unwrap_or(0))
     }
 
-    /// Transfers leadership. Followers do not vote while they receive heartbeats, so heartbeats are first suspended for one election timeout.
+    /// Transfers leadership. Followers do not vote while they receive heartbeats, so heartbeats are
+    /// first suspended for one election timeout.
     async fn transfer_leadership(&self, to: &Recipient) {
         let _step_down = StepDownGuard::new(self);
         sleep(self.config.election_timeout[1].get() + self.config.heartbeat.get()).await;

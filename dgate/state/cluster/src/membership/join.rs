@@ -1,4 +1,5 @@
-//! Joins the cluster through the seeds, registers this node's address and supported command kinds at each startup, and periodically searches for members and conflicting clusters.
+//! Joins the cluster through the seeds, registers this node's address and supported command kinds
+//! at each startup, and periodically searches for members and conflicting clusters.
 
 use crate::Cluster;
 use crate::discovery::{Contact, ProbeResult};
@@ -65,7 +66,8 @@ impl Cluster {
         }
     }
 
-    /// Prepares a new node for joining. Returns `true` if the node sends no join request because it waits for `dgate cluster add`.
+    /// Prepares a new node for joining. Returns `true` if the node sends no join request because it
+    /// waits for `dgate cluster add`.
     fn prepare_joining(&self) -> bool {
         if self.machine.has_state() || self.config.expect.is_some() {
             return false;
@@ -95,7 +97,8 @@ impl Cluster {
             )
     }
 
-    /// Returns whether discovery must run frequently: a member is unreachable, this cluster may be a duplicate, or this node has not caught up with a leader.
+    /// Returns whether discovery must run frequently: a member is unreachable, this cluster may be
+    /// a duplicate, or this node has not caught up with a leader.
     fn needs_frequent_discovery(&self) -> bool {
         let members = self.members();
         members.nodes().count() == 1
@@ -107,7 +110,8 @@ impl Cluster {
             || !self.is_current() && !self.membership.is_removed()
     }
 
-    /// Logs the seeds that reject this node, so that the operator sees the misconfiguration even if the cluster works.
+    /// Logs the seeds that reject this node, so that the operator sees the misconfiguration even if
+    /// the cluster works.
     fn log_rejecting_seeds(&self, contacts: &[Contact], logged: &mut BTreeSet<String>) {
         let reason = |contact: &Contact| match &contact.response {
             ProbeResult::Foreign(_) => Some(format!(

@@ -1,4 +1,5 @@
-//! A read-only view of the cluster membership. Almost every message reads the membership, so it is shared instead of copied.
+//! A read-only view of the cluster membership. Almost every message reads the membership, so it is
+//! shared instead of copied.
 
 use crate::types::{Member, Members, Raft};
 use openraft::StoredMembership;
@@ -20,7 +21,8 @@ impl MemberList {
             .any(|voters| voters.contains(&id))
     }
 
-    /// Returns whether a member is a learner that was shut down gracefully. No operation waits for such a member.
+    /// Returns whether a member is a learner that was shut down gracefully. No operation waits for
+    /// such a member.
     pub(crate) fn is_stopped(&self, id: u64) -> bool {
         self.get_node(&id).is_some_and(|member| member.stopped) && !self.has_voter(id)
     }

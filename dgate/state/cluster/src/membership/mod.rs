@@ -1,4 +1,5 @@
-//! Cluster membership. [`MemberList`] contains the members recorded in the log, and [`Membership`] tracks this node's own status.
+//! Cluster membership. [`MemberList`] contains the members recorded in the log, and [`Membership`]
+//! tracks this node's own status.
 //!
 //! - `join`: this node's requests to join
 //! - `changes`, `queue`: membership changes on the leader
@@ -85,7 +86,8 @@ impl Membership {
         self.has_joined.store(has_joined, Relaxed);
     }
 
-    /// Returns the newer of the local and the peer-reported status. The leader stops replicating to a removed node, so that node may never receive the entry that removes it.
+    /// Returns the newer of the local and the peer-reported status. The leader stops replicating to
+    /// a removed node, so that node may never receive the entry that removes it.
     fn latest_status(&self) -> Option<MembershipStatus> {
         // The first snapshot can be older than the entry that adds this node.
         if self.is_new() {

@@ -1,6 +1,7 @@
 //! Serializes membership changes and batches member updates.
 //!
-//! Each membership entry lists all members and is replicated to all of them, so nodes that start or stop together share one entry.
+//! Each membership entry lists all members and is replicated to all of them, so nodes that start or
+//! stop together share one entry.
 
 use super::MemberList;
 use crate::types::Member;
@@ -57,7 +58,8 @@ impl ChangeQueue {
         outcome
     }
 
-    /// Drains the queue and returns the updates that are still valid. Outdated updates are dropped without an outcome, so their nodes retry.
+    /// Drains the queue and returns the updates that are still valid. Outdated updates are dropped
+    /// without an outcome, so their nodes retry.
     pub(super) fn take(&self, members: &MemberList, retired: &BTreeSet<u64>) -> UpdateBatch {
         let mut batch = UpdateBatch::default();
         for (update, caller) in self.waiting.lock().drain(..) {

@@ -1,6 +1,8 @@
-//! Automatic voter selection with `cluster.expect`. The leader promotes learners to replace stopped and dead voters, and drops dead learners.
+//! Automatic voter selection with `cluster.expect`. The leader promotes learners to replace stopped
+//! and dead voters, and drops dead learners.
 //!
-//! Unlike a removed node, a dropped node keeps its ID. If it returns with its storage, it rejoins as a learner.
+//! Unlike a removed node, a dropped node keeps its ID. If it returns with its storage, it rejoins
+//! as a learner.
 
 use crate::Cluster;
 use crate::peer_status::PeerView;
@@ -18,7 +20,8 @@ const VOTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stopped or unreachable learner is dropped after this time.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Returns the sort key for choosing voters. A StatefulSet removes the highest ordinals first, so `dgate-9` must precede `dgate-10`.
+/// Returns the sort key for choosing voters. A StatefulSet removes the highest ordinals first, so
+/// `dgate-9` must precede `dgate-10`.
 pub(crate) fn order(member: &Member) -> (bool, usize, &str, usize, &str) {
     let Member { host, address, .. } = member;
     (member.never_votes, host.len(), host, address.len(), address)
@@ -28,7 +31,8 @@ pub(crate) fn order(member: &Member) -> (bool, usize, &str, usize, &str) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Current,
-    /// Up to date, but responses take longer than the heartbeat interval, so openraft does not count them.
+    /// Up to date, but responses take longer than the heartbeat interval, so openraft does not
+    /// count them.
     Distant,
     Behind,
     /// Shutting down, or failing for only a short time.
@@ -57,23 +61,27 @@ enum Step {
 }
 
 impl MemberState {
-    /// Returns the member's rank as a voter candidate, where lower is better, or `None` for a learner that cannot be promoted.
+    /// Returns the member's rank as a voter candidate, where lower is better, or `None` for a
+    /// learner that cannot be promoted.
     fn rank(&self) -> Option<u8> {
         match (self.votes, self.health) {
-            // Only a nearby learner outranks these voters, so votes move back from a remote region and a restart never moves them there.
+            // Only a nearby learner outranks these voters, so votes move back from a remote region
+            // and a restart never moves them there.
             (true, Health::Distant | Health::Stopped) => Some(2),
             (true, health) if health <= Health::Unavailable => Some(0),
             (false, Health::Current) => Some(1),
 
             (false, Health::Distant) => Some(3),
-            // Keep a dead voter that has no successor. It may return, and removing it would not improve fault tolerance.
+            // Keep a dead voter that has no successor. It may return, and removing it would not
+            // improve fault tolerance.
             (true, _) => Some(4),
             (false, _) => None,
         }
     }
 }
 
-/// Plans the next change towards `expect` healthy voters. `member_states` must be sorted by [`order`].
+/// Plans the next change towards `expect` healthy voters. `member_states` must be sorted by
+/// [`order`].
 fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Step> {
     let voters = member_states.iter().filter(|state| state.votes);
     let before: BTreeSet<u64> = voters.map(|state| state.id).collect();
@@ -93,7 +101,8 @@ fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Ste
     (!gone.is_empty()).then_some(Step::Drop(gone))
 }
 
-/// Plans the replacement of the stopping voter `id` by a nearby learner, if there is one. Other unhealthy voters are replaced too, so that voters that stop together need only one change.
+/// Plans the replacement of the stopping voter `id` by a nearby learner, if there is one. Other
+/// unhealthy voters are replaced too, so that voters that stop together need only one change.
 fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
     let (mut voters, learners): (Vec<&MemberState>, Vec<_>) =
         member_states.iter().partition(|state| state.votes);
@@ -112,7 +121,9 @@ fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
     Some(Step::Voters(voters.iter().map(|state| state.id).collect()))
 }
 
-/// Returns whether stopping voter `id` would break the quorum while a running learner may soon be able to replace it. Learners temporarily appear `Behind` to a new leader and `Distant` to a busy one.
+/// Returns whether stopping voter `id` would break the quorum while a running learner may soon be
+/// able to replace it. Learners temporarily appear `Behind` to a new leader and `Distant` to a busy
+/// one.
 fn should_wait_for_successor(id: u64, member_states: &[MemberState]) -> bool {
     let (voters, learners): (Vec<&MemberState>, Vec<_>) =
         member_states.iter().partition(|state| state.votes);
@@ -127,7 +138,8 @@ fn should_wait_for_successor(id: u64, member_states: &[MemberState]) -> bool {
             .any(|state| state.health < Health::Unavailable)
 }
 
-/// Returns whether `new` has replaced `old`: it has the same address, or is the only other member with the same host name and port.
+/// Returns whether `new` has replaced `old`: it has the same address, or is the only other member
+/// with the same host name and port.
 fn is_successor(new: &Member, old: &Member, members: &Members) -> bool {
     let host_and_port = |member: &Member| {
         let port = member
@@ -248,7 +260,8 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// Parses one letter per node, with IDs starting at 1. The letter encodes the node's health, and is upper case for a voter.
+    /// Parses one letter per node, with IDs starting at 1. The letter encodes the node's health,
+    /// and is upper case for a voter.
     fn member_states(text: &str) -> Vec<MemberState> {
         let state = |(id, letter): (u64, char)| MemberState {
             id,

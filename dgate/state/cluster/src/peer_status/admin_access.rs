@@ -1,4 +1,5 @@
-//! Warns when only some nodes set `admin.auth`. Any node can change the whole cluster, so the cluster is only as secure as its least protected Admin API.
+//! Warns when only some nodes set `admin.auth`. Any node can change the whole cluster, so the
+//! cluster is only as secure as its least protected Admin API.
 
 use super::{PeerStatuses, PeerView};
 use crate::wire::{AdminAccess, NodeStatus};
@@ -40,7 +41,8 @@ impl PeerStatuses {
         self.admin_warning.lock().clone()
     }
 
-    /// Updates the warning, and logs it if it changed. A learner does not poll other learners, so it uses the leader's warning.
+    /// Updates the warning, and logs it if it changed. A learner does not poll other learners, so
+    /// it uses the leader's warning.
     pub(super) fn compare_admin_access(&self, own: &NodeStatus) {
         let views = self.all();
         let others = views.values().filter_map(PeerView::last_status);

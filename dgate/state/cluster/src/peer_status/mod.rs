@@ -1,4 +1,5 @@
-//! Tracks the status of this node's peers. [`PeerStatuses`] caches their latest responses, `polling` refreshes the cache, and `admin_access` compares their Admin API authentication.
+//! Tracks the status of this node's peers. [`PeerStatuses`] caches their latest responses,
+//! `polling` refreshes the cache, and `admin_access` compares their Admin API authentication.
 
 mod admin_access;
 mod polling;
@@ -26,7 +27,8 @@ pub(crate) struct PeerView {
     calls_failing_since: Option<Instant>,
     /// The smoothed round-trip time.
     round_trip: Option<Duration>,
-    /// The minimum round-trip time to the peer's current address, which distinguishes a distant peer from a busy one.
+    /// The minimum round-trip time to the peer's current address, which distinguishes a distant
+    /// peer from a busy one.
     pub(crate) min_round_trip: Option<Duration>,
     clock: Option<PeerClock>,
 }
@@ -44,7 +46,8 @@ impl PeerView {
         if time < POLL_INTERVAL || self.clock.is_none() {
             self.clock = Some(clock);
         }
-        // One fast response proves that a peer is nearby, but a slow response can have other causes.
+        // One fast response proves that a peer is nearby, but a slow response can have other
+        // causes.
         self.round_trip = Some(match self.round_trip {
             Some(smoothed) if smoothed < time => (7 * smoothed + time) / 8,
             _ => time,
@@ -155,7 +158,8 @@ impl PeerStatuses {
             .collect()
     }
 
-    /// Returns a peer's timeout for cluster-wide reports. It scales with the round-trip time, so distant peers get more time without prolonging the wait for a hung nearby peer.
+    /// Returns a peer's timeout for cluster-wide reports. It scales with the round-trip time, so
+    /// distant peers get more time without prolonging the wait for a hung nearby peer.
     pub(crate) fn report_timeout(&self, id: u64) -> Duration {
         let Timeouts {
             interactive_timeout,
@@ -168,7 +172,8 @@ impl PeerStatuses {
         }
     }
 
-    /// Returns the members that have been unreachable for longer than the grace period, with their errors.
+    /// Returns the members that have been unreachable for longer than the grace period, with their
+    /// errors.
     pub(crate) fn unreachable_members(
         &self,
         ids: impl std::ops::RangeBounds<u64>,
@@ -185,7 +190,8 @@ impl PeerStatuses {
         unreachable
     }
 
-    /// Returns the leader's error if it cannot reach this node although this node can reach the leader.
+    /// Returns the leader's error if it cannot reach this node although this node can reach the
+    /// leader.
     pub(crate) fn leader_connection_error(&self) -> Option<String> {
         let (since, reason) = self.unreached_since.lock().clone()?;
         if since.elapsed() <= self.timeouts.grace_period() {

@@ -1,6 +1,8 @@
 //! Polls the other members' status once per second, and logs changes.
 //!
-//! A voter polls all members, and a learner polls only the voters. Responses contain no member lists, so an idle learner's traffic is independent of the cluster size. Cluster-wide reports query every node on demand.
+//! A voter polls all members, and a learner polls only the voters. Responses contain no member
+//! lists, so an idle learner's traffic is independent of the cluster size. Cluster-wide reports
+//! query every node on demand.
 
 use super::PeerView;
 use crate::Cluster;
@@ -34,7 +36,9 @@ impl Cluster {
         self.membership.learn_from(status);
     }
 
-    /// Sends a message to all other active members concurrently, and returns each member's ID and response, if any. `min_timeout` extends the timeout for requests that are slower than a status request.
+    /// Sends a message to all other active members concurrently, and returns each member's ID and
+    /// response, if any. `min_timeout` extends the timeout for requests that are slower than a
+    /// status request.
     pub(crate) async fn query_peers<T: DeserializeOwned>(
         &self,
         name: &str,
@@ -77,7 +81,8 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this node polls all members. The leader does even as a non-voter, because it remains the leader briefly after its demotion.
+    /// Returns whether this node polls all members. The leader does even as a non-voter, because it
+    /// remains the leader briefly after its demotion.
     pub(crate) fn polls_all_members(&self) -> bool {
         self.is_voter(self.id) || self.is_leader()
     }
@@ -128,7 +133,8 @@ impl Cluster {
         responses.into_iter().collect()
     }
 
-    /// Corrects the clock before a time-dependent decision. A newly started node polls its peers first. Returns `false` if too few peers have responded.
+    /// Corrects the clock before a time-dependent decision. A newly started node polls its peers
+    /// first. Returns `false` if too few peers have responded.
     pub(crate) async fn agree_on_time(&self) -> bool {
         if !self.has_read_clocks() {
             self.poll_members(self.timeouts.poll_timeout).await;
@@ -164,7 +170,8 @@ impl Cluster {
         (id, view)
     }
 
-    /// Describes the defect of a member that has lost this leader's entries but does not report it, as is the case with older releases.
+    /// Describes the defect of a member that has lost this leader's entries but does not report it,
+    /// as is the case with older releases.
     fn unreported_loss(&self, member: &Recipient, status: &NodeStatus) -> Option<String> {
         let vote = self.raft.metrics().borrow().vote;
         if status.halted || !self.peers.has_lost_entries(member, vote.into()) {

@@ -1,4 +1,5 @@
-//! A connection pool with one HTTP/2 connection per peer address. Closed connections are reopened on demand.
+//! A connection pool with one HTTP/2 connection per peer address. Closed connections are reopened
+//! on demand.
 
 use crate::address;
 use crate::tls::{PeerCredentials, server_name};
@@ -18,14 +19,18 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 
-/// The flow-control window per stream, in both directions. It allows 80 MB/s at a round-trip time of 50 ms.
+/// The flow-control window per stream, in both directions. It allows 80 MB/s at a round-trip time
+/// of 50 ms.
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
-/// The flow-control window per connection. It exceeds the stream window, so that a snapshot stalled on the receiver's disk does not block heartbeats.
+/// The flow-control window per connection. It exceeds the stream window, so that a snapshot stalled
+/// on the receiver's disk does not block heartbeats.
 pub(crate) const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
-/// The number of stream protocol errors after which a connection is closed. It exceeds h2's default of 1,024, because late frames of rejected messages can count and connections last for months.
+/// The number of stream protocol errors after which a connection is closed. It exceeds h2's default
+/// of 1,024, because late frames of rejected messages can count and connections last for months.
 pub(crate) const MAX_ERROR_RESET_STREAMS: usize = 16 * 1024;
 
-/// The timeout for idle connections, such as those opened between learners for a cluster-wide report.
+/// The timeout for idle connections, such as those opened between learners for a cluster-wide
+/// report.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A pending or completed connection attempt, shared by all messages to an address.
@@ -83,7 +88,8 @@ impl Connections {
         }
     }
 
-    /// Returns the pooled connection or opens one. The attempt continues if the caller is cancelled, because DNS resolution and the handshake can exceed the heartbeat timeout.
+    /// Returns the pooled connection or opens one. The attempt continues if the caller is
+    /// cancelled, because DNS resolution and the handshake can exceed the heartbeat timeout.
     pub(super) async fn get_or_connect(
         &self,
         address: &str,
@@ -167,7 +173,9 @@ async fn handshake<S>(stream: S) -> io::Result<SendRequest<Body>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
-    // Pings are unnecessary, because every message has a timeout that evicts the connection. hyper's initial limit of 100 streams, used until the peer's settings arrive, is below the limit of every release.
+    // Pings are unnecessary, because every message has a timeout that evicts the connection.
+    // hyper's initial limit of 100 streams, used until the peer's settings arrive, is below the
+    // limit of every release.
     let handshake = http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

@@ -71,7 +71,8 @@ impl Recipient {
     }
 }
 
-/// Returns the innermost source of an error. For a rejected certificate, hyper's own message is only "connection error".
+/// Returns the innermost source of an error. For a rejected certificate, hyper's own message is
+/// only "connection error".
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> io::Error {
     error
         .source()
@@ -198,7 +199,8 @@ impl Peers {
         }
     }
 
-    /// Redirects a member's messages to `address` until the log records a new address. Returns whether the address changed.
+    /// Redirects a member's messages to `address` until the log records a new address. Returns
+    /// whether the address changed.
     pub(super) fn relocate(&self, id: u64, member: &Member, address: &str) -> bool {
         let to = Recipient::member(id, member);
         let is_new = self.address_of(&to) != address;
@@ -252,7 +254,8 @@ impl Peers {
             .into()
     }
 
-    /// Sends a message and deserializes the head of the response. A malformed response is reported as `CallError::Lost`.
+    /// Sends a message and deserializes the head of the response. A malformed response is reported
+    /// as `CallError::Lost`.
     pub(super) async fn query<T: DeserializeOwned>(
         &self,
         to: &Recipient,
@@ -346,7 +349,8 @@ impl Peers {
         request.body(body).map_err(io::Error::other)
     }
 
-    /// Waits until the local log is durable up to `index`. openraft must not count a follower's acknowledgement before then.
+    /// Waits until the local log is durable up to `index`. openraft must not count a follower's
+    /// acknowledgement before then.
     async fn flushed(&self, index: u64) -> Result<(), CallError> {
         let synced = self.0.machine.log_syncer().sync_up_to(index).await;
         synced.map_err(|error| CallError::Lost("the disk".to_owned(), error))
@@ -360,7 +364,8 @@ impl Peers {
             leader_commit: None,
             entries: Vec::new(),
         });
-        // Use a separate timeout, because the call's own timeout would close the connection to a peer that is merely distant.
+        // Use a separate timeout, because the call's own timeout would close the connection to a
+        // peer that is merely distant.
         let call = self.call_to(to, "append", message, self.0.timeouts.response_timeout);
         let _ = timeout(2 * self.0.timeouts.heartbeat, call).await;
     }

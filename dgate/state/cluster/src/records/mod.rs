@@ -1,4 +1,5 @@
-//! Reads Raft log entries from the store. Each record consists of a JSON head on one line, followed by the encrypted command, if any. Malformed records cause an error.
+//! Reads Raft log entries from the store. Each record consists of a JSON head on one line, followed
+//! by the encrypted command, if any. Malformed records cause an error.
 
 mod sizes;
 

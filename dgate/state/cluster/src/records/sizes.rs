@@ -1,4 +1,5 @@
-//! An in-memory index of Raft log entry sizes, so that size limits can be enforced without disk reads.
+//! An in-memory index of Raft log entry sizes, so that size limits can be enforced without disk
+//! reads.
 
 use super::entry_key;
 use dgate_ledger::Ledger;

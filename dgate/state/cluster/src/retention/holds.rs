@@ -1,4 +1,5 @@
-//! Prevents the leader from purging log entries that followers still need. Each follower has a *hold*, which expires unless the follower makes progress.
+//! Prevents the leader from purging log entries that followers still need. Each follower has a
+//! *hold*, which expires unless the follower makes progress.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -57,7 +58,8 @@ impl LogHolds {
         hold.expires = Instant::now() + time;
     }
 
-    /// Returns the lowest retained index. `is_relevant` filters the holds by their first index and snapshot size.
+    /// Returns the lowest retained index. `is_relevant` filters the holds by their first index and
+    /// snapshot size.
     pub(super) fn first_needed(&self, is_relevant: impl Fn(u64, u64) -> bool) -> Option<u64> {
         let mut holds = self.0.lock();
         let now = Instant::now();

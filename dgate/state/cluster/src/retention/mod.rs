@@ -1,6 +1,9 @@
-//! Raft log retention. Old entries are purged when the log exceeds its entry or size limit, unless a lagging follower still needs them (see `holds`).
+//! Raft log retention. Old entries are purged when the log exceeds its entry or size limit, unless
+//! a lagging follower still needs them (see `holds`).
 //!
-//! The limits apply to the stored log, so they are unaffected by restarts. openraft's own policy is disabled, because it counts entries since startup and considers neither entry sizes nor snapshot progress.
+//! The limits apply to the stored log, so they are unaffected by restarts. openraft's own policy is
+//! disabled, because it counts entries since startup and considers neither entry sizes nor snapshot
+//! progress.
 
 mod holds;
 
@@ -14,10 +17,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of entries retained after a snapshot covers them, so that briefly disconnected nodes can catch up from the log.
+/// The number of entries retained after a snapshot covers them, so that briefly disconnected nodes
+/// can catch up from the log.
 pub(super) const ENTRIES_TO_KEEP: u64 = 500;
 
-/// For a lagging follower, the log may grow to this multiple of `max_log`, plus the size of the follower's snapshot.
+/// For a lagging follower, the log may grow to this multiple of `max_log`, plus the size of the
+/// follower's snapshot.
 const MAX_GROWTH_FACTOR: u64 = 4;
 
 /// The approximate size limit for one purge, because a leader sends no heartbeats while it purges.
@@ -68,7 +73,8 @@ impl Retention {
         }
     }
 
-    /// Returns the exclusive end index of the next purge, if one is due. `first` is the first unpurged entry, and a snapshot covers the entries before `snapshot_end`.
+    /// Returns the exclusive end index of the next purge, if one is due. `first` is the first
+    /// unpurged entry, and a snapshot covers the entries before `snapshot_end`.
     pub(super) fn next(
         &mut self,
         sizes: &EntrySizes,
@@ -83,7 +89,8 @@ impl Retention {
             let by_size = sizes.start_of_last(self.max_bytes / 2);
             self.purge_target = by_size.max(end.saturating_sub(self.entries_to_keep));
         }
-        // A follower that lags beyond this limit is better served by a snapshot, or is too slow to ever catch up.
+        // A follower that lags beyond this limit is better served by a snapshot, or is too slow to
+        // ever catch up.
         let limit = self.max_bytes.saturating_mul(MAX_GROWTH_FACTOR);
         let needed = holds.first_needed(|needed, snapshot| {
             needed >= first && sizes.bytes(needed, end) <= limit.saturating_add(snapshot)
@@ -139,7 +146,8 @@ impl Cluster {
                     (next, sizes.bytes(0, u64::MAX))
                 };
                 metrics::gauge!("dgate_cluster_log_size_bytes").set(bytes as f64);
-                // A snapshot only records a position. Keep it recent, because a follower is resent all entries after it.
+                // A snapshot only records a position. Keep it recent, because a follower is resent
+                // all entries after it.
                 if applied_end > snapshot_end && raft.trigger().snapshot().await.is_err() {
                     return;
                 }

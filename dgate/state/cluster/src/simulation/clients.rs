@@ -1,4 +1,5 @@
-//! Simulated clients. They race to update one document, create namespaces, and record the outcomes for the linearizability check.
+//! Simulated clients. They race to update one document, create namespaces, and record the outcomes
+//! for the linearizability check.
 
 use super::history::{self, Call, Outcome};
 use super::scheduler::{self, delay, now, random_below};
@@ -159,7 +160,8 @@ impl Clients {
         Some(())
     }
 
-    /// Checks that every node works again, and that nothing is lost. Returns the number of acknowledged writes.
+    /// Checks that every node works again, and that nothing is lost. Returns the number of
+    /// acknowledged writes.
     pub(super) async fn finish(&self) -> usize {
         self.stopped.set(true);
         for id in self.world.ids() {

@@ -1,4 +1,6 @@
-//! A simulated disk that provides only the durability that [`Store`] guarantees. A crash truncates the unsynced writes at a random batch. The torn batch is discarded, as sled does after a checksum mismatch.
+//! A simulated disk that provides only the durability that [`Store`] guarantees. A crash truncates
+//! the unsynced writes at a random batch. The torn batch is discarded, as sled does after a
+//! checksum mismatch.
 
 use super::Bug;
 use super::scheduler::random_below;

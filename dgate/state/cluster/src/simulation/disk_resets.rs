@@ -93,7 +93,8 @@ fn a_reset_follower_counts_as_missing_and_never_votes_again() {
 fn among_older_releases_a_reset_node_counts_as_missing_until_another_node_leads() {
     for_each_seed(2, || async {
         let (world, clients) = three_nodes().await;
-        // Stop the clients, because further writes would make the leader purge its log and send a snapshot.
+        // Stop the clients, because further writes would make the leader purge its log and send a
+        // snapshot.
         clients.finish().await;
         network::with(|network| network.unknown_message = Some("lost"));
         let [leader, follower, other] = by_role();

@@ -47,7 +47,8 @@ async fn change(id: u64, change: MembershipChange) -> Result<(), MembershipError
         .unwrap()
 }
 
-/// Starts three voters, and then all learners simultaneously. The seed resolves to all running nodes.
+/// Starts three voters, and then all learners simultaneously. The seed resolves to all running
+/// nodes.
 async fn start_fleet(size: u64) -> Rc<World> {
     let world = World::with_shared_config(size);
     network::with(|network| network.hides_stopped = true);

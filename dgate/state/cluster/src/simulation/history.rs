@@ -1,6 +1,9 @@
-//! Checks that the reads and conditional writes of one document are linearizable. The multi-process tests also include this file.
+//! Checks that the reads and conditional writes of one document are linearizable. The multi-process
+//! tests also include this file.
 //!
-//! Each write has a unique value and expects a version that its client has seen. The versions determine the write order, so no search is needed: each call bounds the creation time of a version, and the creation times must be ascending.
+//! Each write has a unique value and expects a version that its client has seen. The versions
+//! determine the write order, so no search is needed: each call bounds the creation time of a
+//! version, and the creation times must be ascending.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

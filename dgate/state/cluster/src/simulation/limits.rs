@@ -1,4 +1,5 @@
-//! Tests the accuracy of `rate-limit` with `scope: cluster`, using the real plugin on three simulated nodes.
+//! Tests the accuracy of `rate-limit` with `scope: cluster`, using the real plugin on three
+//! simulated nodes.
 
 use super::scheduler::{self, delay, now};
 use super::world::{self, World};
@@ -9,7 +10,8 @@ use serde_json::json;
 use std::time::Duration;
 use tower::{Layer, ServiceExt};
 
-/// Floods the given nodes far beyond their limit of 100 requests per 10 seconds, and returns the number of requests allowed.
+/// Floods the given nodes far beyond their limit of 100 requests per 10 seconds, and returns the
+/// number of requests allowed.
 pub(super) async fn flood(ids: &[u64], seconds: u64) -> usize {
     let end = now() + Duration::from_secs(seconds);
     let client = async |id: u64| {

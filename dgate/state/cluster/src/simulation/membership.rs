@@ -1,4 +1,5 @@
-//! Simulates nodes that share a configuration with `expect: 3`, covering bootstrap, node replacement and voter changes.
+//! Simulates nodes that share a configuration with `expect: 3`, covering bootstrap, node
+//! replacement and voter changes.
 
 use super::clients::Clients;
 use super::scheduler::{self, delay, now, random_below};
@@ -34,7 +35,8 @@ pub(super) fn learner(world: &World) -> u64 {
     world.ids().find(|id| !voters().contains(id)).unwrap()
 }
 
-/// Returns whether all running nodes are ready and agree on three running voters. If `alone` is set, the cluster must also have no other members.
+/// Returns whether all running nodes are ready and agree on three running voters. If `alone` is
+/// set, the cluster must also have no other members.
 fn is_settled(alone: bool) -> bool {
     let nodes = world::nodes();
     let running: BTreeSet<u64> = nodes.iter().map(|node| node.id).collect();
@@ -96,7 +98,8 @@ fn nodes_with_one_file_form_one_cluster_in_any_order() {
         let size = if random_below(4) == 0 { 5 } else { 3 };
         let world = World::with_shared_config(size);
         allow_one_cluster();
-        // With more nodes than `expect`, nodes missing from DNS can cause a split cluster, as the manual warns.
+        // With more nodes than `expect`, nodes missing from DNS can cause a split cluster, as the
+        // manual warns.
         let hides = size == 3 && random_below(2) == 0;
         let loss = random_below(2) * random_below(10);
         network::with(|network| {

@@ -1,5 +1,6 @@
-//! A deterministic simulation of a cluster. The nodes run the real code from `Node::start` on. Only the scheduler,
-//! the clock, the store and the connections are replaced, and one seed decides everything that they do.
+//! A deterministic simulation of a cluster. The nodes run the real code from `Node::start` on. Only
+//! the scheduler, the clock, the store and the connections are replaced, and one seed decides
+//! everything that they do.
 //!
 //! `DGATE_SCHEDULES` sets the number of schedules, and `DGATE_SEED` the seed of the first one:
 //!
@@ -45,7 +46,8 @@ enum Bug {
     ReadsLocally,
 }
 
-/// Runs one schedule. Returns the number of acknowledged writes and a digest of the schedule, or the failure.
+/// Runs one schedule. Returns the number of acknowledged writes and a digest of the schedule, or
+/// the failure.
 fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
     let faults = Rc::new(RefCell::new(Vec::new()));
     let noted = faults.clone();

@@ -23,11 +23,13 @@ pub(super) struct Network {
     pub(super) hides_stopped: bool,
     /// A node that refuses all inbound connections.
     pub(super) refuses_inbound: Option<u64>,
-    /// The name of a message that is never delivered, to simulate a release that does not support it.
+    /// The name of a message that is never delivered, to simulate a release that does not support
+    /// it.
     pub(super) unknown_message: Option<&'static str>,
     /// One-way partitions, as (sender, receiver) pairs.
     pub(super) cut: BTreeSet<(u64, u64)>,
-    /// The percentage of messages that are dropped. The same percentage is delayed by up to three seconds.
+    /// The percentage of messages that are dropped. The same percentage is delayed by up to three
+    /// seconds.
     pub(super) loss: u64,
     /// A node with a round-trip time of 280 ms to all other nodes.
     pub(super) distant: Option<u64>,
@@ -123,7 +125,8 @@ pub(crate) async fn exchange(
 
 type PendingResponse = tokio::sync::oneshot::Receiver<io::Result<(StatusCode, Bytes)>>;
 
-/// Delivers a message in a task on the receiver, so that it arrives even if the sender times out or crashes.
+/// Delivers a message in a task on the receiver, so that it arrives even if the sender times out or
+/// crashes.
 fn deliver(to: u64, request: Request<Bytes>) -> Option<PendingResponse> {
     let from = scheduler::node();
     let receiver = node(to)?;

@@ -1,4 +1,5 @@
-//! An openraft runtime that uses the simulation's scheduler and random numbers. Outside a simulation, it falls back to tokio and system entropy.
+//! An openraft runtime that uses the simulation's scheduler and random numbers. Outside a
+//! simulation, it falls back to tokio and system entropy.
 
 use super::scheduler;
 use crate::tasks;

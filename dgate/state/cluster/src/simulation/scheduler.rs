@@ -1,4 +1,6 @@
-//! A deterministic scheduler that runs all nodes' tasks on one thread, in an order that depends only on the seed. It uses tokio's paused clock, which advances to the next timer when no task is ready.
+//! A deterministic scheduler that runs all nodes' tasks on one thread, in an order that depends
+//! only on the seed. It uses tokio's paused clock, which advances to the next timer when no task is
+//! ready.
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
@@ -135,7 +137,8 @@ pub(super) fn kill(node: u64) {
 }
 
 impl Scheduler {
-    /// Picks the next task. It uses a hash instead of the shared generator, because tokio's wakeups are unordered and sometimes spurious.
+    /// Picks the next task. It uses a hash instead of the shared generator, because tokio's wakeups
+    /// are unordered and sometimes spurious.
     fn choose(&mut self) -> Option<Id> {
         let salt = self.seed << 40 ^ (self.started.elapsed().as_millis() as u64) << 20;
         let mut ready = self.ready.tasks.lock();

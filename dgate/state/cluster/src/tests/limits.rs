@@ -11,7 +11,8 @@ use std::time::Duration;
 
 const MB: usize = 1 << 20;
 
-/// Returns the first retained index of a log with `count` entries of `bytes` bytes each. The limits are 150 entries and 10 MiB.
+/// Returns the first retained index of a log with `count` entries of `bytes` bytes each. The limits
+/// are 150 entries and 10 MiB.
 fn first_kept(count: u64, bytes: usize, holds: &LogHolds) -> u64 {
     let config = json!({"listen": "127.0.0.1:1", "snapshot_after": 100, "max_log": "10MiB"});
     let mut retention = Retention::new(&serde_json::from_value(config).unwrap(), 50);

@@ -37,7 +37,8 @@ fn state(node: &Node) -> BTreeMap<Vec<u8>, Vec<u8>> {
     all
 }
 
-/// The snapshots of a node before and after documents and revisions were added, changed and deleted.
+/// The snapshots of a node before and after documents and revisions were added, changed and
+/// deleted.
 async fn two_states() -> (Node, [Bytes; 2]) {
     let mut node = Node::with_collection().await;
     for id in 0..12 {

@@ -1,4 +1,5 @@
-//! Caches each member's vocabulary (the plugins, fields and enum values that it supports), and validates resources against it.
+//! Caches each member's vocabulary (the plugins, fields and enum values that it supports), and
+//! validates resources against it.
 
 use super::terms::{Vocabulary, describe};
 use crate::peers::{Peers, Recipient};
@@ -51,7 +52,8 @@ impl Vocabularies {
         &self.own
     }
 
-    /// Returns this node's value for [`Member::commands`]. The digest is decimal, so that it cannot be mistaken for command kind letters.
+    /// Returns this node's value for [`Member::commands`]. The digest is decimal, so that it cannot
+    /// be mistaken for command kind letters.
     pub(crate) fn own_commands(&self) -> String {
         format!("{}{SEPARATOR}{}", known_command_kinds(), self.own_digest)
     }
@@ -61,7 +63,8 @@ impl Vocabularies {
         member.commands == self.own_commands()
     }
 
-    /// Fetches a member's vocabulary, unless it is cached or the member's release does not support the query.
+    /// Fetches a member's vocabulary, unless it is cached or the member's release does not support
+    /// the query.
     pub(crate) async fn fetch(&self, peers: &Peers, id: u64, member: &Member) {
         let Some(digest) = digest_of(member) else {
             return;
@@ -84,7 +87,8 @@ impl Vocabularies {
         known.insert(vocabulary.digest(), Arc::new(vocabulary));
     }
 
-    /// Checks that a member supports everything that `resources` use. `accepted` is a state that the member is already known to support.
+    /// Checks that a member supports everything that `resources` use. `accepted` is a state that
+    /// the member is already known to support.
     pub(crate) fn check<'a>(
         &self,
         (id, member): (u64, &Member),
@@ -119,7 +123,8 @@ impl Vocabularies {
         if let Some(digest) = digest_of(member) {
             return self.by_digest.lock().get(&digest).cloned();
         }
-        // Nodes before 3.2 cannot report their custom plugins. Assume that they match this node's, so that the plugins remain usable.
+        // Nodes before 3.2 cannot report their custom plugins. Assume that they match this node's,
+        // so that the plugins remain usable.
         let mut known = Vocabulary::released(&member.commands);
         known.0.extend(self.custom_plugins.0.iter().cloned());
         Some(Arc::new(known))

@@ -1,8 +1,10 @@
-//! The plugins, fields and enum values supported by releases before 3.2, whose nodes cannot report their own vocabulary.
+//! The plugins, fields and enum values supported by releases before 3.2, whose nodes cannot report
+//! their own vocabulary.
 
 use super::terms::Vocabulary;
 
-/// One section per release, listing the terms that it added. Each section's heading is a command kind letter that the release introduced. The file never changes.
+/// One section per release, listing the terms that it added. Each section's heading is a command
+/// kind letter that the release introduced. The file never changes.
 const RELEASED: &str = include_str!("released.txt");
 
 impl Vocabulary {

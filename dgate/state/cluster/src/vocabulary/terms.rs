@@ -1,4 +1,5 @@
-//! Extracts the supported plugins, fields and enum values from JSON Schemas, and determines which of them a resource uses.
+//! Extracts the supported plugins, fields and enum values from JSON Schemas, and determines which
+//! of them a resource uses.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use dgate_core::Registry;
@@ -7,10 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The maximum number of schema nodes visited per plugin or resource kind. Shared definitions could otherwise cause exponential work.
+/// The maximum number of schema nodes visited per plugin or resource kind. Shared definitions could
+/// otherwise cause exponential work.
 const MAX_STEPS: usize = 10_000;
 
-/// The term for all `module/NAME` plugins. Their fields are defined by modules, which all nodes share.
+/// The term for all `module/NAME` plugins. Their fields are defined by modules, which all nodes
+/// share.
 const MODULE_PLUGINS: &str = "plugin:module/NAME";
 
 /// The plugins, fields and enum values that a node supports. Each is a *term*:
@@ -69,7 +72,8 @@ impl Vocabulary {
         u64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default())
     }
 
-    /// Returns the terms that a resource uses, parents before children. A field that is explicitly set to its default counts as used.
+    /// Returns the terms that a resource uses, parents before children. A field that is explicitly
+    /// set to its default counts as used.
     pub(super) fn used_by(&self, spec: &Spec) -> Vec<&str> {
         let mut used = Vec::new();
         self.collect(spec.key().kind.singular(), &spec.to_json(), &mut used);

@@ -1,6 +1,10 @@
-//! Implements `dgate apply --rollout`, which deploys files through rollouts. The operation is idempotent, and newer files supersede the rollouts of older ones.
+//! Implements `dgate apply --rollout`, which deploys files through rollouts. The operation is
+//! idempotent, and newer files supersede the rollouts of older ones.
 //!
-//! A dry run computes the changes. Resources that cannot be rolled out gradually are committed first, because a candidate may depend on them. Then one rollout starts per namespace with remaining changes. All rollouts are validated before the first write. This node makes the decisions, and the entries contain only the results.
+//! A dry run computes the changes. Resources that cannot be rolled out gradually are committed
+//! first, because a candidate may depend on them. Then one rollout starts per namespace with
+//! remaining changes. All rollouts are validated before the first write. This node makes the
+//! decisions, and the entries contain only the results.
 
 mod outcome;
 
@@ -58,7 +62,8 @@ impl Control {
     /// Rolls out the differences between `files` and the live configuration. Blocks the thread.
     ///
     /// # Errors
-    /// Returns a [`Rejection`]. Invalid files change nothing. After other errors, `outcome` describes the partial progress, and a retry completes the rest.
+    /// Returns a [`Rejection`]. Invalid files change nothing. After other errors, `outcome`
+    /// describes the partial progress, and a retry completes the rest.
     // Internal API for `dgate-admin`.
     #[doc(hidden)]
     pub fn roll_out(&self, files: &Files, outcome: &mut Outcome) -> Result<(), Rejection> {
@@ -71,7 +76,8 @@ impl Control {
                 control: self,
                 files,
                 outcome: &mut *outcome,
-                // The last attempt drops the precondition, so that concurrent writers cannot starve it.
+                // The last attempt drops the precondition, so that concurrent writers cannot starve
+                // it.
                 is_exclusive: attempts < MAX_ATTEMPTS,
             };
             match attempt.run() {
@@ -145,7 +151,8 @@ impl Attempt<'_> {
         running.values().try_for_each(|older| self.abort(older))
     }
 
-    /// Checks that every rollout can start once the direct changes are committed. The dry run does not cover this.
+    /// Checks that every rollout can start once the direct changes are committed. The dry run does
+    /// not cover this.
     fn check(
         &self,
         current: &State,
@@ -170,7 +177,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Splits a dry run's changes into direct changes, which take effect immediately, and per-namespace rollouts.
+    /// Splits a dry run's changes into direct changes, which take effect immediately, and
+    /// per-namespace rollouts.
     fn partition_changes(
         &mut self,
         dry_run: &Applied,
@@ -256,7 +264,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Starts a rollout, replacing any older one. Changes that affect no route are committed directly instead.
+    /// Starts a rollout, replacing any older one. Changes that affect no route are committed
+    /// directly instead.
     fn start(&mut self, start: PlannedRollout<'_>) -> Result<(), Rejection> {
         let namespace = start.namespace;
         let older = start.older;
@@ -290,7 +299,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Warns if a rollout in progress does not notify the given webhook. Clients cannot read that setting.
+    /// Warns if a rollout in progress does not notify the given webhook. Clients cannot read that
+    /// setting.
     fn compare_webhook(&mut self, rollout: &Rollout) {
         let Some(notify) = &self.files.settings.notify else {
             return;
@@ -333,7 +343,8 @@ impl Attempt<'_> {
             figures: self.figures(older),
         };
         let change = ChangeSet {
-            // The reason becomes `aborted by AUTHOR`. Older nodes do not support an action with a custom reason.
+            // The reason becomes `aborted by AUTHOR`. Older nodes do not support an action with a
+            // custom reason.
             author: format!("{}, whose files do not have this change", files.author),
             ..ChangeSet::default()
         };
@@ -406,7 +417,8 @@ impl NamespaceChanges {
     }
 }
 
-/// Rejects plugin changes on a namespace that has routes, because they would affect all traffic immediately and without a guard.
+/// Rejects plugin changes on a namespace that has routes, because they would affect all traffic
+/// immediately and without a guard.
 fn check_plugins(current: &State, spec: &Spec, pointer: &str) -> Result<(), Rejection> {
     let key = spec.key();
     let stored = current.get(&key).map(|stored| &stored.spec);

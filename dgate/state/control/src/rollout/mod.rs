@@ -1,4 +1,6 @@
-//! Starts and controls rollouts (canary releases). Each action is a ledger entry, applied like any other change. [`supervisor`] advances or rolls back rollouts automatically, based on the analysis in [`guard`].
+//! Starts and controls rollouts (canary releases). Each action is a ledger entry, applied like any
+//! other change. [`supervisor`] advances or rolls back rollouts automatically, based on the
+//! analysis in [`guard`].
 
 mod guard;
 mod notify;
@@ -66,7 +68,8 @@ impl Control {
         self.command(change, command, options)
     }
 
-    /// Applies an action to a rollout. If the action ends the rollout, `figures` is stored with it. If it ends a step, `figures` becomes the new baseline.
+    /// Applies an action to a rollout. If the action ends the rollout, `figures` is stored with it.
+    /// If it ends a step, `figures` becomes the new baseline.
     pub(crate) fn steer_rollout(
         &self,
         id: u64,
@@ -81,7 +84,8 @@ impl Control {
         self.steer_rollout_with(id, action, change, figures, Options::default())
     }
 
-    /// Like `Self::steer_rollout`, but `change` supplies the author and an optional message for the revision or abort.
+    /// Like `Self::steer_rollout`, but `change` supplies the author and an optional message for the
+    /// revision or abort.
     pub fn steer_rollout_with(
         &self,
         id: u64,
@@ -116,7 +120,8 @@ impl Control {
         self.apply_entry(Entry::with_command(command.into(), change, options), None)
     }
 
-    /// Returns whether all nodes support the rollout commands added after the first release with rollouts.
+    /// Returns whether all nodes support the rollout commands added after the first release with
+    /// rollouts.
     fn all_support_new_rollout_commands(&self) -> bool {
         self.ledger
             .log()

@@ -17,7 +17,8 @@ pub(super) fn current<'a>(
     let is_last = settings.steps.len() <= rollout.step + 1;
     StepContext {
         guard: &settings.guard,
-        // A rollout that only deletes resources needs no traffic, because deleted routes are typically unused.
+        // A rollout that only deletes resources needs no traffic, because deleted routes are
+        // typically unused.
         needs_requests: !rollout.candidate.0.is_empty(),
         is_shadow: rollout.serving_step() == Step::Shadow,
         interval: settings.interval.get(),

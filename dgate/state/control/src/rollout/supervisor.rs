@@ -1,6 +1,8 @@
-//! The background thread that advances or rolls back rollouts. It runs only while a rollout is active, and exits with its [`Control`].
+//! The background thread that advances or rolls back rollouts. It runs only while a rollout is
+//! active, and exits with its [`Control`].
 //!
-//! In a cluster, only the leader makes decisions. A node without a leader evaluates its local statistics, and stops serving a candidate that fails.
+//! In a cluster, only the leader makes decisions. A node without a leader evaluates its local
+//! statistics, and stops serving a candidate that fails.
 
 use super::guard::{Baseline, RoundAnalysis, StepContext, Verdict};
 use super::stage;
@@ -19,7 +21,8 @@ const LOG_TARGET: &str = "dgate::control::rollout::supervisor";
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// How long a node waits before switching to local evaluation after losing its leader, and before switching back.
+/// How long a node waits before switching to local evaluation after losing its leader, and before
+/// switching back.
 const LEADER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The retry delay after a decision could not be stored.
@@ -31,7 +34,8 @@ struct Supervisor {
     leader_presence: Option<(bool, Instant)>,
     /// The monitors, keyed by rollout ID and round.
     monitors: BTreeMap<(u64, u64), RoundMonitor>,
-    /// The routes that have paused each rollout, tracked in memory while older nodes prevent storing them.
+    /// The routes that have paused each rollout, tracked in memory while older nodes prevent
+    /// storing them.
     questioned: BTreeMap<u64, Vec<String>>,
 }
 
@@ -87,7 +91,8 @@ impl Supervisor {
             let started = Instant::now();
             let delay = self.tick(&control);
             drop(control);
-            // Check less often when statistics are expensive to collect and compare, as with many routes.
+            // Check less often when statistics are expensive to collect and compare, as with many
+            // routes.
             std::thread::sleep(delay.max(4 * started.elapsed()).min(RETRY_DELAY));
         }
     }
@@ -152,7 +157,8 @@ impl Supervisor {
         delay
     }
 
-    /// Evaluates candidates locally while the cluster has no leader, to protect this node's clients.
+    /// Evaluates candidates locally while the cluster has no leader, to protect this node's
+    /// clients.
     fn guard_locally(&mut self, snapshot: &Snapshot, has_leader: bool) {
         let since = match self.leader_presence {
             Some((had_leader, since)) if had_leader == has_leader => since,
@@ -164,7 +170,8 @@ impl Supervisor {
             let rollout = split.rollout.id;
             let monitor = self.monitor(&split.rollout);
             if monitor.stopped && has_leader && is_settled {
-                // By now, the leader has evaluated this node's statistics along with the other nodes'.
+                // By now, the leader has evaluated this node's statistics along with the other
+                // nodes'.
                 monitor.stopped = false;
                 split.stop(false);
             } else if monitor.stopped {

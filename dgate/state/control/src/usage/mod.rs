@@ -1,4 +1,5 @@
-//! Stores the counts of calendar quotas in the ledger, which replicates them and includes them in backups.
+//! Stores the counts of calendar quotas in the ledger, which replicates them and includes them in
+//! backups.
 //!
 //! Each [writer](writer_id) appends its own changed totals as immutable [segments](segment), and
 //! compacts them when most rows are superseded. A reader adds up the highest total of each writer.
@@ -14,7 +15,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-/// Registers the ledger as the storage for quota usage. Nothing is read or started until a quota is configured.
+/// Registers the ledger as the storage for quota usage. Nothing is read or started until a quota is
+/// configured.
 pub(crate) fn connect(metering: &Metering, ledger: &Arc<Ledger>) {
     let ledger = Arc::downgrade(ledger);
     metering.set_storage(move |metering| writer::start(metering, &ledger));

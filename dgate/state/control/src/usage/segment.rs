@@ -1,6 +1,9 @@
-//! The storage format for quota usage. A segment is a record that contains a list of rows and has the ID `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`. IDs sort by the end of their period, so current periods come last.
+//! The storage format for quota usage. A segment is a record that contains a list of rows and has
+//! the ID `END.UNIT.PARTITION.WRITER.PROCESS.NUMBER`. IDs sort by the end of their period, so
+//! current periods come last.
 //!
-//! Release 3.3 stores its node ID as `WRITER`. Each release treats the other's segments as coming from additional writers, so stored usage needs no migration.
+//! Release 3.3 stores its node ID as `WRITER`. Each release treats the other's segments as coming
+//! from additional writers, so stored usage needs no migration.
 
 use dgate_core::internal::quota::{CalendarPeriod, PARTITIONS, UsageRow};
 use dgate_ledger::inventory::USAGE_RECORDS;
@@ -12,7 +15,8 @@ use time::OffsetDateTime;
 
 const LOG_TARGET: &str = "dgate::usage";
 
-/// The maximum number of rows per segment, which keeps it below the record size limit even with the longest names.
+/// The maximum number of rows per segment, which keeps it below the record size limit even with the
+/// longest names.
 pub(super) const MAX_ROWS: usize = 128;
 
 /// The segments that are compacted together.
@@ -41,7 +45,8 @@ pub(super) fn partition_prefix(period: CalendarPeriod, partition: usize) -> Stri
     )
 }
 
-/// A segment's record ID. Newer segments of a series sort later, so a scan that overlaps a compaction still finds the replacements.
+/// A segment's record ID. Newer segments of a series sort later, so a scan that overlaps a
+/// compaction still finds the replacements.
 #[derive(Clone, Copy)]
 pub(super) struct SegmentId {
     pub(super) series: Series,

@@ -1,4 +1,5 @@
-//! Keeps the in-memory quota accounts and the ledger in sync. One thread writes, so no request waits for the disk.
+//! Keeps the in-memory quota accounts and the ledger in sync. One thread writes, so no request
+//! waits for the disk.
 
 use super::segment::{self, MAX_ROWS, SegmentId, Series};
 use super::writer_id;
@@ -20,7 +21,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const LOG_TARGET: &str = "dgate::usage";
 
-/// The time from the start of one write to the start of the next. A crash loses this much, plus the duration of a write.
+/// The time from the start of one write to the start of the next. A crash loses this much, plus the
+/// duration of a write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The target size of one ledger entry. All sizes in this file are in rows.
@@ -177,7 +179,8 @@ impl UsageWriter {
     fn save(&mut self, ledger: &Ledger) -> Result<(), BoxError> {
         let metering = self.replica.metering.clone();
         let is_replicated = ledger.log().is_some();
-        // Do this before any fallible step, because closed periods would otherwise exhaust the account limit.
+        // Do this before any fallible step, because closed periods would otherwise exhaust the
+        // account limit.
         let now = metering.calendar.now();
         metering.table.drop_closed(now);
         self.replica
@@ -237,7 +240,8 @@ impl UsageWriter {
         }
     }
 
-    /// Rewrites oversized series. The work is proportional to the `written` entries, so it delays new changes only briefly.
+    /// Rewrites oversized series. The work is proportional to the `written` entries, so it delays
+    /// new changes only briefly.
     fn compact(&mut self, ledger: &Ledger, written: usize) -> Result<(), BoxError> {
         let replica = self.replica.clone();
         if written == 0 {

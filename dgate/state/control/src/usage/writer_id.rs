@@ -18,7 +18,8 @@ use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
 use time::OffsetDateTime;
 
-/// The maximum number of reboots per month that cause a new writer ID. After that, the ID is reused.
+/// The maximum number of reboots per month that cause a new writer ID. After that, the ID is
+/// reused.
 const MAX_REBOOTS: u32 = 3;
 
 /// The writer of one node in one month. Backups do not contain this record.
@@ -27,7 +28,8 @@ struct WriterRecord {
     id: u64,
     /// Detects a file-level copy of the storage.
     directory: Option<DirectoryId>,
-    /// The kernel's boot ID. It detects a disk image running on another machine, but also changes on reboot.
+    /// The kernel's boot ID. It detects a disk image running on another machine, but also changes
+    /// on reboot.
     boot: Option<String>,
     reboots: u32,
 }

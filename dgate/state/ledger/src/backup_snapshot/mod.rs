@@ -1,4 +1,5 @@
-//! A point-in-time snapshot for backups. It contains everything that the [inventory](super::inventory) lists as backed up.
+//! A point-in-time snapshot for backups. It contains everything that the
+//! [inventory](super::inventory) lists as backed up.
 
 use super::entry::encode_key;
 use super::inventory::is_excluded_from_backups;
@@ -98,7 +99,8 @@ impl BackupSnapshot {
         identity.deleted.extend(self.deleted.keys().cloned());
         identity.past.deleted_declarations.clone_from(&self.deleted);
         for rollout in self.state.rollouts().values() {
-            // Mark uncommitted rollout resources as deleted, because a new gateway would create them from the configuration file.
+            // Mark uncommitted rollout resources as deleted, because a new gateway would create
+            // them from the configuration file.
             let missing = rollout.keys().filter(|key| self.state.get(key).is_none());
             identity.deleted.extend(missing.map(|key| encode_key(&key)));
             let mut closed = Rollout::clone(rollout);
@@ -109,10 +111,12 @@ impl BackupSnapshot {
         identity
     }
 
-    /// Reads about 1 MiB of documents in unspecified order, or an empty list at the end. This call blocks.
+    /// Reads about 1 MiB of documents in unspecified order, or an empty list at the end. This call
+    /// blocks.
     ///
     /// # Errors
-    /// Fails if the store cannot be read or the snapshot was invalidated. The caller must then stop reading.
+    /// Fails if the store cannot be read or the snapshot was invalidated. The caller must then stop
+    /// reading.
     pub fn next_documents(&mut self) -> Result<Vec<BackupDocument>, BackupError> {
         let mut documents = Vec::new();
         while documents.is_empty()

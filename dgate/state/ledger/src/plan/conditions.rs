@@ -1,10 +1,12 @@
-//! Checks every planned change, including implied ones, against the author's permissions and the `unchanged_since` precondition.
+//! Checks every planned change, including implied ones, against the author's permissions and the
+//! `unchanged_since` precondition.
 
 use super::Plan;
 use crate::{Command, Entry, Op, Rejection};
 use dgate_model::resource::{Key, Kind, Spec};
 
-/// Checks that the author may access every key in an entry. This runs first, so that other errors cannot leak information about inaccessible resources.
+/// Checks that the author may access every key in an entry. This runs first, so that other errors
+/// cannot leak information about inaccessible resources.
 pub(super) fn check_key_access(entry: &Entry, ops: &[Op]) -> Result<(), Rejection> {
     let Some(scope) = &entry.options.scope else {
         return Ok(());
@@ -34,7 +36,8 @@ impl Plan<'_> {
             .map_err(Rejection::Forbidden)
     }
 
-    /// Prevents a restore from undoing a revocation that was committed while the restore was prepared.
+    /// Prevents a restore from undoing a revocation that was committed while the restore was
+    /// prepared.
     fn check_restored_consumer(&self, key: &Key) -> Result<(), Rejection> {
         if key.kind == Kind::Consumer
             && let Some(checked) = self

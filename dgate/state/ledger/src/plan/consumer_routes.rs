@@ -1,4 +1,5 @@
-//! Warns when a change removes a consumer's `routes` restriction, or leaves it referring to a route that does not exist.
+//! Warns when a change removes a consumer's `routes` restriction, or leaves it referring to a route
+//! that does not exist.
 
 use super::Plan;
 use super::credentials::consumer;
@@ -50,7 +51,8 @@ impl Plan<'_> {
         })
     }
 
-    /// Warns about the first listed route that this change deletes, or that is newly listed and does not exist.
+    /// Warns about the first listed route that this change deletes, or that is newly listed and
+    /// does not exist.
     fn missing_route_warning(&self, key: &Key) -> Option<Warning> {
         let name = consumer(&self.next, key)?.routes.iter().find(|name| {
             let route = Key::new(Kind::Route, key.namespace.as_str(), name.as_str());

@@ -1,6 +1,7 @@
 //! Warns when a write removes credentials from a consumer.
 //!
-//! `credentials` is write-only, so the removal does not appear in a diff, and replacing the list with one new key is easily mistaken for an addition.
+//! `credentials` is write-only, so the removal does not appear in a diff, and replacing the list
+//! with one new key is easily mistaken for an addition.
 
 use super::Plan;
 use dgate_model::problem::Warning;

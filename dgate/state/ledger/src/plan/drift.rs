@@ -1,6 +1,8 @@
 //! Tracks configuration drift: manual changes to resources that have an owner.
 //!
-//! The author of a manual change gets a warning, and the change is recorded on the resource until the owner's next `apply` reverts or adopts it. These records outlive the revision history. They are purely informational, so nodes on earlier releases may lack them.
+//! The author of a manual change gets a warning, and the change is recorded on the resource until
+//! the owner's next `apply` reverts or adopts it. These records outlive the revision history. They
+//! are purely informational, so nodes on earlier releases may lack them.
 
 use super::Plan;
 use crate::change::MAX_LISTED;
@@ -9,7 +11,8 @@ use dgate_model::resource::{Key, Kind, ManualChange, Ownership, Spec};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The fields that an owner only overwrites when their declared value changes, so that they can be rotated manually.
+/// The fields that an owner only overwrites when their declared value changes, so that they can be
+/// rotated manually.
 const ROTATED_FIELDS: [&str; 2] = ["credentials", "data"];
 
 /// The drift information reported to the author of an entry.
@@ -62,7 +65,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Finds the manual changes that an owner's `apply` reverts. The remaining ones count as adopted and are cleared, except for rotated values.
+    /// Finds the manual changes that an owner's `apply` reverts. The remaining ones count as
+    /// adopted and are cleared, except for rotated values.
     pub(super) fn resolve_manual_changes(&mut self, owner: &str) -> Drift {
         let current = self.current;
         let is_own = |key: &&Key| self.next.get(key).is_some_and(|s| s.owner() == Some(owner));
@@ -130,7 +134,8 @@ fn changed_fields(before: &Spec, after: &Spec) -> Vec<String> {
         .collect()
 }
 
-/// Serializes a resource for comparison, attaching its sensitive value to the enclosing top-level field.
+/// Serializes a resource for comparison, attaching its sensitive value to the enclosing top-level
+/// field.
 fn comparable(spec: &Spec) -> Json {
     let mut json = spec.to_json();
     if let Some((pointer, value)) = spec.sensitive()

@@ -39,7 +39,8 @@ pub struct Planned {
     pub(super) redeclared: Vec<Key>,
     /// Operations on documents. The commit checks them.
     pub(super) documents: Vec<DocumentOp>,
-    /// Deleted namespaces and collections. They must be empty, unless their documents are deleted too.
+    /// Deleted namespaces and collections. They must be empty, unless their documents are deleted
+    /// too.
     pub(super) deleted_containers: Vec<DeletedContainer>,
     /// Warnings from the planner and the compiler.
     pub warnings: Vec<Warning>,
@@ -64,7 +65,8 @@ impl Planned {
         self.entry.options.owner.is_some()
     }
 
-    /// Returns whether a new Admin API write changes this resource, so that strict validation applies.
+    /// Returns whether a new Admin API write changes this resource, so that strict validation
+    /// applies.
     pub fn is_strict_about(&self, key: &Key) -> bool {
         self.entry.options.strict && self.changes.iter().any(|change| change.key == *key)
     }
@@ -125,7 +127,8 @@ pub(super) type HasDocuments<'a> = &'a dyn Fn(&Key) -> Result<bool, LedgerError>
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Deletions {
     Checked,
-    /// Resources are deleted in any order, as `prune` does. The compiler finds references that remain.
+    /// Resources are deleted in any order, as `prune` does. The compiler finds references that
+    /// remain.
     Unchecked,
 }
 
@@ -412,7 +415,8 @@ fn check_resource_preconditions(
     check_preconditions(key, found, options)
 }
 
-/// Checks the preconditions of a change. `found` is the revision of the resource, or the version of the document.
+/// Checks the preconditions of a change. `found` is the revision of the resource, or the version of
+/// the document.
 pub(super) fn check_preconditions(
     key: &Key,
     found: Option<u64>,

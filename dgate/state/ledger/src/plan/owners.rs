@@ -1,4 +1,5 @@
-//! Plans ownership changes for `apply --owner`. A deployment pipeline takes ownership of the resources that it declares, and the resources that it stops declaring are deleted.
+//! Plans ownership changes for `apply --owner`. A deployment pipeline takes ownership of the
+//! resources that it declares, and the resources that it stops declaring are deleted.
 
 use super::Plan;
 use super::undeclared::SecretPolicy;
@@ -16,7 +17,8 @@ pub fn is_reference(spec: &Spec) -> bool {
 }
 
 impl Plan<'_> {
-    /// Returns whether a bundle item merely references an existing namespace that the author cannot write or does not own.
+    /// Returns whether a bundle item merely references an existing namespace that the author cannot
+    /// write or does not own.
     pub(super) fn is_namespace_reference(&self, spec: &Spec, pointer: &str) -> bool {
         let Spec::Namespace(namespace) = spec else {
             return false;
@@ -45,7 +47,8 @@ impl Plan<'_> {
 
     /// Returns the new ownership of a declared resource, if the changeset has an owner.
     ///
-    /// Removes `credentials` or `data` from `spec` if their declaration is unchanged, so that a manually rotated value is preserved.
+    /// Removes `credentials` or `data` from `spec` if their declaration is unchanged, so that a
+    /// manually rotated value is preserved.
     pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec, pointer: &str) -> Option<Ownership> {
         let options = self.options;
         let name = options.owner.as_deref()?;
@@ -88,7 +91,8 @@ impl Plan<'_> {
 
     /// Checks that the author may change all of the owner's resources.
     ///
-    /// This applies even to a partial changeset that deletes nothing, because claiming resources under another team's owner name would block that team's deployments.
+    /// This applies even to a partial changeset that deletes nothing, because claiming resources
+    /// under another team's owner name would block that team's deployments.
     fn check_owner_scope(&self) -> Result<(), Rejection> {
         let Some(name) = self.options.owner.as_deref() else {
             return Ok(());
@@ -107,7 +111,8 @@ impl Plan<'_> {
         })
     }
 
-    /// Deletes the resources that the owner no longer declares. A complete changeset implies them by omission, and a partial one lists them in `withdrawn`.
+    /// Deletes the resources that the owner no longer declares. A complete changeset implies them
+    /// by omission, and a partial one lists them in `withdrawn`.
     pub(super) fn reconcile_owner(&mut self, withdrawn: Vec<Key>) -> Result<(), Rejection> {
         if !self.ownership_conflicts.is_empty() {
             return Err(Rejection::owned(&self.ownership_conflicts));
@@ -133,7 +138,8 @@ impl Plan<'_> {
         self.drop_owned(name, dropped, SecretPolicy::Delete)
     }
 
-    /// Returns the owner's resources that the changeset omits. Omitting all of them is rejected as a likely mistake.
+    /// Returns the owner's resources that the changeset omits. Omitting all of them is rejected as
+    /// a likely mistake.
     fn missing_in_files(&self, name: &str) -> Result<Vec<Key>, Rejection> {
         let own = self
             .current

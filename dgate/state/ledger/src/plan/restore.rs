@@ -1,6 +1,8 @@
 //! Restores a backup's metadata: secret keys, authorship, ownership, rollouts and deletions.
 //!
-//! A fresh gateway adopts the backup's current key, and so replaces the original gateway. A gateway that is already in use keeps its own key, and only adds the backup's keys to verify restored digests.
+//! A fresh gateway adopts the backup's current key, and so replaces the original gateway. A gateway
+//! that is already in use keeps its own key, and only adds the backup's keys to verify restored
+//! digests.
 
 use super::undeclared::SecretPolicy;
 use super::{DocumentOp, Plan};
@@ -13,7 +15,8 @@ use dgate_model::resource::{Identity, Key, Kind, Ownership, PLUGIN_RECORDS, Rest
 use dgate_model::site;
 use std::collections::BTreeSet;
 
-/// Returns whether a gateway is already in use. A fresh gateway contains only what its first startup created, from a configuration file that resembles the backup's.
+/// Returns whether a gateway is already in use. A fresh gateway contains only what its first
+/// startup created, from a configuration file that resembles the backup's.
 ///
 /// The caller must supply `has_own_documents`, because document writes do not create revisions.
 pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Identity>) -> bool {
@@ -23,7 +26,8 @@ pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Ident
     if has_own_documents || !state.rollouts().is_empty() {
         return true;
     }
-    // A first start with `--domain` creates one revision for the site, and one for the configuration file.
+    // A first start with `--domain` creates one revision for the site, and one for the
+    // configuration file.
     if identity.is_some_and(|identity| site::serves_any(state, &identity.site_hosts)) {
         return state.revision() > 2;
     }
@@ -76,14 +80,16 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Restores the authors and timestamps of the written resources. Must run after the revision is finalized.
+    /// Restores the authors and timestamps of the written resources. Must run after the revision is
+    /// finalized.
     pub(super) fn restore_authors(&mut self, identity: &Identity) {
         let keeps_key = self.next.keys().current() == self.current.keys().current();
         for Change { key, .. } in &self.changes {
             let Some(mut authorship) = identity.authorship(key).cloned() else {
                 continue;
             };
-            // Changing a namespace's creation time would discard its caches and its modules' in-memory state.
+            // Changing a namespace's creation time would discard its caches and its modules'
+            // in-memory state.
             if keeps_key
                 && key.kind == Kind::Namespace
                 && let Some(stored) = self.current.get(key)
@@ -97,7 +103,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Imports the backup's rollouts, unless the gateway has rollouts of its own whose IDs would conflict. Warns about active rollouts, which are not resumed.
+    /// Imports the backup's rollouts, unless the gateway has rollouts of its own whose IDs would
+    /// conflict. Warns about active rollouts, which are not resumed.
     pub(super) fn restore_rollouts(&mut self, identity: &Identity) -> Vec<Warning> {
         let own = self.current.rollouts();
         let revision = self.next.revision();
@@ -142,7 +149,8 @@ impl Plan<'_> {
         Ok(false)
     }
 
-    /// Deletes resources that the configuration file created at first startup, but that had been deleted on the original gateway.
+    /// Deletes resources that the configuration file created at first startup, but that had been
+    /// deleted on the original gateway.
     fn replay_deletions(&mut self, identity: &Identity) -> Result<(), Rejection> {
         let mut resources = BTreeSet::new();
         for key in deleted_keys(identity) {

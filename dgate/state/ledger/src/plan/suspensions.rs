@@ -1,4 +1,5 @@
-//! Warns about disabled consumers that a rollback, a restore, a reload or a bundle enables as a side effect.
+//! Warns about disabled consumers that a rollback, a restore, a reload or a bundle enables as a
+//! side effect.
 
 use super::Plan;
 use super::credentials::consumer;

@@ -1,4 +1,5 @@
-//! Deletes resources that are no longer declared. Used by `prune`, configuration file reloads and `apply --owner`.
+//! Deletes resources that are no longer declared. Used by `prune`, configuration file reloads and
+//! `apply --owner`.
 
 use super::{DocumentOp, Plan};
 use crate::change::{Change, MAX_LISTED};
@@ -9,7 +10,8 @@ use dgate_model::problem::Warning;
 use dgate_model::resource::{FileDigest, Key, Kind, Stored};
 use std::collections::BTreeSet;
 
-/// How to handle an undeclared secret that no resource references. A module may still read it at runtime.
+/// How to handle an undeclared secret that no resource references. A module may still read it at
+/// runtime.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SecretPolicy {
     Keep,
@@ -17,13 +19,14 @@ pub(super) enum SecretPolicy {
 }
 
 impl Plan<'_> {
-    /// Deletes the resources that the changeset does not name, in the namespaces that it touches and in
-    /// `prune_namespaces`. Secrets and documents are kept, and so are the namespaces and collections that contain them,
-    /// with a warning.
+    /// Deletes the resources that the changeset does not name, in the namespaces that it touches
+    /// and in `prune_namespaces`. Secrets and documents are kept, and so are the namespaces and
+    /// collections that contain them, with a warning.
     pub(super) fn prune(&mut self, touched: &BTreeSet<String>) -> Result<(), Rejection> {
         let options = self.options;
         let input_pointers = &self.input_pointers;
-        // A namespace that the changeset only touches is kept. Those in `prune_namespaces` are deleted.
+        // A namespace that the changeset only touches is kept. Those in `prune_namespaces` are
+        // deleted.
         let is_prunable = |key: &Key| match key.kind {
             Kind::Namespace => options.prune_namespaces.contains(&key.name),
             _ => {
@@ -63,7 +66,8 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Records the configuration file's declarations, and deletes the resources that were removed from it. Resources owned by a pipeline are skipped.
+    /// Records the configuration file's declarations, and deletes the resources that were removed
+    /// from it. Resources owned by a pipeline are skipped.
     pub(super) fn reconcile_file(&mut self, file: &FileDeclarations) -> Result<(), Rejection> {
         let current = self.current;
         let is_own = |key: &&Key| self.next.get(key).is_some() && !current.has_named_owner(key);
@@ -86,7 +90,8 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Deletes the `dropped` resources unless they are still needed. Returns each retained resource with the reason, which is `None` for the `default` namespace.
+    /// Deletes the `dropped` resources unless they are still needed. Returns each retained resource
+    /// with the reason, which is `None` for the `default` namespace.
     pub(super) fn drop_undeclared(
         &mut self,
         dropped: &BTreeSet<Key>,
@@ -95,7 +100,8 @@ impl Plan<'_> {
         if dropped.is_empty() {
             return Ok(Vec::new());
         }
-        // The referrers of each resource. A resource is kept only if a remaining one needs it, directly or indirectly.
+        // The referrers of each resource. A resource is kept only if a remaining one needs it,
+        // directly or indirectly.
         let mut referrers_by_key = referrers_by_key(&self.next, dropped, &self.options.findings);
         let mut kept = BTreeSet::new();
         let mut to_keep = Vec::new();
@@ -111,14 +117,16 @@ impl Plan<'_> {
         while let Some(key) = to_keep.pop() {
             if let Some(stored) = self.next.get(&key) {
                 let needs = confirmed_references(&stored.spec, &self.options.findings).into_iter();
-                // The `default` namespace is reset below, so the modules in its plugins need not be retained.
+                // The `default` namespace is reset below, so the modules in its plugins need not be
+                // retained.
                 let is_reset = key == Key::namespace("default");
                 let needs = needs.filter(|needed| !is_reset || needed.kind != Kind::Module);
                 to_keep.extend(needs.filter(|key| dropped.contains(key) && !kept.contains(key)));
             }
             kept.insert(key);
         }
-        // Documents are never deleted here. The commit verifies that deleted namespaces and collections are empty.
+        // Documents are never deleted here. The commit verifies that deleted namespaces and
+        // collections are empty.
         for key in dropped.iter().rev().filter(|key| !kept.contains(*key)) {
             self.delete_undeclared(key.clone());
         }
@@ -154,7 +162,8 @@ impl Plan<'_> {
         self.record_deletion(key);
     }
 
-    /// Resets the namespace `default` instead of deleting it, because it always exists. Its contents are kept.
+    /// Resets the namespace `default` instead of deleting it, because it always exists. Its
+    /// contents are kept.
     fn reset_default_namespace(&mut self, key: Key) {
         if self.next.put(Stored::placeholder("default").spec, self.now) {
             self.changes.push(Change { op: "update", key });

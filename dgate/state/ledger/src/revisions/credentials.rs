@@ -21,7 +21,8 @@ pub struct AddedCredential {
 #[derive(Clone, Copy)]
 pub struct CredentialRemoval {
     pub revision: u64,
-    /// Whether the credential was revoked individually, as opposed to its consumer being deleted or its list being replaced.
+    /// Whether the credential was revoked individually, as opposed to its consumer being deleted or
+    /// its list being replaced.
     pub is_revocation: bool,
 }
 
@@ -32,7 +33,8 @@ struct ChangePosition {
 }
 
 impl Ledger {
-    /// Fills in each credential's `removal`. Reads at most about `max_bytes` of revisions, plus the same amount of change records.
+    /// Fills in each credential's `removal`. Reads at most about `max_bytes` of revisions, plus the
+    /// same amount of change records.
     // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn find_credential_removals(
@@ -57,7 +59,8 @@ impl Ledger {
                 removal,
             } in added.get_mut(&key).into_iter().flatten()
             {
-                // As in a rollback, a revocation also covers other secrets with the same username or ID.
+                // As in a rollback, a revocation also covers other secrets with the same username
+                // or ID.
                 let is_revoked =
                     is_revocation && removed.iter().any(|other| other.id() == credential.id());
                 if is_revoked || removed.contains(credential) {

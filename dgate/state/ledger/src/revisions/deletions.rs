@@ -1,11 +1,13 @@
-//! Finds the manual deletions that an owner's `apply` reverts. A deleted resource has no record, so this searches the revision history.
+//! Finds the manual deletions that an owner's `apply` reverts. A deleted resource has no record, so
+//! this searches the revision history.
 
 use super::{ChangeRecord, Revision};
 use crate::{Applied, Ledger, LedgerError, layout};
 use dgate_model::resource::{Key, Kind, ManualChange};
 use std::collections::BTreeSet;
 
-/// How much history to search per `apply`. It is limited because a controller applies each new resource separately.
+/// How much history to search per `apply`. It is limited because a controller applies each new
+/// resource separately.
 const MAX_SEARCHED_BYTES: usize = 2 << 20;
 
 impl Ledger {

@@ -1,4 +1,5 @@
-//! The revision history, which records each change with its author, its message, and the old and new values of its resources.
+//! The revision history, which records each change with its author, its message, and the old and
+//! new values of its resources.
 
 mod credentials;
 mod deletions;
@@ -20,7 +21,8 @@ use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use time::OffsetDateTime;
 
-/// The maximum number of old revisions deleted per commit. Each commit adds only one, so the history gradually shrinks to a lowered limit.
+/// The maximum number of old revisions deleted per commit. Each commit adds only one, so the
+/// history gradually shrinks to a lowered limit.
 const MAX_DELETIONS: u64 = 16;
 
 /// A committed, numbered configuration change.
@@ -131,7 +133,8 @@ pub(super) struct NewRevision<'a> {
 // Internal API, used by `dgate-control`.
 #[doc(hidden)]
 impl Ledger {
-    /// Maps each resource modified after `since` to its latest revision, including revisions that are not yet durable. Does not take the ledger lock.
+    /// Maps each resource modified after `since` to its latest revision, including revisions that
+    /// are not yet durable. Does not take the ledger lock.
     pub fn last_changes(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
         let mut last = BTreeMap::new();
         let from = layout::revision(since.saturating_add(1));
@@ -186,8 +189,8 @@ impl Ledger {
         })
     }
 
-    /// Writes a revision with its changes, and deletes old revisions above the limit. Returns the oldest stored
-    /// revision.
+    /// Writes a revision with its changes, and deletes old revisions above the limit. Returns the
+    /// oldest stored revision.
     pub(super) fn write_revision(
         &self,
         batch: &mut Batch,

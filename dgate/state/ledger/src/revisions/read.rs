@@ -1,4 +1,5 @@
-//! Queries the revision history for listings, rollbacks and undo. Revisions that are not yet durable are hidden.
+//! Queries the revision history for listings, rollbacks and undo. Revisions that are not yet
+//! durable are hidden.
 
 use super::{ChangeRecord, Changed, Revision};
 use crate::record::Record;
@@ -35,7 +36,8 @@ pub struct RevisionPage {
     pub next: Option<u64>,
 }
 
-/// A stored [`Revision`] whose changes are left unparsed. Fields are in alphabetical order to match [`Revision::to_json`].
+/// A stored [`Revision`] whose changes are left unparsed. Fields are in alphabetical order to match
+/// [`Revision::to_json`].
 #[derive(Serialize, Deserialize)]
 struct RevisionSummary<'a> {
     author: String,
@@ -120,7 +122,8 @@ impl Ledger {
 // Internal API, used by `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Ledger {
-    /// Like [`Self::revisions`], but returns JSON without parsing the changes, because a revision can contain thousands.
+    /// Like [`Self::revisions`], but returns JSON without parsing the changes, because a revision
+    /// can contain thousands.
     pub fn revision_page(&self, before: u64, limit: usize) -> Result<RevisionPage, LedgerError> {
         let end = layout::revision(before.min(self.published().revision() + 1));
         let mut page = RevisionPage::default();
@@ -208,7 +211,8 @@ impl Ledger {
         Ok(found)
     }
 
-    /// Returns a revision's changes whose keys match `predicate`. Other changes are not read, because there may be thousands.
+    /// Returns a revision's changes whose keys match `predicate`. Other changes are not read,
+    /// because there may be thousands.
     pub fn changes_where(
         &self,
         revision: &Revision,

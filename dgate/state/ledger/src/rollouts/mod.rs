@@ -1,4 +1,5 @@
-//! Plans the commands that start and control rollouts. A candidate's health is evaluated outside the ledger, so these transitions are deterministic on every replica.
+//! Plans the commands that start and control rollouts. A candidate's health is evaluated outside
+//! the ledger, so these transitions are deterministic on every replica.
 
 mod records;
 mod supersede;
@@ -152,7 +153,8 @@ fn start(
     Ok((planned, rollout))
 }
 
-/// Reports the changes that cannot be rolled out. Unchanged resources are accepted, so that the same file for a whole namespace works with both `apply` and a rollout.
+/// Reports the changes that cannot be rolled out. Unchanged resources are accepted, so that the
+/// same file for a whole namespace works with both `apply` and a rollout.
 fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> Vec<Diagnostic> {
     let next = planned.next_state.as_ref().unwrap_or(current);
     let resources = planned.changes.iter().filter_map(|Change { key, .. }| {

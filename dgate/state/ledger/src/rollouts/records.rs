@@ -6,7 +6,8 @@ use dgate_store::Batch;
 use std::sync::Arc;
 
 impl Ledger {
-    /// Writes the rollouts that differ between two states. The whole record is encrypted, because a candidate service may contain a private key.
+    /// Writes the rollouts that differ between two states. The whole record is encrypted, because a
+    /// candidate service may contain a private key.
     pub(crate) fn write_rollouts(&self, batch: &mut Batch, before: &State, after: &State) {
         let before = before.rollouts();
         let after = after.rollouts();

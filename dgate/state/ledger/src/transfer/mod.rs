@@ -1,8 +1,11 @@
 //! Transfers a snapshot of the resources, documents and history to another cluster node.
 //!
-//! A snapshot is in JSON Lines format. It contains sensitive fields in plaintext, so it must be encrypted in transit and at rest.
+//! A snapshot is in JSON Lines format. It contains sensitive fields in plaintext, so it must be
+//! encrypted in transit and at rest.
 //!
-//! The lines have a fixed order: metadata, resources and rollouts, followed by documents, revisions, changes and sources, each in key order. `check` validates a snapshot, and `replace` installs it.
+//! The lines have a fixed order: metadata, resources and rollouts, followed by documents,
+//! revisions, changes and sources, each in key order. `check` validates a snapshot, and `replace`
+//! installs it.
 
 mod check;
 mod replace;
@@ -122,7 +125,8 @@ impl Line {
 // Internal API, used by `dgate-cluster`.
 #[doc(hidden)]
 impl Ledger {
-    /// Streams a point-in-time snapshot while writes continue. The first line is the snapshot's position in the cluster log. `write` can return `false` to stop early.
+    /// Streams a point-in-time snapshot while writes continue. The first line is the snapshot's
+    /// position in the cluster log. `write` can return `false` to stop early.
     pub fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
         // Remove most tombstoned documents before taking the lock, which blocks writers.
         self.remove_deleted(Duration::MAX);
@@ -246,7 +250,8 @@ impl Ledger {
     }
 }
 
-/// Encrypts or decrypts a change's sensitive fields. `convert` receives each field's encryption context and value.
+/// Encrypts or decrypts a change's sensitive fields. `convert` receives each field's encryption
+/// context and value.
 fn convert_sensitive(
     change: &mut ChangeRecord,
     convert: impl Fn(&str, &str) -> Result<String, Unreadable>,

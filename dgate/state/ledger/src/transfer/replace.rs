@@ -1,6 +1,9 @@
 //! Installs a state snapshot from another cluster node with bounded memory.
 //!
-//! The snapshot and the store are both sorted by key, so documents and history are merged in small batches that keep, overwrite or delete each record. A document that exists in both states stays readable throughout. The old configuration remains intact until the final batch writes the new one with the metadata and log position.
+//! The snapshot and the store are both sorted by key, so documents and history are merged in small
+//! batches that keep, overwrite or delete each record. A document that exists in both states stays
+//! readable throughout. The old configuration remains intact until the final batch writes the new
+//! one with the metadata and log position.
 
 use super::check::{LineParser, index_keys, parse_spec, unreadable};
 use super::{Line, Section, convert_sensitive};
@@ -21,7 +24,8 @@ impl Ledger {
     /// Replaces the state and history with a snapshot. `lines` must start after the log position.
     ///
     /// # Errors
-    /// After an error or a crash, the store may contain documents and revisions from both states. The caller must retry before applying any entry.
+    /// After an error or a crash, the store may contain documents and revisions from both states.
+    /// The caller must retry before applying any entry.
     // Internal API, used by `dgate-cluster`.
     #[doc(hidden)]
     pub fn replace(
@@ -112,7 +116,8 @@ impl Ledger {
                 state.set_manual_changes(&key, manual_changes);
                 if let Some(stored) = state.get(&key) {
                     let mut record = self.codec.record(stored);
-                    // Discard the source, which arrives on its own line with a reference count that includes this record.
+                    // Discard the source, which arrives on its own line with a reference count that
+                    // includes this record.
                     Sources::new(&*self.store).extract(&mut record);
                     merge.last.put(layout::resource(&key), to_bytes(&record));
                 }
@@ -176,7 +181,8 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Returns whether the merge handles keys with this prefix. The expiry index is updated along with the documents.
+    /// Returns whether the merge handles keys with this prefix. The expiry index is updated along
+    /// with the documents.
     fn covers(prefix: &[u8]) -> bool {
         let mut sections = Section::ALL.into_iter();
         prefix == layout::expiries_until(0).0 || sections.any(|section| section.prefix() == prefix)

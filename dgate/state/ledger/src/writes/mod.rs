@@ -26,7 +26,8 @@ use time::OffsetDateTime;
 #[derive(Default)]
 pub(super) struct DocumentChanges {
     documents: BTreeMap<Key, Versions>,
-    /// The key prefixes of deleted namespaces and collections that are too large for one batch and need a tombstone.
+    /// The key prefixes of deleted namespaces and collections that are too large for one batch and
+    /// need a tombstone.
     pub(super) tombstoned: Vec<Vec<u8>>,
     /// The value of the counter after an increment.
     pub(super) counter: Option<i64>,
@@ -171,7 +172,8 @@ impl<'a> Writes<'a> {
             let expires = document.expires_at;
             existing.data == data && (expires.is_none() || expires == existing.head.expires_at)
         });
-        // Unchanged documents are not validated: the schema may have changed after they were written.
+        // Unchanged documents are not validated: the schema may have changed after they were
+        // written.
         if mode == WriteMode::IfChanged
             && (is_unchanged || claim.as_ref().is_some_and(|claim| claim.is_unchanged))
         {
@@ -194,7 +196,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Adds to a counter. Only a new document gets an expiry, so that steady increments do not extend a time window.
+    /// Adds to a counter. Only a new document gets an expiry, so that steady increments do not
+    /// extend a time window.
     fn increment(&mut self, key: &Key, increment: &Increment) -> Result<(), Rejection> {
         let versions = self.writable(key)?;
         let (data, value) = increment
@@ -346,7 +349,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Deletes the documents of a deleted namespace or collection. Without `cascade`, they prevent the deletion.
+    /// Deletes the documents of a deleted namespace or collection. Without `cascade`, they prevent
+    /// the deletion.
     fn delete_contents(
         &mut self,
         emptied: &DeletedContainer,

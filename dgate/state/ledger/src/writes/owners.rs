@@ -1,6 +1,7 @@
 //! Document ownership for `apply --owner`.
 //!
-//! An owner only overwrites a document when its declared data changes. A document that is no longer declared becomes unowned, and is never deleted.
+//! An owner only overwrites a document when its declared data changes. A document that is no longer
+//! declared becomes unowned, and is never deleted.
 
 use super::{Versions, Writes};
 use crate::change::MAX_LISTED;
@@ -24,7 +25,8 @@ pub(super) struct Claim {
 }
 
 impl Writes<'_> {
-    /// Compares a document with its previous declaration, if the changeset has an owner. `existing` is the stored metadata.
+    /// Compares a document with its previous declaration, if the changeset has an owner. `existing`
+    /// is the stored metadata.
     pub(super) fn claim(
         &mut self,
         key: &Key,
@@ -45,7 +47,8 @@ impl Writes<'_> {
         let mut json = json!(document);
         let last = ownership.declared(Kind::Document);
         let declared = self.state.declaration(&json, last);
-        // The configuration file's digest covers the document as written, which may omit the default namespace.
+        // The configuration file's digest covers the document as written, which may omit the
+        // default namespace.
         let mut without_namespace = || {
             if key.namespace == "default"
                 && let Json::Object(fields) = &mut json
@@ -110,7 +113,8 @@ impl Writes<'_> {
         Ok(())
     }
 
-    /// Releases ownership of the documents that the changeset no longer declares. At most [`PAGE_BYTES`] are rewritten per changeset, and the next changeset continues.
+    /// Releases ownership of the documents that the changeset no longer declares. At most
+    /// [`PAGE_BYTES`] are rewritten per changeset, and the next changeset continues.
     pub(super) fn release_undeclared(&mut self, ops: &[DocumentOp]) -> Result<(), Rejection> {
         let options = &self.entry.options;
         let Some(name) = options.owner.as_deref() else {
@@ -129,7 +133,8 @@ impl Writes<'_> {
                 .as_ref()
                 .filter(|existing| is_own(&existing.head))
             else {
-                // Keep an expired document indexed, because an entry with an earlier timestamp may see it as live.
+                // Keep an expired document indexed, because an entry with an earlier timestamp may
+                // see it as live.
                 if !versions.stored.is_some_and(|stored| is_own(&stored.head)) {
                     self.written
                         .stale_index_keys

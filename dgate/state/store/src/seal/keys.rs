@@ -1,4 +1,5 @@
-//! Reads and writes the keys of a [`Sealer`](super::Sealer), in text form and in a file with mode 0600.
+//! Reads and writes the keys of a [`Sealer`](super::Sealer), in text form and in a file with
+//! mode 0600.
 
 use super::SealError;
 use crate::folder::{OTHERS_MASK, chown_to_directory_owner, copy_owner_and_mode, parent};
@@ -17,7 +18,8 @@ pub(super) fn random() -> MasterKey {
     key
 }
 
-/// Parses keys separated by whitespace or commas, where `#` starts a comment. `place` describes their source in errors.
+/// Parses keys separated by whitespace or commas, where `#` starts a comment. `place` describes
+/// their source in errors.
 pub(super) fn parse(text: &str, place: &str) -> Result<Vec<MasterKey>, SealError> {
     let mut keys = Vec::new();
     let lines = text.lines().enumerate();
@@ -77,8 +79,8 @@ pub(super) fn create_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<b
         created.map_err(|source| error(dir, source))?;
     }
     let new = write_temporary(path, &[random()], None)?;
-    // Uses a link instead of a rename: if two processes start at the same time, only one creates the key, and both read
-    // it.
+    // Uses a link instead of a rename: if two processes start at the same time, only one creates
+    // the key, and both read it.
     let linked = fs::hard_link(&new, path);
     let removed = fs::remove_file(&new);
     match linked {

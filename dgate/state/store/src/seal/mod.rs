@@ -1,7 +1,11 @@
 //! Encryption at rest. [`Sealer`] encrypts the sensitive fields of resources before they reach a
-//! [`Store`](super::Store), with AES-256-GCM and a random nonce per value. Only the key of this gateway decrypts them.
+//! [`Store`](super::Store), with AES-256-GCM and a random nonce per value. Only the key of this
+//! gateway decrypts them.
 //!
-//! The master key comes from `DGATE_SECRET_KEY`, or from a file created at first startup (`keys.rs`). If there are several keys, the first encrypts and all of them decrypt. To rotate the key, prepend a new one ([`Sealer::rotate_file`]), restart, rewrite all values for which [`Sealer::needs_reseal`] is true, and remove the old key ([`Sealer::retire_file`]).
+//! The master key comes from `DGATE_SECRET_KEY`, or from a file created at first startup
+//! (`keys.rs`). If there are several keys, the first encrypts and all of them decrypt. To rotate
+//! the key, prepend a new one ([`Sealer::rotate_file`]), restart, rewrite all values for which
+//! [`Sealer::needs_reseal`] is true, and remove the old key ([`Sealer::retire_file`]).
 
 mod keys;
 mod passphrase;
@@ -37,11 +41,12 @@ struct CipherKey {
 }
 
 impl Sealer {
-    /// Loads the keys from `variable` (the value of `DGATE_SECRET_KEY`) if it is set, otherwise from `key_file`, which
-    /// defaults to [`KEY_FILE`] in `storage_dir`. If the key file does not exist, it is created with a random key and
-    /// mode 0600.
+    /// Loads the keys from `variable` (the value of `DGATE_SECRET_KEY`) if it is set, otherwise
+    /// from `key_file`, which defaults to [`KEY_FILE`] in `storage_dir`. If the key file does not
+    /// exist, it is created with a random key and mode 0600.
     ///
-    /// In the variable, white space or commas separate several keys. In the file, each key has its own line.
+    /// In the variable, white space or commas separate several keys. In the file, each key has its
+    /// own line.
     ///
     /// # Errors
     /// Fails if a key is not 32 bytes in hex or base64, or if other users can read the file.
@@ -65,13 +70,14 @@ impl Sealer {
         ))
     }
 
-    /// Creates a random key that is lost when the process ends. For gateways that keep everything in memory.
+    /// Creates a random key that is lost when the process ends. For gateways that keep everything
+    /// in memory.
     pub fn random() -> Self {
         Self::from_keys(&[keys::random()], None)
     }
 
-    /// Atomically adds a new random key as the first one in a key file, and returns its id. The existing keys still
-    /// decrypt their values.
+    /// Atomically adds a new random key as the first one in a key file, and returns its id. The
+    /// existing keys still decrypt their values.
     ///
     /// # Errors
     /// Fails if the file cannot be read or replaced.
@@ -99,7 +105,8 @@ impl Sealer {
 
     fn from_keys(keys: &[MasterKey], created_file: Option<PathBuf>) -> Self {
         let keys = keys.iter().map(|master| {
-            // Derive a separate encryption key, so that other uses of the master key cannot weaken it.
+            // Derive a separate encryption key, so that other uses of the master key cannot weaken
+            // it.
             let key = Zeroizing::new(derive(master, "dgate seal v1"));
             CipherKey {
                 id: id(master),
@@ -112,8 +119,8 @@ impl Sealer {
         }
     }
 
-    /// The path of the key file, if [`load`](Self::load) has just created it. If there are stored values already, this
-    /// means that the old file was lost.
+    /// The path of the key file, if [`load`](Self::load) has just created it. If there are stored
+    /// values already, this means that the old file was lost.
     #[doc(alias = "created_key_file")]
     pub fn made(&self) -> Option<&Path> {
         self.created_file.as_deref()
@@ -209,7 +216,8 @@ fn aead(key: &[u8]) -> Option<LessSafeKey> {
 
 /// Returns the nonce, the ciphertext and the tag.
 fn seal_with(key: &LessSafeKey, aad: &str, plain: &[u8]) -> Vec<u8> {
-    // Use the operating system's generator, because seeding aws-lc's can take 50 ms and a new store encrypts its first value during startup.
+    // Use the operating system's generator, because seeding aws-lc's can take 50 ms and a new store
+    // encrypts its first value during startup.
     let mut nonce = [0; NONCE_LEN];
     getrandom::fill(&mut nonce).expect("the system gives random numbers");
     // Reserve space for the tag, so that reallocation leaves no copy of the plaintext in memory.

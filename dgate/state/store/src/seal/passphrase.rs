@@ -1,4 +1,6 @@
-//! Encrypts backups with a passphrase, using Argon2id for key derivation and AES-256-GCM for encryption. The output includes the Argon2id parameters, so later releases can increase them and still decrypt old backups.
+//! Encrypts backups with a passphrase, using Argon2id for key derivation and AES-256-GCM for
+//! encryption. The output includes the Argon2id parameters, so later releases can increase them and
+//! still decrypt old backups.
 //!
 //! `dgate-backup.v1.<memory in KiB>-<passes>-<lanes>.<salt>.<nonce, ciphertext, tag>`
 
@@ -10,11 +12,12 @@ use zeroize::Zeroizing;
 
 const FORMAT: &str = "dgate-backup.v1";
 
-/// The second recommended option of RFC 9106, section 4, for machines that cannot spare 2 GiB: 64 MiB, 3 passes, 4
-/// lanes.
+/// The second recommended option of RFC 9106, section 4, for machines that cannot spare 2 GiB: 64
+/// MiB, 3 passes, 4 lanes.
 pub(super) const ARGON2_COST: [u32; 3] = [64 << 10, 3, 4];
 
-/// The maximum accepted parameters: 1 GiB, 32 passes, 64 lanes. This prevents denial of service through a crafted backup.
+/// The maximum accepted parameters: 1 GiB, 32 passes, 64 lanes. This prevents denial of service
+/// through a crafted backup.
 const MAX_ARGON2_COST: [u32; 3] = [1 << 20, 32, 64];
 
 /// Encrypts a backup with a passphrase. Key derivation deliberately takes a few hundred
@@ -29,7 +32,8 @@ pub(super) fn seal_with_cost(cost: [u32; 3], passphrase: &[u8], plain: &[u8]) ->
     format!("{head}.{}", BASE64URL_NOPAD.encode(&sealed))
 }
 
-/// Derives a key with a random salt. Also returns the backup header, from which [`key_from_header`] can derive the same key.
+/// Derives a key with a random salt. Also returns the backup header, from which [`key_from_header`]
+/// can derive the same key.
 pub(super) fn new_key(format: &str, cost: [u32; 3], passphrase: &[u8]) -> (String, LessSafeKey) {
     let mut salt = [0; 16];
     getrandom::fill(&mut salt).expect("the system gives random numbers");
@@ -70,8 +74,8 @@ pub fn is_backup(text: &[u8]) -> bool {
 /// Decrypts a backup. Surrounding white space is ignored.
 ///
 /// # Errors
-/// [`SealError::Passphrase`] if decryption fails, [`SealError::Incomplete`] if the text starts like a backup but is not
-/// valid, and [`SealError::NotSealed`] if it is not a backup.
+/// [`SealError::Passphrase`] if decryption fails, [`SealError::Incomplete`] if the text starts like
+/// a backup but is not valid, and [`SealError::NotSealed`] if it is not a backup.
 pub fn open_with_passphrase(
     passphrase: &[u8],
     text: &str,

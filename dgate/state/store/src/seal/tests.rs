@@ -155,7 +155,8 @@ fn reports_invalid_key_files() {
         message(&format!("# ours\n{HEX}\nnonsense\n")).contains("keys, line 3, is not a valid key")
     );
     assert!(message("# empty\n").contains("contains no key"));
-    // A missing directory is not created if the configuration names it, because it is probably a missing mount.
+    // A missing directory is not created if the configuration names it, because it is probably a
+    // missing mount.
     let missing = dir.path().join("mounted/keys");
     let loaded = Sealer::load(Some(&missing), None, dir.path());
     assert!(matches!(loaded, Err(SealError::Io { .. })));

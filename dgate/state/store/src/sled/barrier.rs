@@ -1,15 +1,17 @@
 //! Write barriers for sled's log.
 //!
-//! On Linux, sled considers data durable after `sync_file_range`, which flushes neither the file size nor the drive's
-//! cache. It acts on that assumption in two ways:
+//! On Linux, sled considers data durable after `sync_file_range`, which flushes neither the file
+//! size nor the drive's cache. It acts on that assumption in two ways:
 //!
-//! - Each segment header records up to where the log is complete. Recovery treats a gap in an earlier segment as reuse,
-//!   so it would replay the remainder of a batch that a power failure has torn.
-//! - After writing such a header, sled reuses earlier segments. Without the header, they look like the end of the log.
+//! - Each segment header records up to where the log is complete. Recovery treats a gap in an
+//!   earlier segment as reuse, so it would replay the remainder of a batch that a power failure has
+//!   torn.
+//! - After writing such a header, sled reuses earlier segments. Without the header, they look like
+//!   the end of the log.
 //!
-//! Both depend on whole segments only. It is therefore enough to call `fdatasync` whenever the log has crossed a segment
-//! boundary, before sled writes again. A batch may span many segments, because sled's position stands still until the
-//! batch is complete.
+//! Both depend on whole segments only. It is therefore enough to call `fdatasync` whenever the log
+//! has crossed a segment boundary, before sled writes again. A batch may span many segments,
+//! because sled's position stands still until the batch is complete.
 
 use super::log::segment_of;
 use parking_lot::Mutex;
@@ -22,7 +24,8 @@ pub(super) struct Barrier {
     /// Syncing any handle of a file syncs the writes of all its handles.
     log: File,
     durable_position: AtomicU64,
-    /// The first sync error. The kernel reports a lost write only once, so syncs are serialized and all fail after an error.
+    /// The first sync error. The kernel reports a lost write only once, so syncs are serialized and
+    /// all fail after an error.
     failure: Mutex<Option<io::Error>>,
 }
 
@@ -40,7 +43,8 @@ impl Barrier {
         self.sync_locked(&mut self.failure.lock(), position)
     }
 
-    /// Syncs the log if its unsynced part includes the end or the header of a segment. Otherwise it takes no lock.
+    /// Syncs the log if its unsynced part includes the end or the header of a segment. Otherwise it
+    /// takes no lock.
     pub(super) fn sync_at_boundary(&self, position: u64) -> io::Result<()> {
         if !self.has_crossed_boundary(position) {
             return Ok(());

@@ -1,8 +1,9 @@
 //! An end-to-end checksum of all entries, which does not depend on sled's file layout.
 //!
-//! The checksum of a [`record`] cannot reveal that the record is outdated or missing, which happens when recovery
-//! mistakes a damaged segment for a reused one. Each batch therefore updates a sum over all records, and stores it with
-//! the batch number. Releases before 3.3 advance the batch number only, so the sum is recomputed after they have written.
+//! The checksum of a [`record`] cannot reveal that the record is outdated or missing, which happens
+//! when recovery mistakes a damaged segment for a reused one. Each batch therefore updates a sum
+//! over all records, and stores it with the batch number. Releases before 3.3 advance the batch
+//! number only, so the sum is recomputed after they have written.
 
 use super::failure::OpenFailure;
 use super::record;
@@ -27,7 +28,8 @@ impl Checksum {
     }
 }
 
-/// The hash of a record, which is part of the storage format. The store's own metadata does not count.
+/// The hash of a record, which is part of the storage format. The store's own metadata does not
+/// count.
 fn hash(sled_key: &[u8], value: &[u8]) -> u64 {
     let content = if record::key_of(sled_key).is_some() {
         record::stored_checksum(value)
@@ -38,7 +40,8 @@ fn hash(sled_key: &[u8], value: &[u8]) -> u64 {
         return 0;
     };
     let mut bits = (u64::from(crc32fast::hash(sled_key)) << 32) | u64::from(content);
-    // The finalizer of SplitMix64. CRCs are linear, so similar changes to two records could otherwise cancel out.
+    // The finalizer of SplitMix64. CRCs are linear, so similar changes to two records could
+    // otherwise cancel out.
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)

@@ -1,4 +1,5 @@
-//! Tests of the checksum of all entries. They write to sled directly, as damage or an earlier release would.
+//! Tests of the checksum of all entries. They write to sled directly, as damage or an earlier
+//! release would.
 
 use super::checksum::Checksum;
 use super::synced::{SyncPoint, SyncedFile};

@@ -1,6 +1,9 @@
-//! The clean shutdown marker. The file `clean` records that the store was closed without errors, so the next startup can skip verifying all entries. Each read still verifies its own data.
+//! The clean shutdown marker. The file `clean` records that the store was closed without errors, so
+//! the next startup can skip verifying all entries. Each read still verifies its own data.
 //!
-//! The first line is a fingerprint of the closed log, which does not match a copy or a log that an older release or another program has modified. The second line lists the live segments, because verification is still needed if recovery skips one of them.
+//! The first line is a fingerprint of the closed log, which does not match a copy or a log that an
+//! older release or another program has modified. The second line lists the live segments, because
+//! verification is still needed if recovery skips one of them.
 
 use super::files::{if_exists, read_whole};
 use std::fs::{self, File};
@@ -14,7 +17,8 @@ const FILE: &str = "clean";
 /// The coarsest resolution of the kernel's file timestamps.
 const CLOCK_STEP: Duration = Duration::from_millis(10);
 
-/// Writes the marker. The log must be durable. The marker is not synced, because losing it only causes a full verification.
+/// Writes the marker. The log must be durable. The marker is not synced, because losing it only
+/// causes a full verification.
 pub(super) fn mark(state: &Path, log: &File, live_segments: &[u64]) -> io::Result<()> {
     let positions: Vec<_> = live_segments.iter().map(u64::to_string).collect();
     let mark = format!("{}{}\n", fingerprint(log)?, positions.join(" "));

@@ -1,4 +1,6 @@
-//! Group commit. If no flush is running, the syncing thread starts one that covers all writes so far. Other threads wait for a flush that covers their writes. After a failed flush, all further syncs fail.
+//! Group commit. If no flush is running, the syncing thread starts one that covers all writes so
+//! far. Other threads wait for a flush that covers their writes. After a failed flush, all further
+//! syncs fail.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,7 +67,8 @@ impl GroupCommit {
         self.changed.notify_all();
     }
 
-    /// Blocks until all earlier writes are durable. `flush` receives the last sequence number that it must cover.
+    /// Blocks until all earlier writes are durable. `flush` receives the last sequence number that
+    /// it must cover.
     pub(super) fn sync<E: std::fmt::Display>(
         &self,
         flush: impl FnOnce(u64) -> Result<(), E>,

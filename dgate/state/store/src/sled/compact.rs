@@ -1,6 +1,10 @@
-//! Offline compaction: returns unused space to the file system by copying sled's live pages to a new log.
+//! Offline compaction: returns unused space to the file system by copying sled's live pages to a
+//! new log.
 //!
-//! The new log's positions continue after the old log's. The old page table therefore stays valid, because replaying the new log replaces every page in it. A single rename switches logs, so a crash leaves either one intact. Copying the entries through sled instead would write each of them three times and leave most of that garbage in the file.
+//! The new log's positions continue after the old log's. The old page table therefore stays valid,
+//! because replaying the new log replaces every page in it. A single rename switches logs, so a
+//! crash leaves either one intact. Copying the entries through sled instead would write each of
+//! them three times and leave most of that garbage in the file.
 
 use super::failure::OpenFailure;
 use super::files::{TEMPORARY_FILE, create_like, size_of_folder, sync_folder};
@@ -66,7 +70,8 @@ pub(super) fn compact(
     Ok(Compacted { before, after })
 }
 
-/// Checks that the disk has space for the copy, deallocating the log's unused segments if necessary. This is safe because sled would zero them at its next startup anyway.
+/// Checks that the disk has space for the copy, deallocating the log's unused segments if
+/// necessary. This is safe because sled would zero them at its next startup anyway.
 fn make_room(
     path: &Path,
     log: &File,
@@ -174,7 +179,8 @@ impl Writer<'_> {
         }
         rest.resize(remaining as usize, 0);
         self.write(&rest)?;
-        // The new log is used only once it is complete. Declaring it complete makes recovery ignore the gap after the old log.
+        // The new log is used only once it is complete. Declaring it complete makes recovery ignore
+        // the gap after the old log.
         let head = SegmentHeader {
             position: self.position,
             complete: self.position,

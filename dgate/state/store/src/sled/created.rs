@@ -1,6 +1,9 @@
-//! The marker file `state.created` records that a store was created in a directory, so that a lost store is not mistaken for a new one.
+//! The marker file `state.created` records that a store was created in a directory, so that a lost
+//! store is not mistaken for a new one.
 //!
-//! Only the file's existence matters, so it works even if all files were truncated. No other file is a reliable marker: a key may be installed before the first startup, and a crash during that startup leaves the other files behind.
+//! Only the file's existence matters, so it works even if all files were truncated. No other file
+//! is a reliable marker: a key may be installed before the first startup, and a crash during that
+//! startup leaves the other files behind.
 
 use super::failure::OpenFailure;
 use super::files::if_exists;
@@ -22,7 +25,8 @@ pub(super) fn unmark(path: &Path) -> io::Result<()> {
     if_exists(fs::remove_file(path.join(CREATED_MARK))).map(drop)
 }
 
-/// Fails if the files of a marked store are gone. It changes nothing, because they may only have been moved or unmounted.
+/// Fails if the files of a marked store are gone. It changes nothing, because they may only have
+/// been moved or unmounted.
 pub(super) fn check_files(path: &Path) -> io::Result<()> {
     let mark = path.join(CREATED_MARK);
     if !mark.try_exists()? {

@@ -1,6 +1,8 @@
 //! Lets a gateway start on a full or read-only disk by deferring the opening of sled.
 //!
-//! Until then, a [`ReadOnlyStore`] serves reads and writes are rejected. The first write after the disk becomes writable opens the [`SledStore`] with all startup checks. An urgent write releases the reserved space to do so.
+//! Until then, a [`ReadOnlyStore`] serves reads and writes are rejected. The first write after the
+//! disk becomes writable opens the [`SledStore`] with all startup checks. An urgent write releases
+//! the reserved space to do so.
 
 use super::failure::OpenFailure;
 use super::read_only::ReadOnlyStore;
@@ -19,7 +21,8 @@ const LOG_TARGET: &str = "dgate::store::sled::deferred";
 /// The delay between attempts to open the store, each of which blocks readers.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Like [`SledStore::open`], but opens an existing store even if its disk is full or read-only. Once `quota` bytes are in use, [`Priority::Low`] writes are rejected.
+/// Like [`SledStore::open`], but opens an existing store even if its disk is full or read-only.
+/// Once `quota` bytes are in use, [`Priority::Low`] writes are rejected.
 pub fn open_or_defer(
     path: &Path,
     lock_timeout: Duration,
@@ -121,7 +124,8 @@ impl DeferredStore {
         }
     }
 
-    /// Returns the store if it is open, so that writes and syncs can run without holding the `mode` lock.
+    /// Returns the store if it is open, so that writes and syncs can run without holding the `mode`
+    /// lock.
     fn opened(&self) -> Result<Option<Arc<SledStore>>, StoreError> {
         match &*self.mode.read() {
             Mode::Reading(..) => Ok(None),
@@ -141,7 +145,8 @@ impl DeferredStore {
         open::failure(&self.path, cause, Duration::ZERO, &self.space)
     }
 
-    /// Checks whether opening the store is worth attempting. A failed attempt's error is cached for `max_age`.
+    /// Checks whether opening the store is worth attempting. A failed attempt's error is cached for
+    /// `max_age`.
     fn check_disk(&self, max_age: Duration, priority: Priority) -> Result<(), StoreError> {
         // An urgent write skips this check, because it may use the reserved space.
         if priority != Priority::Urgent {
@@ -155,7 +160,8 @@ impl DeferredStore {
         Err(open::io_error(&self.path, source, &self.space))
     }
 
-    /// Replaces the read-only store with sled. Readers are blocked meanwhile, because sled modifies the files.
+    /// Replaces the read-only store with sled. Readers are blocked meanwhile, because sled modifies
+    /// the files.
     fn open(&self, priority: Priority) -> Result<Arc<SledStore>, StoreError> {
         self.check_disk(RETRY_DELAY, priority)?;
         let mut mode = self.mode.write();
@@ -183,7 +189,9 @@ impl DeferredStore {
             Ok(_) => "its content has changed since the start".to_owned(),
             Err(error @ StoreError::Damaged { .. }) => error.to_string(),
             Err(error) => {
-                // sled may have moved pages before it failed, so reopen the reader. If that fails, for example without a free file descriptor, keeping the old reader is safe because it detects overwritten messages.
+                // sled may have moved pages before it failed, so reopen the reader. If that fails,
+                // for example without a free file descriptor, keeping the old reader is safe
+                // because it detects overwritten messages.
                 if let Ok(reopened) = read(&self.path, &self.space)
                     && reopened.sequence == reader.sequence
                 {

@@ -6,7 +6,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// The name of the temporary file in `state` that is used for atomic writes. Every startup deletes it.
+/// The name of the temporary file in `state` that is used for atomic writes. Every startup deletes
+/// it.
 pub(super) const TEMPORARY_FILE: &str = "unfinished";
 
 /// Reads a whole file, and fails on a short read.
@@ -37,7 +38,8 @@ pub(super) fn create_like(path: &Path, other: &Metadata) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.create_new(true).read(true).write(true).mode(0o600);
     let file = options.open(path)?;
-    // Ignore errors, because only root can change the owner and some file systems support neither owners nor permissions.
+    // Ignore errors, because only root can change the owner and some file systems support neither
+    // owners nor permissions.
     let _ = copy_owner_and_mode(&file, other);
     let _ = file.set_permissions(other.permissions());
     Ok(file)

@@ -1,7 +1,9 @@
 //! The format of sled's log, the file `db`. [`recover`](super::recover) reads it, and `compact`
 //! writes it.
 //!
-//! The file consists of segments. A *position* is a log sequence number that counts all bytes ever written, and an *offset* is a location in the file. They differ because sled reuses a segment once all its pages have been rewritten elsewhere.
+//! The file consists of segments. A *position* is a log sequence number that counts all bytes ever
+//! written, and an *offset* is a location in the file. They differ because sled reuses a segment
+//! once all its pages have been rewritten elsewhere.
 //!
 //! | part | layout |
 //! | --- | --- |
@@ -54,7 +56,8 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Decodes the message at the start of `bytes`, and returns it with its size. Returns `None` if it is invalid or was not written at `position`.
+    /// Decodes the message at the start of `bytes`, and returns it with its size. Returns `None` if
+    /// it is invalid or was not written at `position`.
     pub(super) fn decode(bytes: &'a [u8], position: u64) -> Option<(Self, u64)> {
         let head = bytes.first_chunk::<{ MAX_MESSAGE_HEADER as usize }>()?;
         let mut rest = &head[5..];
@@ -147,13 +150,15 @@ pub(super) struct MessageRange {
     pub(super) size: u64,
 }
 
-/// A reader for the log's segments from a given position onwards. A failed read is always an error, never the end of the log.
+/// A reader for the log's segments from a given position onwards. A failed read is always an error,
+/// never the end of the log.
 pub(super) struct Log<'a> {
     file: &'a File,
     length: u64,
     /// Maps segment positions to file offsets.
     pub(super) segments: BTreeMap<u64, u64>,
-    /// Segments before this position may have been reused, so a gap there is not the end of the log.
+    /// Segments before this position may have been reused, so a gap there is not the end of the
+    /// log.
     pub(super) settled: u64,
 }
 

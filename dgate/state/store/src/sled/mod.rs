@@ -1,4 +1,5 @@
-//! [`SledStore`], the on-disk [`Store`] built on sled 0.34. Only one process can use a directory at a time.
+//! [`SledStore`], the on-disk [`Store`] built on sled 0.34. Only one process can use a directory at
+//! a time.
 //!
 //! ```text
 //! <storage.path>/        mode 0700, or the existing mode without permissions for other users
@@ -9,9 +10,15 @@
 //!   state.damaged-<time> damaged data that was moved aside. The file DAMAGED then prevents a start without data
 //! ```
 //!
-//! The submodules add what sled 0.34 lacks: a real `fdatasync` ([`barrier`]), value checksums and small pages ([`record`]), recovery that tolerates read errors ([`recover`]), detection of a truncated log ([`synced`]), a [`checksum`] of all entries, a free space check ([`space`]), a disk space [`reserve`], and compaction (`compact`). sled cannot start on a full or read-only disk, so [`deferred`] then reads its files directly.
+//! The submodules add what sled 0.34 lacks: a real `fdatasync` ([`barrier`]), value checksums and
+//! small pages ([`record`]), recovery that tolerates read errors ([`recover`]), detection of a
+//! truncated log ([`synced`]), a [`checksum`] of all entries, a free space check ([`space`]), a
+//! disk space [`reserve`], and compaction (`compact`). sled cannot start on a full or read-only
+//! disk, so [`deferred`] then reads its files directly.
 //!
-//! Each sled batch wakes its I/O threads and writes to the file twice. Small batches are therefore buffered in memory, and are passed to sled as one batch at the next sync. [`operations`] bounds the memory use of large batches.
+//! Each sled batch wakes its I/O threads and writes to the file twice. Small batches are therefore
+//! buffered in memory, and are passed to sled as one batch at the next sync. [`operations`] bounds
+//! the memory use of large batches.
 
 mod barrier;
 mod checksum;
@@ -72,11 +79,12 @@ const MAX_PENDING: usize = 256 << 10;
 /// The `writing` lock guard and the open database.
 type Writer<'a> = (MutexGuard<'a, ()>, Arc<Inner>);
 
-/// A store in a directory. Everything that [`sync`](Store::sync) has acknowledged survives `kill -9` and a power
-/// failure. Damage is detected and reported.
+/// A store in a directory. Everything that [`sync`](Store::sync) has acknowledged survives
+/// `kill -9` and a power failure. Damage is detected and reported.
 pub struct SledStore {
     path: PathBuf,
-    /// Writers lock it exclusively, so that readers see complete batches. `None` after it was closed.
+    /// Writers lock it exclusively, so that readers see complete batches. `None` after it was
+    /// closed.
     inner: RwLock<Option<Arc<Inner>>>,
     /// A lock-free reference to `inner` for space checks, which must not wait for a writer.
     unlocked_inner: Weak<Inner>,
@@ -84,7 +92,8 @@ pub struct SledStore {
     writing: Mutex<()>,
     /// Buffered writes that have not been passed to sled. Readers check them first.
     pending: RwLock<Batch>,
-    /// The size of the values that the pending writes replace. It is tracked only when space is low.
+    /// The size of the values that the pending writes replace. It is tracked only when space is
+    /// low.
     replaced: AtomicU64,
     /// The size of the entries that were written or deleted since space was last reclaimed.
     changed: AtomicU64,
@@ -152,10 +161,12 @@ impl SledStore {
         self
     }
 
-    /// Rewrites a store to release its unused space. The store stays intact after an error or crash at any step.
+    /// Rewrites a store to release its unused space. The store stays intact after an error or crash
+    /// at any step.
     ///
     /// # Errors
-    /// Fails like [`open`](Self::open), or with [`StoreError::Full`] if a copy of the live data does not fit on the disk.
+    /// Fails like [`open`](Self::open), or with [`StoreError::Full`] if a copy of the live data
+    /// does not fit on the disk.
     // Internal API for `dgate-program`.
     #[doc(hidden)]
     pub fn compact(path: &Path, lock_timeout: Duration) -> Result<compact::Compacted, StoreError> {
@@ -197,7 +208,8 @@ impl SledStore {
     fn begin_write(&self, batch: &Batch) -> Result<Writer<'_>, StoreError> {
         let mut writer = self.try_begin_write(batch);
         if matches!(writer, Err(StoreError::Full { .. })) {
-            // Pending writes, even deletions, count against the available space, and a caller that is waiting for space never syncs them.
+            // Pending writes, even deletions, count against the available space, and a caller that
+            // is waiting for space never syncs them.
             self.sync()?;
             self.reclaim();
             writer = self.try_begin_write(batch);
@@ -221,7 +233,8 @@ impl SledStore {
         Ok((write_guard, inner))
     }
 
-    /// Checks that the disk has room for the pending writes and a batch. The caller holds `writing`.
+    /// Checks that the disk has room for the pending writes and a batch. The caller holds
+    /// `writing`.
     fn check_room_for_batch(&self, inner: &Inner, batch: &Batch) -> Result<(), StoreError> {
         let free = self.space.usable(&self.path)?;
         let log = inner.length();
@@ -262,7 +275,8 @@ impl SledStore {
         open::error(&self.path, error, &self.space)
     }
 
-    /// Visits sled's entries merged with the pending writes, in ascending order if `order` is `Less`.
+    /// Visits sled's entries merged with the pending writes, in ascending order if `order` is
+    /// `Less`.
     fn walk(
         &self,
         from: &[u8],
@@ -347,7 +361,8 @@ impl SledStore {
         Ok(())
     }
 
-    /// Applies a batch to sled. The caller must hold `writing`. `pending` indicates that readers already see the whole batch in the buffer.
+    /// Applies a batch to sled. The caller must hold `writing`. `pending` indicates that readers
+    /// already see the whole batch in the buffer.
     fn apply(
         &self,
         inner: &Inner,
@@ -356,7 +371,8 @@ impl SledStore {
     ) -> Result<(), StoreError> {
         let prepare =
             || catch_panic(|| inner.db.prepare_batch()).map_err(|error| self.fail(&error));
-        // The first call waits for the disk without blocking readers. The second covers what they have written meanwhile.
+        // The first call waits for the disk without blocking readers. The second covers what they
+        // have written meanwhile.
         prepare()?;
         let open = self.inner.write();
         if open.is_none() {
@@ -364,7 +380,9 @@ impl SledStore {
         }
         prepare()?;
         if let Err(error) = catch_panic(|| operations.apply(&inner.db)) {
-            // The batch may be partially applied, which the next startup rolls back. Until then, readers must neither see it nor trigger writes, because sled could reuse segments that recovery needs.
+            // The batch may be partially applied, which the next startup rolls back. Until then,
+            // readers must neither see it nor trigger writes, because sled could reuse segments
+            // that recovery needs.
             let harmless = pending && inner.db.has_stopped_writing();
             self.torn.store(!harmless, Relaxed);
             return Err(self.fail(&error));
@@ -572,7 +590,8 @@ impl Store for SledStore {
         let log = inner.length();
         let log = log.map_err(|error| open::io_error(&self.path, error, &self.space))?;
         let quota = self.quota.filter(|_| priority == Priority::Low);
-        // Fast path: the log's length is an upper bound for the used space, which avoids counting segments.
+        // Fast path: the log's length is an upper bound for the used space, which avoids counting
+        // segments.
         let has_plenty = free >= space::needed(1, bytes, log) + space::deletion_headroom(log);
         if has_plenty && quota.is_none_or(|quota| log + bytes <= quota) {
             return Ok(());

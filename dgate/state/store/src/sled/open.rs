@@ -1,4 +1,5 @@
-//! Opens a store: acquires the lock, recovers the log, checks the content, and moves a damaged store aside.
+//! Opens a store: acquires the lock, recovers the log, checks the content, and moves a damaged
+//! store aside.
 
 use super::checksum::{Checksum, StoredChecksum};
 use super::failure::{OpenFailure, mismatch};
@@ -26,7 +27,8 @@ const LOG_TARGET: &str = "dgate::store::sled::open";
 /// Size of sled's cache. The state is small, and the control plane has its own copy.
 const CACHE_SIZE: u64 = 16 << 20;
 
-/// The free space needed to open a store, which writes the page table and a copy of the last log segment.
+/// The free space needed to open a store, which writes the page table and a copy of the last log
+/// segment.
 pub(super) const SPACE_TO_OPEN: u64 = MARGIN / 2;
 
 /// Time between two attempts to lock the storage.
@@ -35,7 +37,8 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// sled's threads may keep its files open for a moment after the last handle was dropped.
 const MIN_LOG_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An open database and its files. Fields are dropped in declaration order, so the lock must be last.
+/// An open database and its files. Fields are dropped in declaration order, so the lock must be
+/// last.
 pub(super) struct Inner {
     pub(super) db: OpenDatabase,
     /// sled's log.
@@ -93,13 +96,15 @@ impl Inner {
             .refill(&self.log, self.db.position(), || self.used());
     }
 
-    /// Stops sled and writes the clean shutdown marker, so that the next startup skips verification. All writes must be synced.
+    /// Stops sled and writes the clean shutdown marker, so that the next startup skips
+    /// verification. All writes must be synced.
     pub(super) fn close_cleanly(self, path: &Path) -> Result<(), OpenFailure> {
         let state = path.join("state");
         let live_segments = self.db.live_segments();
         drop(self.db);
         let log = lock_log(&state, Duration::ZERO)?;
-        // Write the page table, so that the next startup has nothing to replay. Skip this if another process is waiting, because it would gain nothing and could time out.
+        // Write the page table, so that the next startup has nothing to replay. Skip this if
+        // another process is waiting, because it would gain nothing and could time out.
         if !is_wanted(path) {
             let inspection = begin_recovery(&state, &log)?;
             if !inspection.covers(&live_segments) {
@@ -127,7 +132,8 @@ impl Inner {
         Ok(true)
     }
 
-    /// Verifies every entry through sled. As side effects, sled's cache grows far beyond its capacity and pages emptied by deletions are merged.
+    /// Verifies every entry through sled. As side effects, sled's cache grows far beyond its
+    /// capacity and pages emptied by deletions are merged.
     fn check_entries(&self) -> Result<Checksum, OpenFailure> {
         let mut checksum = Checksum::default();
         let mut entries = self.db.iter();
@@ -153,7 +159,8 @@ impl Inner {
         Ok(payload.and_then(|payload| StoredChecksum::from_payload(&payload)))
     }
 
-    /// Verifies a computed checksum. Stores it if the store is new, or was last written by an earlier release.
+    /// Verifies a computed checksum. Stores it if the store is new, or was last written by an
+    /// earlier release.
     fn adopt_checksum(
         &self,
         computed: StoredChecksum,
@@ -192,7 +199,8 @@ pub(super) enum ReadAll {
     Always,
 }
 
-/// Opens a store, and also returns the number of batches written to it. The caller must hold the [`lock`].
+/// Opens a store, and also returns the number of batches written to it. The caller must hold the
+/// [`lock`].
 pub(super) fn open(
     path: &Path,
     lock: &File,
@@ -218,7 +226,8 @@ pub(super) fn open(
     }
     let attempt = || catch_panic(|| Ok(attempt(path, &state, lock, lock_timeout, read_all)))?;
     let mut opened = attempt();
-    // Retry once, because sled reports a short read as corruption. Real corruption is detected again.
+    // Retry once, because sled reports a short read as corruption. Real corruption is detected
+    // again.
     if matches!(opened, Err(OpenFailure::Damaged(_))) {
         opened = attempt();
     }
@@ -300,12 +309,13 @@ enum Verification {
     Clean,
     /// The entries are valid and have this checksum.
     Verified(Checksum),
-    /// Verification failed on a store that is only partially created or from an older release, so it must be repeated through sled.
+    /// Verification failed on a store that is only partially created or from an older release, so
+    /// it must be repeated through sled.
     Suspect,
 }
 
-/// Checks the entries with little memory. A damaged store must be rejected here to keep its files intact, because sled
-/// erases the segments that recovery has skipped.
+/// Checks the entries with little memory. A damaged store must be rejected here to keep its files
+/// intact, because sled erases the segments that recovery has skipped.
 fn check_before_start(
     state: &Path,
     log: &File,
@@ -322,7 +332,8 @@ fn check_before_start(
     }
 }
 
-/// Releases a closed store's reserved space if that is necessary to open it. The caller must hold the [`lock`].
+/// Releases a closed store's reserved space if that is necessary to open it. The caller must hold
+/// the [`lock`].
 pub(super) fn make_room_to_open(path: &Path, space: &SpaceProbe) -> Result<(), StoreError> {
     let free = space.usable(path)?;
     let state = path.join("state");
@@ -380,9 +391,9 @@ fn start_engine(state: &Path, log: &File) -> engine::Result<OpenDatabase> {
         .mode(engine::Mode::LowSpace)
         .cache_capacity(CACHE_SIZE)
         .segment_size(record::SEGMENT)
-        // No background thread. Acknowledged writes went through `Inner::flush`, and writes clean up themselves. A
-        // thread would write after the check for free space, and sled may not be readable or may not open again after
-        // it has met a full disk.
+        // No background thread. Acknowledged writes went through `Inner::flush`, and writes clean
+        // up themselves. A thread would write after the check for free space, and sled may not be
+        // readable or may not open again after it has met a full disk.
         .flush_every_ms(None);
     OpenDatabase::start(&config, log.try_clone()?)
 }
@@ -404,7 +415,8 @@ fn check_format(db: &OpenDatabase) -> Result<(), OpenFailure> {
     }
 }
 
-/// Creates the directory if it is missing, and locks it until the file and all its clones are closed.
+/// Creates the directory if it is missing, and locks it until the file and all its clones are
+/// closed.
 pub(super) fn lock(path: &Path, timeout: Duration, space: &SpaceProbe) -> Result<File, StoreError> {
     let started = Instant::now();
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -431,8 +443,8 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &SpaceProbe) -> Result
         Some(text)
     };
     let mut logged = false;
-    // Without this file, the current process does not know that another one waits, and keeps the lock until its
-    // shutdown is complete.
+    // Without this file, the current process does not know that another one waits, and keeps the
+    // lock until its shutdown is complete.
     let waiter_file = open(&path.join(WAITER_FILE)).ok();
     loop {
         match lock.try_lock() {
@@ -476,7 +488,8 @@ pub(super) fn is_wanted(path: &Path) -> bool {
         .is_ok_and(|waiter_file| matches!(waiter_file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
-/// Moves damaged data aside for manual recovery, and prevents later startups from creating an empty store.
+/// Moves damaged data aside for manual recovery, and prevents later startups from creating an empty
+/// store.
 fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
     let now = OffsetDateTime::now_utc();
     let (hour, minute, second) = now.to_hms();
@@ -490,7 +503,8 @@ fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
         .find(|path| !path.exists())
         .expect("some number is free");
     let moved = (|| {
-        // Write the marker first, so that a crash in between cannot lead to starting with an empty store.
+        // Write the marker first, so that a crash in between cannot lead to starting with an empty
+        // store.
         let mut mark = File::create(path.join(DAMAGE_MARK))?;
         write!(mark, "{}\n{reason}\n", moved_to.display())?;
         mark.sync_all()?;

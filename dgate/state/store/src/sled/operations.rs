@@ -1,8 +1,13 @@
 //! Applies a batch to sled atomically, with bounded memory use.
 //!
-//! Each write replaces a page, and sled's `apply_batch` frees none of those pages until it finishes. It also writes in random order, so it rereads most pages from disk. That costs 5 to 8 KiB per write, or over 1 GiB for 100,000 new resources. A large batch is therefore applied as individual writes, preceded by the same log message as a native sled batch (the *manifest*), so that all releases recover it identically.
+//! Each write replaces a page, and sled's `apply_batch` frees none of those pages until it
+//! finishes. It also writes in random order, so it rereads most pages from disk. That costs 5 to 8
+//! KiB per write, or over 1 GiB for 100,000 new resources. A large batch is therefore applied as
+//! individual writes, preceded by the same log message as a native sled batch (the *manifest*), so
+//! that all releases recover it identically.
 //!
-//! This relies on sled's log, which is not a public API. `recovery_tests.rs` truncates such a batch at several points, and compares this crate's recovery with sled's.
+//! This relies on sled's log, which is not a public API. `recovery_tests.rs` truncates such a batch
+//! at several points, and compares this crate's recovery with sled's.
 
 use super::engine::{self, BatchManifest, DiskPtr, IVec, Log, LogKind, Lsn};
 use super::log::{BATCH_PAGE, segment_of};
@@ -10,7 +15,8 @@ use super::record::CHUNK;
 use super::running::OpenDatabase;
 use std::collections::HashMap;
 
-/// The number of writes at which a batch counts as large. A large batch wastes up to one log segment on padding.
+/// The number of writes at which a batch counts as large. A large batch wastes up to one log
+/// segment on padding.
 pub(super) const LARGE_BATCH: usize = 4096;
 
 /// The page that padding refers to. Any ordinary page will do.
@@ -44,7 +50,9 @@ impl Operations {
         db.apply_batch(batch)
     }
 
-    /// Applies the writes in groups of adjacent keys, so that their pages stay cached. The order within a group is random, because sorted writes would repeatedly split or merge the same page and rewrite its other entries.
+    /// Applies the writes in groups of adjacent keys, so that their pages stay cached. The order
+    /// within a group is random, because sorted writes would repeatedly split or merge the same
+    /// page and rewrite its other entries.
     fn apply_one_by_one(self, db: &engine::Db) -> engine::Result<()> {
         let mut remaining = self.0.into_iter().peekable();
         while remaining.peek().is_some() {
@@ -62,15 +70,16 @@ impl Operations {
 
 /// Makes the individual writes performed by `write` atomic.
 ///
-/// The log has a gap until the manifest is complete, so recovery stops there and sled reuses no segment that the old data needs. An error cancels the manifest, which also stops recovery.
+/// The log has a gap until the manifest is complete, so recovery stops there and sled reuses no
+/// segment that the old data needs. An error cancels the manifest, which also stops recovery.
 pub(super) fn atomically(
     db: &OpenDatabase,
     write: impl FnOnce() -> engine::Result<()>,
 ) -> engine::Result<()> {
     let _paused = db.pause_flushes();
     let log = &db.context.pagecache.log;
-    // The buffer with the manifest must contain no page: sled would wait forever to read that page from the disk. So the
-    // buffer starts after a flush, and padding fills it.
+    // The buffer with the manifest must contain no page: sled would wait forever to read that page
+    // from the disk. So the buffer starts after a flush, and padding fills it.
     log.flush()?;
     let unfinished = BatchManifest::default();
     let manifest = log.reserve(LogKind::Skip, BATCH_PAGE, &unfinished, &engine::pin())?;
@@ -82,8 +91,9 @@ pub(super) fn atomically(
         }
     };
 
-    // The new segment's header lets sled reuse older segments during this batch, so it must be durable first. A flush
-    // would wait for the manifest, whereas a read writes only the buffer that it needs.
+    // The new segment's header lets sled reuse older segments during this batch, so it must be
+    // durable first. A flush would wait for the manifest, whereas a read writes only the buffer
+    // that it needs.
     log.read(PADDING_PAGE, position, pointer)?;
     db.sync()?;
 

@@ -1,4 +1,5 @@
-//! The page table, which maps the pages of sled's tree to locations in its [`log`](super::log). sled calls it a snapshot, stores it as `snap.<position>`, and writes it only at startup.
+//! The page table, which maps the pages of sled's tree to locations in its [`log`](super::log).
+//! sled calls it a snapshot, stores it as `snap.<position>`, and writes it only at startup.
 
 use super::engine::{self, DiskPtr, Serialize};
 use super::failure::OpenFailure;
@@ -49,7 +50,8 @@ pub(super) struct PageTable {
 }
 
 impl PageTable {
-    /// Loads the newest page table. If there is none, returns an empty table so that the whole log is replayed.
+    /// Loads the newest page table. If there is none, returns an empty table so that the whole log
+    /// is replayed.
     pub(super) fn load(state: &Path) -> Result<Self, OpenFailure> {
         let Some(file) = table_files(state)?
             .into_iter()

@@ -1,4 +1,6 @@
-//! Reads sled's files directly, because sled itself writes at startup and even during reads. No file is modified, so this works on a full or read-only disk. Only each leaf's first key is kept in memory.
+//! Reads sled's files directly, because sled itself writes at startup and even during reads. No
+//! file is modified, so this works on a full or read-only disk. Only each leaf's first key is kept
+//! in memory.
 //!
 //! | page | layout; numbers are variable integers, and byte strings start with their length |
 //! | --- | --- |
@@ -60,10 +62,12 @@ struct Node {
 }
 
 impl ReadOnlyStore {
-    /// Opens the state that sled would recover at its next startup, and verifies every entry. The caller must hold the lock.
+    /// Opens the state that sled would recover at its next startup, and verifies every entry. The
+    /// caller must hold the lock.
     pub(super) fn open(folder: &Path, is_read_only: bool) -> Result<Self> {
         let log = File::open(folder.join("db"))?;
-        // The last process may have ended before its sync. Some read-only file systems reject the call.
+        // The last process may have ended before its sync. Some read-only file systems reject the
+        // call.
         if let Err(error) = log.sync_data()
             && !is_read_only
         {
@@ -124,7 +128,8 @@ impl ReadOnlyStore {
         Ok(store)
     }
 
-    /// Checks every entry and every page that a recovery has found, and returns the checksum of all entries.
+    /// Checks every entry and every page that a recovery has found, and returns the checksum of all
+    /// entries.
     pub(super) fn check(folder: &Path, inspection: &Inspection<'_>) -> Result<Checksum> {
         let log = File::open(folder.join("db"))?;
         let store = Self::from_pages(folder, log, inspection.pages.clone(), inspection.synced)?;
@@ -137,7 +142,8 @@ impl ReadOnlyStore {
         Ok(store.checksum)
     }
 
-    /// Fills `leaves` and `checksum` by following sibling links from the first leaf. Parent nodes are not used, because they do not reflect unfinished splits or merges.
+    /// Fills `leaves` and `checksum` by following sibling links from the first leaf. Parent nodes
+    /// are not used, because they do not reflect unfinished splits or merges.
     fn read_leaves(&mut self) -> Result<()> {
         let mut page = self.root()?;
         let mut end = Vec::new();

@@ -1,6 +1,8 @@
 //! Reclaims the space of deleted data when the store is low on space.
 //!
-//! sled can reuse a segment only after relocating its remaining pages, and it relocates one page each time it replaces another. A store that rejects writes would therefore never free any space. This module drives relocation by repeatedly rewriting a tiny page in a dummy tree.
+//! sled can reuse a segment only after relocating its remaining pages, and it relocates one page
+//! each time it replaces another. A store that rejects writes would therefore never free any space.
+//! This module drives relocation by repeatedly rewriting a tiny page in a dummy tree.
 
 use super::log::{SEGMENT, segment_of};
 use super::open::Inner;
@@ -8,19 +10,22 @@ use super::{SledStore, catch_panic, engine};
 use crate::{Priority, Store};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The number of bytes that must change between reclaim passes. Insertions count too, because sled rewrites adjacent entries.
+/// The number of bytes that must change between reclaim passes. Insertions count too, because sled
+/// rewrites adjacent entries.
 pub(super) const MIN_CHANGED: u64 = SEGMENT;
 
 /// The minimum store size for a pass, which itself writes a few segments.
 const MIN_USED: u64 = 8 * SEGMENT;
 
-/// A pass is complete after writing this many segments without freeing any. sled frees segments with a lag of two.
+/// A pass is complete after writing this many segments without freeing any. sled frees segments
+/// with a lag of two.
 const MAX_IDLE_SEGMENTS: u32 = 4;
 
 /// The maximum number of segments written per pass, because the pass delays a write.
 const MAX_SEGMENTS: u32 = 12;
 
-/// The number of dummy writes between space checks. sled replaces a page on every tenth write, so the pages relocated in one step fit into the free space margin.
+/// The number of dummy writes between space checks. sled replaces a page on every tenth write, so
+/// the pages relocated in one step fit into the free space margin.
 const WRITES_PER_STEP: u8 = 160;
 
 const TREE: &str = "reclaim";
@@ -31,7 +36,8 @@ impl SledStore {
         self.changed.load(Relaxed) >= MIN_CHANGED
     }
 
-    /// Runs a reclaim pass, and returns whether it freed a segment. The caller must not hold `writing`.
+    /// Runs a reclaim pass, and returns whether it freed a segment. The caller must not hold
+    /// `writing`.
     pub(super) fn reclaim_segments(&self) -> bool {
         let Some(inner) = self.unlocked_inner.upgrade() else {
             return false;

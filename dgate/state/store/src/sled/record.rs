@@ -1,4 +1,6 @@
-//! Version 1 of the record format for entries in sled. Values carry their own checksum, because sled's checksums cover pages only on disk. Large values are split into chunks, because sled writes pages larger than a quarter of a segment to separate files that it never syncs.
+//! Version 1 of the record format for entries in sled. Values carry their own checksum, because
+//! sled's checksums cover pages only on disk. Large values are split into chunks, because sled
+//! writes pages larger than a quarter of a segment to separate files that it never syncs.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -13,11 +15,12 @@ use crate::MAX_KEY;
 /// The format that this release writes and reads.
 pub(super) const FORMAT: u32 = 1;
 
-/// sled's allocation unit. Twice the default, so that pages are never written to separate files: see [`CHUNK`].
+/// sled's allocation unit. Twice the default, so that pages are never written to separate files:
+/// see [`CHUNK`].
 pub(super) const SEGMENT: usize = 1 << 20;
 
-/// Maximum size of a value in sled. A leaf has at most 16 entries before it is split, and some more after a merge. All
-/// of them together must stay below a quarter of a segment.
+/// Maximum size of a value in sled. A leaf has at most 16 entries before it is split, and some more
+/// after a merge. All of them together must stay below a quarter of a segment.
 pub(super) const CHUNK: usize = 8 << 10;
 
 const _: () = assert!(24 * (CHUNK + MAX_KEY + 64) < SEGMENT / 4);

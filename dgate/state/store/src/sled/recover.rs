@@ -5,7 +5,9 @@
 //! - It skips a damaged message in the middle of the log, and then returns old values.
 //! - It fails to start after an incomplete write of its page table or its `conf` file.
 //!
-//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the page table, so that sled has nothing to replay. sled still reads the last segment, so [`TailBackup`] backs that segment up.
+//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the
+//! page table, so that sled has nothing to replay. sled still reads the last segment, so
+//! [`TailBackup`] backs that segment up.
 
 use super::failure::OpenFailure;
 use super::files::{TEMPORARY_FILE, if_exists, read_whole, replace, sync_folder};
@@ -21,7 +23,8 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "dgate::store::sled::recover";
 
-/// Recovers the files in `state` to the end of the last complete batch. The caller must have locked the log, `file`. Recovery can safely be repeated after an error or crash at any step.
+/// Recovers the files in `state` to the end of the last complete batch. The caller must have locked
+/// the log, `file`. Recovery can safely be repeated after an error or crash at any step.
 pub(super) fn recover(state: &Path, file: &File) -> Result<PageTable, OpenFailure> {
     finish_recovery(state, file, begin_recovery(state, file)?)
 }
@@ -35,7 +38,8 @@ pub(super) fn begin_recovery<'a>(
     if let Some(tail) = TailBackup::load(state)? {
         tail.restore(file)?;
     }
-    // The last process may have ended before its sync, and the table must not refer to data that is not durable.
+    // The last process may have ended before its sync, and the table must not refer to data that is
+    // not durable.
     file.sync_data()?;
     sync_folder(state)?;
     // After a failed sync, the kernel still returns the data that it could not write.
@@ -77,7 +81,8 @@ pub(super) fn finish_recovery(
         // An interrupted first startup may have left a partial `conf` file.
         if_exists(fs::remove_file(state.join("conf")))?;
     } else if pages != stored {
-        // Save the table before erasing later segments, because their headers identify the harmless gaps.
+        // Save the table before erasing later segments, because their headers identify the harmless
+        // gaps.
         pages.save(state, &file.metadata()?)?;
     }
     pages.delete_others(state)?;
@@ -209,8 +214,8 @@ pub(super) fn inspect_files<'a>(
     })
 }
 
-/// Applies the complete batches between two positions. Returns the positions of invalid messages, after which the rest
-/// of a segment was skipped.
+/// Applies the complete batches between two positions. Returns the positions of invalid messages,
+/// after which the rest of a segment was skipped.
 pub(super) fn replay(
     state: &Path,
     log: &Log<'_>,
@@ -221,7 +226,8 @@ pub(super) fn replay(
     let walked = log.walk(from, |message, location| {
         let incomplete = match message.kind {
             kind::BATCH => message.number().is_none_or(|last| last >= end),
-            // sled cancels the start of a batch that fails, but not the changes that it has made so far.
+            // sled cancels the start of a batch that fails, but not the changes that it has made so
+            // far.
             kind::CANCELED => message.page == BATCH_PAGE,
             _ => false,
         };

@@ -238,7 +238,8 @@ fn reports_damage_in_the_middle_of_the_log_and_changes_nothing() {
     let segments = Log::scan(&log, 0).unwrap();
     let mut pages = PageTable::default();
     recover::replay(dir.path(), &segments, &mut pages, 0, u64::MAX).unwrap();
-    // Corrupt the last live record of an early segment that has other live records. sled would silently skip it.
+    // Corrupt the last live record of an early segment that has other live records. sled would
+    // silently skip it.
     let parts = pages.all.iter().flat_map(pages::Page::parts);
     let mut used: Vec<_> = parts.map(|part| part.location).collect();
     used.sort_by_key(|location| location.position);

@@ -1,4 +1,5 @@
-//! Reports writes rejected because of a disk problem. A metric counts every rejection, and an error is logged at most once per minute.
+//! Reports writes rejected because of a disk problem. A metric counts every rejection, and an error
+//! is logged at most once per minute.
 
 use crate::StoreError;
 use parking_lot::Mutex;
@@ -31,7 +32,8 @@ impl RejectionReporter {
 
     /// Records the result of a disk status check.
     pub(super) fn observe(&self, path: &Path, refusal: Option<&StoreError>) {
-        // Register the counter here, because the metrics recorder may be installed after the store is opened.
+        // Register the counter here, because the metrics recorder may be installed after the store
+        // is opened.
         metrics::counter!(METRIC).increment(0);
         match refusal {
             // The final metrics export checks the disk after shutdown has closed the store.

@@ -1,6 +1,9 @@
-//! Reserves disk space by preallocating blocks past the end of sled's log, where other processes cannot use them.
+//! Reserves disk space by preallocating blocks past the end of sled's log, where other processes
+//! cannot use them.
 //!
-//! On a full disk, the reserve is used by urgent writes, and by reads because sled completes page splits while reading. On a file system without preallocation, only the margin of the free [`space`](super::space) check remains.
+//! On a full disk, the reserve is used by urgent writes, and by reads because sled completes page
+//! splits while reading. On a file system without preallocation, only the margin of the free
+//! [`space`](super::space) check remains.
 
 use super::space::{MARGIN, deletion_headroom};
 use parking_lot::Mutex;
@@ -8,7 +11,8 @@ use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 
-/// The extra bytes allocated by each refill. Allocation is slow, so it is repeated only after sled has written this much.
+/// The extra bytes allocated by each refill. Allocation is slow, so it is repeated only after sled
+/// has written this much.
 const STEP: u64 = 1 << 20;
 
 /// The reserve of an open log.
@@ -71,7 +75,8 @@ pub(super) fn size(log: &Metadata) -> u64 {
     (log.blocks() * 512).saturating_sub(log.len())
 }
 
-/// Returns the reserve to the file system, so that the store's other files can use it. sled must not be running.
+/// Returns the reserve to the file system, so that the store's other files can use it. sled must
+/// not be running.
 pub(super) fn release(log: &File) -> io::Result<()> {
     log.set_len(log.metadata()?.len())
 }

@@ -1,4 +1,5 @@
-//! Wraps an open sled database to contain its behaviour after a failed write: it may hang, and it panics on drop. Every call that can make sled write goes through the [`Barrier`] first.
+//! Wraps an open sled database to contain its behaviour after a failed write: it may hang, and it
+//! panics on drop. Every call that can make sled write goes through the [`Barrier`] first.
 
 use super::barrier::Barrier;
 use super::{catch_panic, engine};
@@ -38,7 +39,8 @@ impl OpenDatabase {
         let (stop, stopped) = mpsc::channel();
         let watch = move || {
             while stopped.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                // If the first write of a batch fails, sled does not wake the threads that wait for it. This call does.
+                // If the first write of a batch fails, sled does not wake the threads that wait for
+                // it. This call does.
                 if context.global_error().is_err() {
                     let _ = context.pagecache.log.make_stable(i64::MAX);
                 }
@@ -63,12 +65,14 @@ impl OpenDatabase {
         self.barrier.sync(self.position())
     }
 
-    /// Syncs the log if it has crossed a segment boundary. Call this before each write outside a batch.
+    /// Syncs the log if it has crossed a segment boundary. Call this before each write outside a
+    /// batch.
     pub(super) fn sync_at_boundary(&self) -> io::Result<()> {
         self.barrier.sync_at_boundary(self.position())
     }
 
-    /// Flushes buffered writes. Call this before each batch, because the batch's segment headers declare all earlier writes complete.
+    /// Flushes buffered writes. Call this before each batch, because the batch's segment headers
+    /// declare all earlier writes complete.
     pub(super) fn prepare_batch(&self) -> engine::Result<()> {
         self.flush()?;
         Ok(self.sync_at_boundary()?)
@@ -92,19 +96,23 @@ impl OpenDatabase {
         self.read(|| engine::Tree::get(self, key))
     }
 
-    /// Runs one lookup, or one step of an iterator. Both can write, because they split and merge the pages on their path.
+    /// Runs one lookup, or one step of an iterator. Both can write, because they split and merge
+    /// the pages on their path.
     pub(super) fn read<T>(&self, step: impl FnOnce() -> T) -> T {
-        // Reads also run on worker threads, so sync only in the rare case that a segment was started outside a batch.
+        // Reads also run on worker threads, so sync only in the rare case that a segment was
+        // started outside a batch.
         if self.barrier.has_crossed_boundary(self.position())
             && self.newest_segment() > self.last_batch_segment.load(Relaxed)
         {
-            // Reads continue on a failed disk. The barrier reports the error to the next writer that syncs.
+            // Reads continue on a failed disk. The barrier reports the error to the next writer
+            // that syncs.
             let _ = self.sync_at_boundary();
         }
         step()
     }
 
-    /// Blocks [`Self::flush`] until the guard is dropped. A flush that starts during a batch would deadlock on the batch's last buffer.
+    /// Blocks [`Self::flush`] until the guard is dropped. A flush that starts during a batch would
+    /// deadlock on the batch's last buffer.
     pub(super) fn pause_flushes(&self) -> MutexGuard<'_, ()> {
         self.flushing.lock()
     }
@@ -114,7 +122,9 @@ impl OpenDatabase {
         self.context.global_error().is_err()
     }
 
-    /// Runs epoch-based garbage collection to free the pages that a batch replaced, about 5 KiB per write. sled frees only a few on every hundredth call, so an idle gateway would retain them. Empty segments also become reusable through this mechanism.
+    /// Runs epoch-based garbage collection to free the pages that a batch replaced, about 5 KiB per
+    /// write. sled frees only a few on every hundredth call, so an idle gateway would retain them.
+    /// Empty segments also become reusable through this mechanism.
     pub(super) fn free_replaced(&self, writes: usize) {
         // After the first two calls, each call frees up to 512 objects.
         for _ in 0..4 + writes / 32 {
@@ -162,7 +172,8 @@ impl Drop for OpenDatabase {
     }
 }
 
-/// Drops a sled handle. Dropping the last one syncs the log and panics on failure, which is safe to ignore because no acknowledged write depends on that sync.
+/// Drops a sled handle. Dropping the last one syncs the log and panics on failure, which is safe to
+/// ignore because no acknowledged write depends on that sync.
 fn release<T>(handle: T) {
     let _ = catch_panic(|| {
         drop(handle);

@@ -1,6 +1,8 @@
-//! Checks the free disk space before each write, because sled 0.34 does not recover from a failed write.
+//! Checks the free disk space before each write, because sled 0.34 does not recover from a failed
+//! write.
 //!
-//! As the disk fills up, new documents are rejected first, then other changes, and finally writes that free space. Only that last group may use the [`reserve`](super::reserve).
+//! As the disk fills up, new documents are rejected first, then other changes, and finally writes
+//! that free space. Only that last group may use the [`reserve`](super::reserve).
 
 use super::record::CHUNK;
 use crate::{Priority, StoreError};
@@ -8,26 +10,34 @@ use rustix::fs::StatVfsMountFlags;
 use std::io;
 use std::path::Path;
 
-/// The space that always stays free. It covers a few segments, which sled writes in full, even during garbage collection.
+/// The space that always stays free. It covers a few segments, which sled writes in full, even
+/// during garbage collection.
 pub(super) const MARGIN: u64 = 8 << 20;
 
-/// sled rewrites an entry whenever its page is split, merged or updated ten times, including by deletions.
+/// sled rewrites an entry whenever its page is split, merged or updated ten times, including by
+/// deletions.
 const WRITE_AMPLIFICATION: u64 = 4;
 
-/// The estimated bytes relocated per changed entry. For each rewritten page, sled also relocates a page from a segment that it is reclaiming. That page can hold twenty maximum-size entries, however small the changed entries are.
+/// The estimated bytes relocated per changed entry. For each rewritten page, sled also relocates a
+/// page from a segment that it is reclaiming. That page can hold twenty maximum-size entries,
+/// however small the changed entries are.
 const MOVED_PER_ENTRY: u64 = 3 * CHUNK as u64;
 
 /// The part of [`MARGIN`] that covers moved pages.
 const MOVED_IN_MARGIN: u64 = MARGIN / 4;
 
-/// Estimates the free space needed to write `keys` keys. `bytes` is the total size of the keys and their old and new values. The log length, `log`, bounds relocation because sled reclaims only segments that are at least half empty.
+/// Estimates the free space needed to write `keys` keys. `bytes` is the total size of the keys and
+/// their old and new values. The log length, `log`, bounds relocation because sled reclaims only
+/// segments that are at least half empty.
 pub(super) fn needed(keys: usize, bytes: u64, log: u64) -> u64 {
     let entries = keys as u64 + bytes / CHUNK as u64;
     let moved = (entries * MOVED_PER_ENTRY).min(log / 2);
     MARGIN + WRITE_AMPLIFICATION * bytes + moved.saturating_sub(MOVED_IN_MARGIN)
 }
 
-/// Returns the space that deletions need in addition to [`MARGIN`]. sled rewrites entries adjacent to deleted ones before it can reuse their segments, so this grows with the log as [`needed`] does.
+/// Returns the space that deletions need in addition to [`MARGIN`]. sled rewrites entries adjacent
+/// to deleted ones before it can reuse their segments, so this grows with the log as [`needed`]
+/// does.
 pub(super) fn deletion_headroom(used: u64) -> u64 {
     const MAX: u64 = 48 << 20;
     (used / 2).min(MAX)
@@ -45,11 +55,13 @@ pub(super) struct DiskUsage {
 }
 
 impl DiskUsage {
-    /// Returns the free file system space that a write needs. See [`needed`] for `keys` and `bytes`.
+    /// Returns the free file system space that a write needs. See [`needed`] for `keys` and
+    /// `bytes`.
     pub(super) fn needed(&self, keys: usize, bytes: u64, priority: Priority) -> u64 {
         let for_write = needed(keys, bytes, self.used);
         let total = match priority {
-            // The headroom lets a commit delete expired documents, and lets every cluster node store what one node has accepted.
+            // The headroom lets a commit delete expired documents, and lets every cluster node
+            // store what one node has accepted.
             Priority::Low => for_write + deletion_headroom(self.used),
             Priority::Normal => for_write,
             Priority::Urgent => for_write.saturating_sub(self.reserve + MARGIN / 4),

@@ -1,8 +1,12 @@
-//! The file `synced` records the last acknowledged log position. Without it, corruption at the end of the log would be indistinguishable from an interrupted write.
+//! The file `synced` records the last acknowledged log position. Without it, corruption at the end
+//! of the log would be indistinguishable from an interrupted write.
 //!
-//! It contains the batch count and its CRC, the log position and a CRC of both, and a final CRC that encodes [`SyncPoint::has_checksum`]. Older releases overwrite only the leading fields, which invalidates the others.
+//! It contains the batch count and its CRC, the log position and a CRC of both, and a final CRC
+//! that encodes [`SyncPoint::has_checksum`]. Older releases overwrite only the leading fields,
+//! which invalidates the others.
 //!
-//! Only the first write of a process is synced: after a power failure, the numbers may be too low, but never too high.
+//! Only the first write of a process is synced: after a power failure, the numbers may be too low,
+//! but never too high.
 
 use super::files::{if_exists, open_or_create, read_whole};
 use std::fs::File;
@@ -77,7 +81,8 @@ impl SyncedFile {
         })
     }
 
-    /// Replaces the content. The first call also syncs it, so that a power failure cannot leave the file empty.
+    /// Replaces the content. The first call also syncs it, so that a power failure cannot leave the
+    /// file empty.
     pub(super) fn write(&self, synced: SyncPoint) -> io::Result<()> {
         self.file.write_all_at(&synced.encode(), 0)?;
         if self.is_first_write.swap(false, Relaxed) {

@@ -244,7 +244,8 @@ fn detects_flipped_bits_on_read_and_open() {
     }
 }
 
-/// Asserts that the data is moved aside once, and that opening keeps failing until the marker is deleted.
+/// Asserts that the data is moved aside once, and that opening keeps failing until the marker is
+/// deleted.
 fn assert_rejected_as_damaged(dir: &TempDir) {
     let first = open_error(dir);
     let StoreError::Damaged {

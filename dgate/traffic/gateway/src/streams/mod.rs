@@ -154,7 +154,8 @@ impl StreamConnection {
         let mut close_signal = watch.start(self.guard.clone(), upstream.health_lookup());
         let _hop = Hop::enter(upstream.socket(), hops);
         let idle_timeout = stream.idle_timeout;
-        // A long-lived connection must not keep a replaced service's DNS lookups and health checks running.
+        // A long-lived connection must not keep a replaced service's DNS lookups and health checks
+        // running.
         drop(stream);
         drop(ctx);
         self.record.endpoint = Some(upstream.endpoint());
@@ -187,7 +188,8 @@ impl StreamConnection {
     }
 }
 
-/// Creates an exchange with the client information that the load balancer and the PROXY protocol need.
+/// Creates an exchange with the client information that the load balancer and the PROXY protocol
+/// need.
 fn exchange_of(info: &Arc<ConnInfo>) -> Exchange {
     let mut client = Client::default();
     client.connection = Some(Connection::new(info, Version::HTTP_11));

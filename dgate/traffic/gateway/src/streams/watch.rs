@@ -1,4 +1,5 @@
-//! Monitors a stream's open connection for reasons to close it: shutdown, a configuration change that excludes the client, or an unhealthy or removed endpoint.
+//! Monitors a stream's open connection for reasons to close it: shutdown, a configuration change
+//! that excludes the client, or an unhealthy or removed endpoint.
 
 use crate::Gateway;
 use dgate_core::Upstream;

@@ -33,7 +33,8 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Creates an asset without copying `content`. Returns `None` if `hash` cannot be used as an `ETag`.
+    /// Creates an asset without copying `content`. Returns `None` if `hash` cannot be used as an
+    /// `ETag`.
     pub(super) fn new(path: &str, hash: &str, content: Arc<[u8]>) -> Option<Self> {
         let etag = format!("\"{}\"", hash.get(..32)?);
         Some(Self {

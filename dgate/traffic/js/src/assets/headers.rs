@@ -1,4 +1,5 @@
-//! Parses and applies a site's `_headers` file. Each rule is a URL pattern followed by lines that set a header (`Name: value`) or remove one (`! Name`). All matching rules apply, in file order.
+//! Parses and applies a site's `_headers` file. Each rule is a URL pattern followed by lines that
+//! set a header (`Name: value`) or remove one (`! Name`). All matching rules apply, in file order.
 
 use super::AssetRequest;
 use super::pattern::{Line, Pattern, normalize, read_lines, split_host};
@@ -8,10 +9,12 @@ use url::Position;
 /// Maximum number of rules, as on Cloudflare.
 const MAX_RULES: usize = 100;
 
-/// The maximum number of headers per rule, chosen so that all rules together fit into a `HeaderMap`.
+/// The maximum number of headers per rule, chosen so that all rules together fit into a
+/// `HeaderMap`.
 const MAX_HEADERS: usize = 100;
 
-/// The maximum total size of the values added to one response. Values that would exceed it are skipped.
+/// The maximum total size of the values added to one response. Values that would exceed it are
+/// skipped.
 const MAX_ADDED_BYTES: usize = 64 * 1024;
 
 const INVALID_PATTERN: &str = "a pattern must start with `/` or `https://`";
@@ -72,7 +75,8 @@ impl HeaderRules {
 #[derive(Default)]
 struct RuleParser {
     rules: Vec<Rule>,
-    /// The indentation of the current rule. `None` after an invalid pattern, so that its headers are ignored.
+    /// The indentation of the current rule. `None` after an invalid pattern, so that its headers
+    /// are ignored.
     current_layout: Option<Layout>,
 }
 
@@ -122,7 +126,8 @@ impl RuleParser {
     }
 }
 
-/// Returns whether a line looks like a malformed pattern, such as `static/*`, `*.js`, `:page`, `https:/example.com/*` or `localhost:3000/*`.
+/// Returns whether a line looks like a malformed pattern, such as `static/*`, `*.js`, `:page`,
+/// `https:/example.com/*` or `localhost:3000/*`.
 fn is_mistyped_pattern(line: &str) -> bool {
     let end = line.find([':', '=', ' ', '\t']).unwrap_or(line.len());
     let (name, rest) = line.split_at(end);

@@ -1,6 +1,9 @@
-//! Serves a module's static assets from memory, following Cloudflare Workers' routing rules. No JavaScript runs here.
+//! Serves a module's static assets from memory, following Cloudflare Workers' routing rules. No
+//! JavaScript runs here.
 //!
-//! [`Site::intercept`] decides whether the assets or the module's handler serve a request, and [`Site::respond`] implements the assets binding's `fetch`. Both apply `redirects`, look up a file in `pages`, and apply `headers`.
+//! [`Site::intercept`] decides whether the assets or the module's handler serve a request, and
+//! [`Site::respond`] implements the assets binding's `fetch`. Both apply `redirects`, look up a
+//! file in `pages`, and apply `headers`.
 
 mod file;
 mod headers;
@@ -142,7 +145,8 @@ impl Site {
         aliases
     }
 
-    /// Returns the alternative paths that bypass the module even though `run_worker_first` covers their targets.
+    /// Returns the alternative paths that bypass the module even though `run_worker_first` covers
+    /// their targets.
     pub(crate) fn aliases_bypassing_module(&self) -> Vec<AssetAlias> {
         let HandlerOrder::ByPath {
             for_module,
@@ -263,7 +267,8 @@ fn serve_or_redirect(
     let canonical_path = match found {
         Lookup::Redirect(canonical_path) => pages::encode(&canonical_path),
         Lookup::File(status, file) => {
-            // Serve only the canonical encoding. Another encoding could bypass `run_worker_first`, or a more specific route's authentication.
+            // Serve only the canonical encoding. Another encoding could bypass `run_worker_first`,
+            // or a more specific route's authentication.
             let canonical_path = pages::encode(decoded);
             if canonical_path == path {
                 return file.respond(status, request);

@@ -1,6 +1,7 @@
 //! Maps request paths to assets, according to `html_handling` and `not_found_handling`.
 //!
-//! Each HTML file has one canonical path, such as `/about`. Variants such as `/about.html` and `/about/` redirect to it.
+//! Each HTML file has one canonical path, such as `/about`. Variants such as `/about.html` and
+//! `/about/` redirect to it.
 
 use super::file::File;
 use dgate_core::content::is_hidden_name;
@@ -95,7 +96,8 @@ impl Pages {
         moved.or(exact)
     }
 
-    /// Returns the files whose names start with the percent-encoded `prefix`, sorted by canonical path.
+    /// Returns the files whose names start with the percent-encoded `prefix`, sorted by canonical
+    /// path.
     pub(super) fn with_prefix(&self, prefix: &str) -> Vec<Page> {
         let prefix = decode(prefix);
         let page = |name: &String| Page {
@@ -128,7 +130,8 @@ impl Pages {
         page.or_else(|| self.find_form(path, name, HtmlForm::Index))
     }
 
-    /// Resolves `path` to the file with this name and form, unless another file occupies its canonical path.
+    /// Resolves `path` to the file with this name and form, unless another file occupies its
+    /// canonical path.
     fn find_form(&self, path: &str, name: &str, form: HtmlForm) -> Option<Lookup<'_>> {
         let file = self.file(name, form)?;
         let has_slash = match self.html {
@@ -193,7 +196,8 @@ pub(super) fn decode(path: &str) -> String {
     merge_slashes(decoded)
 }
 
-/// Collapses repeated slashes, because browsers interpret a leading `//` as the start of a host name.
+/// Collapses repeated slashes, because browsers interpret a leading `//` as the start of a host
+/// name.
 pub(super) fn merge_slashes(mut path: String) -> String {
     let mut previous = ' ';
     path.retain(|next| std::mem::replace(&mut previous, next) != '/' || next != '/');

@@ -1,4 +1,5 @@
-//! URL pattern matching for `_redirects`, `_headers` and `run_worker_first`, and the line reader that both file formats share.
+//! URL pattern matching for `_redirects`, `_headers` and `run_worker_first`, and the line reader
+//! that both file formats share.
 
 use dgate_model::config::text::numbered_lines;
 use regex::{Captures, Regex};
@@ -10,7 +11,8 @@ const MAX_LINE: usize = 2000;
 /// The maximum number of individual warnings about ignored lines, per file.
 const MAX_WARNINGS: usize = 20;
 
-/// The maximum length of a value after placeholder expansion. Clients control the substituted values, and a line can contain hundreds of placeholders.
+/// The maximum length of a value after placeholder expansion. Clients control the substituted
+/// values, and a line can contain hundreds of placeholders.
 const MAX_EXPANDED_BYTES: usize = 16 * 1024;
 
 const HTTPS: &str = "https://";
@@ -35,7 +37,8 @@ impl Pattern {
             .map(Self)
     }
 
-    /// A pattern with one `*`, which is `:splat`, and with placeholders such as `:id` for one segment or label.
+    /// A pattern with one `*`, which is `:splat`, and with placeholders such as `:id` for one
+    /// segment or label.
     pub(super) fn with_placeholders(text: &str) -> Result<Self, &'static str> {
         let path_length = split_host(text).map_or(text.len(), |(_, path)| path.len());
         let mut source = String::from("^");
@@ -74,7 +77,8 @@ impl Pattern {
 }
 
 impl PlaceholderValues<'_> {
-    /// Expands the pattern's placeholders in `template`. Returns `None` if the result exceeds [`MAX_EXPANDED_BYTES`] bytes.
+    /// Expands the pattern's placeholders in `template`. Returns `None` if the result exceeds
+    /// [`MAX_EXPANDED_BYTES`] bytes.
     pub(super) fn expand(&self, template: &str) -> Option<String> {
         let mut expanded = String::new();
         let mut rest = template;
@@ -115,7 +119,8 @@ pub(super) fn split_host(text: &str) -> Option<(&str, &str)> {
     Some(rest.split_at(end)).filter(|(host, _)| !host.is_empty())
 }
 
-/// Percent-encodes a rule's URL as browsers do, and truncates it at `end`. Returns `None` unless it starts with `/` or `https://`.
+/// Percent-encodes a rule's URL as browsers do, and truncates it at `end`. Returns `None` unless it
+/// starts with `/` or `https://`.
 pub(super) fn normalize(text: &str, end: Position) -> Option<String> {
     let (origin, path) = match split_host(text) {
         Some((host, path)) => (format!("{HTTPS}{host}"), path),
@@ -145,7 +150,8 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Calls `read` for each line that is not a comment. An error becomes a warning, and the line is ignored.
+/// Calls `read` for each line that is not a comment. An error becomes a warning, and the line is
+/// ignored.
 pub(super) fn read_lines(
     file: &str,
     text: &str,

@@ -1,4 +1,5 @@
-//! Parses and applies a site's `_redirects` file. Each line contains a source path or pattern, a target, and an optional status. The first matching rule wins.
+//! Parses and applies a site's `_redirects` file. Each line contains a source path or pattern, a
+//! target, and an optional status. The first matching rule wins.
 
 use super::pages::merge_slashes;
 use super::pattern::{Pattern, is_dynamic, normalize, read_lines, split_host};
@@ -96,7 +97,8 @@ impl Redirects {
         Ok(())
     }
 
-    /// Checks the rule limits and rejects duplicates before compiling the source's pattern, if it has one.
+    /// Checks the rule limits and rejects duplicates before compiling the source's pattern, if it
+    /// has one.
     fn compile_source(&self, from: &str) -> Result<Option<Pattern>, &'static str> {
         if is_dynamic(from) {
             if self.by_pattern.len() == MAX_DYNAMIC {
@@ -133,7 +135,8 @@ impl Redirects {
         !self.sources_by_path.is_empty() || !self.sources_by_pattern.is_empty()
     }
 
-    /// Returns an example request for each rule that rewrites to this canonical path. Placeholders that do not occur in the target are left unexpanded.
+    /// Returns an example request for each rule that rewrites to this canonical path. Placeholders
+    /// that do not occur in the target are left unexpanded.
     pub(super) fn rewrites_to(&self, url: &str) -> Vec<AssetAlias> {
         let mut rewrites = Vec::new();
         let mut add = |source: &RuleSource, path: String| {
@@ -199,7 +202,8 @@ impl Rule {
         Ok(())
     }
 
-    /// Builds the redirect or rewrite for the expanded target `to`. A redirect without a query inherits the request's query.
+    /// Builds the redirect or rewrite for the expanded target `to`. A redirect without a query
+    /// inherits the request's query.
     fn target(&self, to: &str, query: Option<&str>) -> Target {
         let (url, fragment) = to.split_at(to.find('#').unwrap_or(to.len()));
         let (path, own_query) = url.split_once('?').unwrap_or((url, ""));

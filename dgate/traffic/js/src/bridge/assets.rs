@@ -1,4 +1,5 @@
-//! The static assets binding: an object in `env` with a `fetch` method that serves the module's assets.
+//! The static assets binding: an object in `env` with a `fetch` method that serves the module's
+//! assets.
 
 use super::message::ReceivedResponses;
 use super::operation::{self, FetchResponse};
@@ -40,7 +41,8 @@ fn begin<'js>(ctx: &Ctx<'js>, site: &Site, mut request: Request<'js>) -> Result<
     })
 }
 
-/// Serves an asset, following redirects. The URL's host does not select files, so a redirect to any host resolves to the same assets.
+/// Serves an asset, following redirects. The URL's host does not select files, so a redirect to any
+/// host resolves to the same assets.
 fn fetch(call: &Call, site: &Site, mut sent: Outgoing<'_>) -> Outcome {
     let failed =
         |reason: &str| Outcome::Fail(OperationError::type_error(format!("fetch: {reason}")));

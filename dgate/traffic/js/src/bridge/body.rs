@@ -1,6 +1,9 @@
-//! Request and response bodies (WHATWG Fetch §2.2.4), stored as bytes, a native (Rust) stream or a `ReadableStream`.
+//! Request and response bodies (WHATWG Fetch §2.2.4), stored as bytes, a native (Rust) stream or a
+//! `ReadableStream`.
 //!
-//! A native body is not copied into the JavaScript engine unless the module reads it. When a hook reads the body of a proxied request or response, the data is buffered and still forwarded, as in Envoy's Lua filter and OpenResty.
+//! A native body is not copied into the JavaScript engine unless the module reads it. When a hook
+//! reads the body of a proxied request or response, the data is buffered and still forwarded, as in
+//! Envoy's Lua filter and OpenResty.
 
 use super::body_buffer::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
 use super::budget::BufferBudget;
@@ -27,7 +30,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
-/// Smaller bodies are not charged to the memory limit, because their wrapper object is about as large.
+/// Smaller bodies are not charged to the memory limit, because their wrapper object is about as
+/// large.
 const MIN_COUNTED_SIZE: usize = 1024;
 
 /// The `Symbol.for` key of the method that returns `[bytes, content type]`. See `blob.ts`.
@@ -49,7 +53,8 @@ impl CountedBytes {
         Ok(Self { bytes, charge })
     }
 
-    /// Converts the bytes into a native body, which stays charged to the memory limit until it is read.
+    /// Converts the bytes into a native body, which stays charged to the memory limit until it is
+    /// read.
     fn into_cursor(self) -> BodyCursor {
         match self.charge {
             Some(_) => BodyCursor::from_module_bytes(Bytes::from_owner(self)),
@@ -78,7 +83,8 @@ pub(crate) struct BodyCell<'js> {
     /// Allows a proxied body to be replayed after it has been read.
     #[qjs(skip_trace)]
     origin: BodyStart,
-    /// The `AbortSignal` of the `fetch` that returned the body. Aborting cancels reads, as Fetch requires, but does not affect a body that is handed to Rust unread.
+    /// The `AbortSignal` of the `fetch` that returned the body. Aborting cancels reads, as Fetch
+    /// requires, but does not affect a body that is handed to Rust unread.
     signal: Option<Value<'js>>,
 }
 
@@ -141,7 +147,8 @@ impl<'js> BodyCell<'js> {
         }
     }
 
-    /// Creates a body from a `ReadableStream`. A stream that wraps a native body is unwrapped, which preserves the length and content coding.
+    /// Creates a body from a `ReadableStream`. A stream that wraps a native body is unwrapped,
+    /// which preserves the length and content coding.
     fn from_stream(ctx: &Ctx<'js>, glue: &Glue<'js>, stream: &Object<'js>) -> Result<Self> {
         let taken = native::call(&glue.unusable, [stream])?.as_bool() == Some(true);
         let source = native::call(&glue.source, [stream])?;
@@ -171,7 +178,8 @@ impl<'js> BodyCell<'js> {
         })
     }
 
-    /// Returns the content without consuming it: `null` for no body, a `Uint8Array` for bytes, or `undefined` for a stream.
+    /// Returns the content without consuming it: `null` for no body, a `Uint8Array` for bytes, or
+    /// `undefined` for a stream.
     pub(super) fn peek(&self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         match &self.source {
             Content::None if !self.used => Ok(Value::new_null(ctx.clone())),
@@ -233,7 +241,8 @@ impl<'js> BodyCell<'js> {
         Ok((Self::bytes(ctx, coerced(ctx, init)?.into())?, Some(TEXT)))
     }
 
-    /// Extracts the bytes and content type of a `Blob` or `FormData`. These classes load lazily, so they are detected by a symbol-keyed method.
+    /// Extracts the bytes and content type of a `Blob` or `FormData`. These classes load lazily, so
+    /// they are detected by a symbol-keyed method.
     fn extract_blob_or_form(
         ctx: &Ctx<'js>,
         object: &Object<'js>,
@@ -300,7 +309,8 @@ impl<'js> BodyCell<'js> {
         if self.used
             && let Content::Native(unread) = &mut self.source
         {
-            // Rewind now, because the stream may be read after the hook, when the gateway no longer buffers the body.
+            // Rewind now, because the stream may be read after the hook, when the gateway no longer
+            // buffers the body.
             let rewound = self.origin.rewind();
             unread.with(|cursor| *cursor = rewound);
         }
@@ -355,7 +365,8 @@ impl<'js> BodyCell<'js> {
             }
             Content::Stream | Content::Bytes(_) => {
                 self.used = true;
-                // Allow half the limit, because the heap holds both the chunks and the result, and exhausting it would fail other requests too.
+                // Allow half the limit, because the heap holds both the chunks and the result, and
+                // exhausting it would fail other requests too.
                 let limit = match &*vm.current.borrow() {
                     Some(call) => call.module.limits.memory / 2,
                     None => usize::MAX,
@@ -397,13 +408,15 @@ impl<'js> BodyCell<'js> {
                 }
             }
         });
-        // Poll once, because a small body often arrives with the headers. Otherwise the invocation continues polling.
+        // Poll once, because a small body often arrives with the headers. Otherwise the invocation
+        // continues polling.
         let mut noop_cx = task::Context::from_waker(Waker::noop());
         if !self.is_aborted()?
             && let Poll::Ready(outcome) = work.as_mut().poll(&mut noop_cx)
         {
             return if outcome.is_large() {
-                // Settle asynchronously, so that the invocation can process the data off the worker thread.
+                // Settle asynchronously, so that the invocation can process the data off the worker
+                // thread.
                 start_read(ctx, vm, &call, None, std::future::ready(outcome))
             } else {
                 outcome.settled(ctx, &vm.parser)
@@ -453,7 +466,8 @@ impl<'js> BodyCell<'js> {
         Ok(Self::streamed(second))
     }
 
-    /// Moves the body to Rust. A proxied body is rewound, so it is complete even if the hook has read from it.
+    /// Moves the body to Rust. A proxied body is rewound, so it is complete even if the hook has
+    /// read from it.
     pub(crate) fn take(&mut self, ctx: &Ctx<'js>) -> Result<OutgoingBody<'js>> {
         if self.is_null() {
             return Ok(OutgoingBody::Empty);
@@ -487,7 +501,8 @@ impl<'js> BodyCell<'js> {
         }
     }
 
-    /// Moves the body into another request. In-memory bytes are also retained, so a second `fetch` can send them again.
+    /// Moves the body into another request. In-memory bytes are also retained, so a second `fetch`
+    /// can send them again.
     pub(super) fn transfer(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
         if let Content::Bytes(counted) = &self.source {
             self.used = true;
@@ -511,7 +526,8 @@ impl<'js> OutgoingBody<'js> {
             Self::Empty => Some(Bytes::new()),
             Self::Bytes(bytes) => Some(bytes.clone()),
             Self::Native(cursor) | Self::Decoded(cursor) => {
-                // Enable buffering, because the message that the hook is modifying still needs this body.
+                // Enable buffering, because the message that the hook is modifying still needs this
+                // body.
                 if matches!(cursor.source(), BodySource::Request | BodySource::Response) {
                     cursor.enable_buffering(&BufferBudget::current(ctx, vm));
                 }

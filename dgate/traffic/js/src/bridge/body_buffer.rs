@@ -1,6 +1,10 @@
-//! Shares one streaming body between several readers: a message, its clones, and the gateway, which must still forward data that a hook has read.
+//! Shares one streaming body between several readers: a message, its clones, and the gateway, which
+//! must still forward data that a hook has read.
 //!
-//! Each reader has a [`BodyCursor`]. The shared buffer holds the unmodified frames between the slowest and the fastest cursor, which preserves the body's length, content coding and trailers. Buffered frames count towards a [`BufferBudget`]. A body that no module reads is forwarded without buffering.
+//! Each reader has a [`BodyCursor`]. The shared buffer holds the unmodified frames between the
+//! slowest and the fastest cursor, which preserves the body's length, content coding and trailers.
+//! Buffered frames count towards a [`BufferBudget`]. A body that no module reads is forwarded
+//! without buffering.
 
 use super::budget::{BufferBudget, BufferReservation};
 use super::coding::Coding;
@@ -15,10 +19,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// An unread native body, which a message shares with its stream. `None` after one of them has taken it.
+/// An unread native body, which a message shares with its stream. `None` after one of them has
+/// taken it.
 pub(super) type SharedCursor = Arc<Mutex<Option<BodyCursor>>>;
 
-/// Holds a message's cursor until it is taken. Most messages never create a stream, so they avoid allocating a [`SharedCursor`].
+/// Holds a message's cursor until it is taken. Most messages never create a stream, so they avoid
+/// allocating a [`SharedCursor`].
 pub(super) enum UnreadBody {
     Own(Option<BodyCursor>),
     Shared(SharedCursor),
@@ -83,7 +89,8 @@ struct SharedBodyBuffer {
     retains_all: bool,
     /// The budget reservation, created when a module reads or clones the body.
     share: Option<BufferReservation>,
-    /// The wakers of all waiting cursors, because the source wakes only the last one that polled it.
+    /// The wakers of all waiting cursors, because the source wakes only the last one that polled
+    /// it.
     waiting: Vec<Waker>,
 }
 
@@ -152,7 +159,8 @@ impl SharedBodyBuffer {
         }
     }
 
-    /// Enforces the budget before another frame is read. If this reader is sending the body, slower readers lose their frames instead of this reader failing.
+    /// Enforces the budget before another frame is read. If this reader is sending the body, slower
+    /// readers lose their frames instead of this reader failing.
     fn enforce_budget(&mut self, is_sending: bool) -> Result<(), Error> {
         // A module may stream a body of any size, so discard the backup before the budget runs out.
         let is_backup_only = self.stored.front().is_some_and(|s| s.cursors == 0);
@@ -176,7 +184,8 @@ impl SharedBodyBuffer {
         Ok(())
     }
 
-    /// Buffers the source's next frame, if any. `is_retained` means that the caller will not consume the frame immediately.
+    /// Buffers the source's next frame, if any. `is_retained` means that the caller will not
+    /// consume the frame immediately.
     fn poll_source(
         &mut self,
         cx: &mut Context<'_>,
@@ -211,7 +220,8 @@ impl SharedBodyBuffer {
         let is_retained =
             is_retained || self.retains_all || self.cursors_at_end > 1 || !self.stored.is_empty();
         let frame = match frame.into_data() {
-            // Copy the data, because even a one-byte chunk can keep a whole connection buffer alive.
+            // Copy the data, because even a one-byte chunk can keep a whole connection buffer
+            // alive.
             Ok(data) if is_retained && !self.has_ended() => Ok(Bytes::copy_from_slice(&data)),
             Ok(data) => Ok(data),
             Err(other) => Err(Box::new(other.into_trailers().unwrap_or_default())),
@@ -285,7 +295,8 @@ impl BodyCursor {
         )
     }
 
-    /// Creates a cursor at the first frame. The caller must already have registered it in the buffer.
+    /// Creates a cursor at the first frame. The caller must already have registered it in the
+    /// buffer.
     fn start(buffer: Arc<Mutex<SharedBodyBuffer>>, source: BodySource) -> Self {
         Self {
             buffer,
@@ -346,7 +357,9 @@ impl BodyCursor {
         self.buffer.lock().bytes()
     }
 
-    /// Buffers the rest of the body, up to `limit` bytes, and returns [`Self::bytes`] without advancing the cursor. Returns `None` immediately if the body is compressed or a faster reader has evicted part of it.
+    /// Buffers the rest of the body, up to `limit` bytes, and returns [`Self::bytes`] without
+    /// advancing the cursor. Returns `None` immediately if the body is compressed or a faster
+    /// reader has evicted part of it.
     pub(super) fn poll_to_end(
         &self,
         cx: &mut Context<'_>,
@@ -378,7 +391,8 @@ impl BodyCursor {
         let Some(coding) = self.coding() else {
             return body(self);
         };
-        // Decoder memory is limited only for client uploads, because a module chooses its own upstreams.
+        // Decoder memory is limited only for client uploads, because a module chooses its own
+        // upstreams.
         let windows = self
             .buffer
             .lock()
@@ -484,7 +498,8 @@ impl http_body::Body for BodyCursor {
     }
 }
 
-/// A weak handle for rewinding a body, so that a request stored in a global does not keep its body alive after the hook.
+/// A weak handle for rewinding a body, so that a request stored in a global does not keep its body
+/// alive after the hook.
 #[derive(Clone, Default)]
 pub(crate) struct BodyStart(Weak<Mutex<SharedBodyBuffer>>);
 
@@ -510,7 +525,8 @@ impl BodyStart {
     }
 }
 
-/// Receives a body on behalf of its readers. It keeps the buffer alive, so a failure stays visible after the reader that encountered it is dropped.
+/// Receives a body on behalf of its readers. It keeps the buffer alive, so a failure stays visible
+/// after the reader that encountered it is dropped.
 #[derive(Clone)]
 pub(super) struct ArrivingBody(Arc<Mutex<SharedBodyBuffer>>);
 
@@ -538,7 +554,8 @@ impl ArrivingBody {
     /// Returns the kind of error that interrupted the body, if any.
     pub(super) fn failure(&self) -> Option<ErrorKind> {
         match self.0.lock().input {
-            // `BodyCursor::into_body` sets `ErrorKind::Module` when it takes the source out of the buffer.
+            // `BodyCursor::into_body` sets `ErrorKind::Module` when it takes the source out of the
+            // buffer.
             Input::Failed(ErrorKind::Module) | Input::Open(_) | Input::Ended => None,
             Input::Failed(kind) => Some(kind),
         }

@@ -1,6 +1,8 @@
-//! Limits the total size of the bodies buffered in one engine to `limits.memory`, checking it as data arrives.
+//! Limits the total size of the bodies buffered in one engine to `limits.memory`, checking it as
+//! data arrives.
 //!
-//! Bodies are accounted separately from the JavaScript heap. Exhausting the heap fails every request in the engine, and clients must not be able to cause that with slow uploads.
+//! Bodies are accounted separately from the JavaScript heap. Exhausting the heap fails every
+//! request in the engine, and clients must not be able to cause that with slow uploads.
 
 use crate::engine::vm::{BufferUsage, Vm};
 use dgate_core::{Error, ErrorKind};
@@ -8,7 +10,8 @@ use rquickjs::Ctx;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Bodies up to this size may exceed the limit by a quarter, so that large uploads do not starve them.
+/// Bodies up to this size may exceed the limit by a quarter, so that large uploads do not starve
+/// them.
 const SMALL_BODY_BYTES: usize = 64 * 1024;
 
 /// An engine's count of buffered bytes, and the limit for it.
@@ -28,7 +31,8 @@ impl BufferBudget {
             .borrow()
             .as_ref()
             .map_or(usize::MAX, |call| call.module.limits.memory);
-        // Trigger garbage collection manually, because unreachable clones and streams hold frames that QuickJS does not account for.
+        // Trigger garbage collection manually, because unreachable clones and streams hold frames
+        // that QuickJS does not account for.
         let total = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
         let used = total();
         let low_water = vm.buffered_low_water.get().min(used);
@@ -82,7 +86,8 @@ impl BufferReservation {
         self.size
     }
 
-    /// Returns the budget for decompression windows, which is separate so that windows do not reduce the maximum body size.
+    /// Returns the budget for decompression windows, which is separate so that windows do not
+    /// reduce the maximum body size.
     pub(super) fn windows(&self) -> BufferBudget {
         BufferBudget {
             tracks_windows: true,
@@ -90,7 +95,8 @@ impl BufferReservation {
         }
     }
 
-    /// Reserves memory for a decompression window. The reservation is capped at a quarter of the limit, so a single body always fits.
+    /// Reserves memory for a decompression window. The reservation is capped at a quarter of the
+    /// limit, so a single body always fits.
     ///
     /// # Errors
     /// The engine's windows together exceed the limit.
@@ -108,7 +114,8 @@ impl BufferReservation {
         self.size > SMALL_BODY_BYTES && self.budget.used().load(Relaxed) > self.budget.limit / 2
     }
 
-    /// Checks the limit. `additional` is the number of bytes that the same body holds in another reservation.
+    /// Checks the limit. `additional` is the number of bytes that the same body holds in another
+    /// reservation.
     ///
     /// # Errors
     /// This body exceeds the limit, alone or together with others.

@@ -1,4 +1,5 @@
-//! `request.cf` and `ctx.client.cf`: the client's location, network and protocol, in the Cloudflare Workers format.
+//! `request.cf` and `ctx.client.cf`: the client's location, network and protocol, in the Cloudflare
+//! Workers format.
 
 use dgate_core::Exchange;
 use dgate_core::internal::ExchangeInternals;

@@ -27,7 +27,8 @@ impl<'js> FromParam<'js> for RequireNew {
     }
 }
 
-/// Extracts `this` for a frequently called method, more cheaply than `self` or [`rquickjs::function::This`].
+/// Extracts `this` for a frequently called method, more cheaply than `self` or
+/// [`rquickjs::function::This`].
 pub struct FastThis<'js, C: JsClass<'js>>(pub(super) Class<'js, C>);
 
 impl<'js, C: JsClass<'js>> FromParam<'js> for FastThis<'js, C> {
@@ -66,7 +67,8 @@ impl<'js> Init<'js> {
     }
 }
 
-/// Creates a class instance with a cached prototype, which avoids the table lookup in [`Class::instance`].
+/// Creates a class instance with a cached prototype, which avoids the table lookup in
+/// [`Class::instance`].
 #[inline]
 pub(crate) fn instance<'js, C: JsClass<'js>>(
     vm: &Vm<'js>,
@@ -77,7 +79,8 @@ pub(crate) fn instance<'js, C: JsClass<'js>>(
     Class::instance_proto(value, prototype)
 }
 
-/// Downcasts an object to a native class. Plain objects are ruled out first, because [`Object::as_class`] would create and discard an exception with a stack trace.
+/// Downcasts an object to a native class. Plain objects are ruled out first, because
+/// [`Object::as_class`] would create and discard an exception with a stack trace.
 pub(crate) fn downcast<'a, 'js, C: JsClass<'js>>(
     object: &'a Object<'js>,
 ) -> Option<&'a Class<'js, C>> {

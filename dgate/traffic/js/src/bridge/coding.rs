@@ -1,6 +1,10 @@
-//! Content codings (RFC 9110 §8.4). Modules read decompressed bodies, but a body that is only forwarded stays compressed.
+//! Content codings (RFC 9110 §8.4). Modules read decompressed bodies, but a body that is only
+//! forwarded stays compressed.
 //!
-//! Modules often copy headers to a new message with a different body. A copied `Content-Encoding` is then wrong, whereas one that the module sets for its own bytes is correct. To distinguish them, the original header value is *marked* with a flag that survives copying. Iterating over `Headers` omits a marked value, because a JavaScript string cannot carry the flag.
+//! Modules often copy headers to a new message with a different body. A copied `Content-Encoding`
+//! is then wrong, whereas one that the module sets for its own bytes is correct. To distinguish
+//! them, the original header value is *marked* with a flag that survives copying. Iterating over
+//! `Headers` omits a marked value, because a JavaScript string cannot carry the flag.
 
 use super::budget::BufferBudget;
 use super::framing::set_header;
@@ -55,10 +59,12 @@ impl Format {
         all.find(|format| name.eq_ignore_ascii_case(format.name()))
     }
 
-    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first` is the first input byte.
+    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first` is the
+    /// first input byte.
     pub(crate) fn window(self, first: u8, output: usize) -> usize {
         match self {
-            // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1 defines the size.
+            // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1
+            // defines the size.
             Self::Brotli if output >= CHUNK_BYTES && first & 1 == 1 => {
                 1 << (17 + ((first >> 1) & 7))
             }
@@ -68,7 +74,8 @@ impl Format {
     }
 
     fn decoder(self, first: u8, input: BoxBufRead) -> io::Result<BoxBufRead> {
-        // `multiple_members` makes the decoder consume all input. Otherwise the upstream could receive data that the module has not seen.
+        // `multiple_members` makes the decoder consume all input. Otherwise the upstream could
+        // receive data that the module has not seen.
         macro_rules! reader {
             ($decoder:expr) => {{
                 let mut decoder = $decoder;
@@ -93,13 +100,14 @@ impl Format {
     }
 }
 
-/// Whether brotli data with this first byte uses an extension with windows of up to 1 GiB. The library accepts that, but it
-/// is not valid in `br`.
+/// Whether brotli data with this first byte uses an extension with windows of up to 1 GiB. The
+/// library accepts that, but it is not valid in `br`.
 pub(crate) fn has_large_brotli_window(first: u8) -> bool {
     first & 0x7f == 0x11
 }
 
-/// Decodes one brotli stream. Further data is an error, because a second stream would have an unchecked window.
+/// Decodes one brotli stream. Further data is an error, because a second stream would have an
+/// unchecked window.
 fn brotli(input: BoxBufRead) -> BoxBufRead {
     type Decoder = BrotliDecoder<BoxBufRead>;
     async fn next(mut decoder: Decoder) -> io::Result<Option<(BytesMut, Decoder)>> {
@@ -159,7 +167,8 @@ impl Coding {
         accepted.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
     }
 
-    /// Decompresses a streaming body. Corrupt data causes an error of kind `invalid`, and decoder memory is charged to `windows`.
+    /// Decompresses a streaming body. Corrupt data causes an error of kind `invalid`, and decoder
+    /// memory is charged to `windows`.
     pub(super) fn decode(
         self,
         body: Body,
@@ -188,7 +197,8 @@ impl Coding {
                         if let Err(error) = reserved {
                             return Err(io::Error::other(axum_core::Error::new(error)));
                         }
-                        // A few bytes can expand to gigabytes, so yield to other requests after each chunk.
+                        // A few bytes can expand to gigabytes, so yield to other requests after
+                        // each chunk.
                         tokio::task::yield_now().await;
                         Ok(chunk)
                     }
@@ -207,19 +217,22 @@ impl Coding {
     }
 }
 
-/// Decompresses a streaming response body. Returns `None` if the headers declare no supported coding.
+/// Decompresses a streaming response body. Returns `None` if the headers declare no supported
+/// coding.
 pub fn decoded(headers: &HeaderMap, body: Body) -> Option<Body> {
     Some(Coding::from_headers(headers)?.decode(body, ErrorKind::UpstreamProtocol, None))
 }
 
-/// Whether `Content-Encoding` originates from a received message instead of being set by the module.
+/// Whether `Content-Encoding` originates from a received message instead of being set by the
+/// module.
 pub(super) fn is_marked(headers: &HeaderMap) -> bool {
     headers
         .get(CONTENT_ENCODING)
         .is_some_and(HeaderValue::is_sensitive)
 }
 
-/// Marks or unmarks `Content-Encoding` through the `sensitive` flag, which is the only metadata in a `HeaderValue`.
+/// Marks or unmarks `Content-Encoding` through the `sensitive` flag, which is the only metadata in
+/// a `HeaderValue`.
 pub(super) fn set_mark(headers: &mut HeaderMap, marked: bool) {
     if let Some(value) = headers.get_mut(CONTENT_ENCODING) {
         value.set_sensitive(marked);
@@ -248,7 +261,8 @@ fn allowed_names(accepted: &HeaderValue) -> impl Iterator<Item = &str> {
         })
 }
 
-/// Whether `Accept-Encoding` allows a coding that a module could not decode, such as one with a shared dictionary.
+/// Whether `Accept-Encoding` allows a coding that a module could not decode, such as one with a
+/// shared dictionary.
 pub(super) fn offers_unsupported(headers: &HeaderMap) -> bool {
     // Some clients still offer `compress`, but servers no longer use it.
     const HARMLESS: [&str; 4] = ["", "*", "compress", "identity"];
@@ -264,7 +278,8 @@ pub(super) fn offers_unsupported(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Removes unsupported codings from `Accept-Encoding`, because a module may have copied the client's header.
+/// Removes unsupported codings from `Accept-Encoding`, because a module may have copied the
+/// client's header.
 pub(crate) fn narrow_accept_encoding(headers: &mut HeaderMap) {
     if !headers.contains_key(ACCEPT_ENCODING) {
         return;

@@ -1,4 +1,5 @@
-//! Exposes the prototypes and bodies of the native classes, so that `console.log` and test assertions can display and compare their instances. `Glue` also uses the prototypes.
+//! Exposes the prototypes and bodies of the native classes, so that `console.log` and test
+//! assertions can display and compare their instances. `Glue` also uses the prototypes.
 
 use super::class::downcast;
 use super::context::Context;
@@ -8,7 +9,8 @@ use super::response::Response;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, FromJs, Object, Result, Value};
 
-/// Installs `prototypes` and `peekBody` on `native`. The global constructors are not sufficient, because modules can replace them and `Context` is not a global.
+/// Installs `prototypes` and `peekBody` on `native`. The global constructors are not sufficient,
+/// because modules can replace them and `Context` is not a global.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     let prototypes = Object::new(ctx.clone())?;
     prototypes.set("Context", Class::<Context>::prototype(ctx)?)?;

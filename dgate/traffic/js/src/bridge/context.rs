@@ -37,7 +37,8 @@ pub struct Context<'js> {
     response: Option<Class<'js, Response<'js>>>,
     /// The original response, if the hook assigned a replacement to `ctx.response`.
     original_response: Option<Class<'js, Response<'js>>>,
-    /// Boxed, because every hook call creates, moves and drops a context, and many use none of these properties.
+    /// Boxed, because every hook call creates, moves and drops a context, and many use none of
+    /// these properties.
     cached: Option<Box<CachedProperties<'js>>>,
     /// Whether the hook has forwarded a request to the rest of the route.
     #[qjs(skip_trace)]
@@ -77,7 +78,8 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// Creates the JavaScript object, hiding any built-in properties that clash with names the module assigns to `ctx` itself.
+    /// Creates the JavaScript object, hiding any built-in properties that clash with names the
+    /// module assigns to `ctx` itself.
     #[inline]
     pub(crate) fn into_object(self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
         let has_own_names = !self.call().module.own_names.hidden.is_empty();
@@ -96,7 +98,8 @@ impl<'js> Context<'js> {
     fn hide_own_names(this: &Class<'js, Self>, vm: &Vm<'js>) -> Result<()> {
         let module = this.try_borrow()?.call().module.clone();
         let mut names = module.own_names.hidden.clone();
-        // A module with `env` values expects the built-in `ctx.env`. A route can add values, so this cannot be decided at compile time.
+        // A module with `env` values expects the built-in `ctx.env`. A route can add values, so
+        // this cannot be decided at compile time.
         if !module.env.values.is_empty() {
             names.retain(|name| *name != "env");
         }
@@ -129,7 +132,8 @@ impl<'js> Context<'js> {
         self.original_request.as_ref()
     }
 
-    /// Returns the replacement request if there is one, and otherwise [`Self::original_request_object`].
+    /// Returns the replacement request if there is one, and otherwise
+    /// [`Self::original_request_object`].
     pub(crate) fn request_object(&self) -> Option<&Class<'js, Request<'js>>> {
         self.request.as_ref().or(self.original_request.as_ref())
     }
@@ -358,7 +362,8 @@ impl<'js> Context<'js> {
             if let Some(reader) = &*vm.current.borrow()
                 && reader.id != self.call().id
             {
-                // The reader may be a later request handler, and the state may contain an authenticated user.
+                // The reader may be a later request handler, and the state may contain an
+                // authenticated user.
                 reader.set_depends_on_client();
             }
             state.resume(ctx, &vm, self.call())?;

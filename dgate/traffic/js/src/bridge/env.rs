@@ -5,12 +5,14 @@ use crate::engine::vm::Vm;
 use rquickjs::object::Property;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result, Value};
 
-/// Maximum number of `env` objects cached per engine. Every change to a route that sets `env` creates a new one.
+/// Maximum number of `env` objects cached per engine. Every change to a route that sets `env`
+/// creates a new one.
 const MAX_CACHED_OBJECTS: usize = 256;
 
 const BINDINGS: &str = "dgate:workers/bindings";
 
-/// Returns the object for `env`. Its identity is stable within an engine, so modules can use it as a cache key.
+/// Returns the object for `env`. Its identity is stable within an engine, so modules can use it as
+/// a cache key.
 pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Object<'js>> {
     if let Some(cached) = vm.envs.borrow().get(&env.id) {
         return Ok(cached.clone());

@@ -1,4 +1,5 @@
-//! Framing headers, which describe the connection and the body length. The gateway controls them, and modules cannot override them.
+//! Framing headers, which describe the connection and the body length. The gateway controls them,
+//! and modules cannot override them.
 
 use dgate_core::Body;
 use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, UPGRADE};

@@ -65,7 +65,8 @@ fn declared_status(headers: &HeaderMap) -> Option<HeaderMap> {
     Some(trailers)
 }
 
-/// A body that appends the gRPC status as trailers. It never invents a status, because an incomplete call must not look successful.
+/// A body that appends the gRPC status as trailers. It never invents a status, because an
+/// incomplete call must not look successful.
 struct BodyWithStatus {
     /// `None` after the last message, or after an error.
     messages: Option<Body>,

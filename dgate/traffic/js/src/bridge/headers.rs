@@ -1,4 +1,5 @@
-//! The `Headers` class (WHATWG Fetch §5.1). Names are lowercase and values are byte strings. A value containing a character above U+00FF is sent as UTF-8, as in Cloudflare Workers.
+//! The `Headers` class (WHATWG Fetch §5.1). Names are lowercase and values are byte strings. A
+//! value containing a character above U+00FF is sent as UTF-8, as in Cloudflare Workers.
 
 use super::class::{FastThis, RequireNew, downcast, instance};
 use super::coding::is_marked;
@@ -30,7 +31,8 @@ pub struct Headers {
     /// A snapshot of the framing headers, taken before JavaScript first changes one.
     #[qjs(skip_trace)]
     framing: Option<Framing>,
-    /// A snapshot of all headers, taken before JavaScript first sets a header that the gateway may drop.
+    /// A snapshot of all headers, taken before JavaScript first sets a header that the gateway may
+    /// drop.
     #[qjs(skip_trace)]
     original: Option<Box<HeaderMap>>,
     /// Incremented on every change, so that iterators can detect modification.
@@ -136,7 +138,8 @@ pub(crate) fn headers_object<'js>(ctx: &Ctx<'js>, map: HeaderMap) -> Result<Clas
     HeadersCell::new(map).object(ctx).cloned()
 }
 
-/// Overwrites a map that is usually empty after `mem::take`. Such a map owns no memory, so this skips its destructor, which would dominate the cost.
+/// Overwrites a map that is usually empty after `mem::take`. Such a map owns no memory, so this
+/// skips its destructor, which would dominate the cost.
 #[inline]
 pub(crate) fn replace_map(target: &mut HeaderMap, map: HeaderMap) {
     if target.capacity() == 0 {
@@ -244,7 +247,8 @@ pub(crate) fn values<'js>(
     Ok(headers.map.get_all(name).iter().map(decode).collect())
 }
 
-/// Marks the response as client-specific, because the handler may grant access based on data that no cache key covers, such as the IP address.
+/// Marks the response as client-specific, because the handler may grant access based on data that
+/// no cache key covers, such as the IP address.
 pub(super) fn note_client_read(ctx: &Ctx<'_>) -> Result<()> {
     if let Some(call) = &*vm(ctx)?.current.borrow() {
         call.set_depends_on_client();
@@ -291,7 +295,8 @@ fn joined<'a>(map: &'a HeaderMap, name: &HeaderName) -> Option<Cow<'a, str>> {
     Some(Cow::Owned(all))
 }
 
-/// Converts a header value to a string with one character per byte. A value from [`utf8_value`] is decoded as UTF-8 instead.
+/// Converts a header value to a string with one character per byte. A value from [`utf8_value`] is
+/// decoded as UTF-8 instead.
 fn decode(value: &HeaderValue) -> String {
     if let Ok(text) = value.to_str() {
         return text.to_owned();
@@ -310,7 +315,9 @@ fn needs_utf8(text: &str) -> bool {
     text.chars().any(|c| c > '\u{ff}')
 }
 
-/// Encodes a non-Latin-1 string as UTF-8, and flags the value so that modules read back the same string. The only available flag is `is_sensitive`, which affects nothing but HTTP/2 and HTTP/3 header compression.
+/// Encodes a non-Latin-1 string as UTF-8, and flags the value so that modules read back the same
+/// string. The only available flag is `is_sensitive`, which affects nothing but HTTP/2 and HTTP/3
+/// header compression.
 fn utf8_value(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;
     value.set_sensitive(true);
@@ -356,7 +363,8 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
     }
 }
 
-/// Converts a value to a header value, trimming whitespace and rejecting control characters such as CR, LF and NUL.
+/// Converts a value to a header value, trimming whitespace and rejecting control characters such as
+/// CR, LF and NUL.
 fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     let fast_path = |bytes: &[u8]| {
         let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
@@ -487,7 +495,8 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// Calls `compare` with the original and current headers, if JavaScript set a header that the gateway may drop.
+    /// Calls `compare` with the original and current headers, if JavaScript set a header that the
+    /// gateway may drop.
     #[inline]
     pub(super) fn if_watched(&self, compare: impl FnOnce(&HeaderMap, &HeaderMap)) {
         if let Self::Object(object) = self {
@@ -498,7 +507,8 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// Calls `read` with the headers as they were before JavaScript set one that the gateway may drop.
+    /// Calls `read` with the headers as they were before JavaScript set one that the gateway may
+    /// drop.
     pub(super) fn with_original(&self, read: impl FnOnce(&HeaderMap)) {
         if let Self::Object(object) = self
             && let Some(original) = &object.borrow().original

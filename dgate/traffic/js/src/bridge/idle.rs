@@ -1,4 +1,5 @@
-//! Applies the route's `timeouts.idle` to fetched bodies, which may keep streaming after the hook and its `limits.wall` have ended.
+//! Applies the route's `timeouts.idle` to fetched bodies, which may keep streaming after the hook
+//! and its `limits.wall` have ended.
 
 use crate::engine::call::Call;
 use crate::engine::vm::Vm;

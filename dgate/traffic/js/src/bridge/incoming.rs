@@ -1,4 +1,5 @@
-//! The client's request in its native form, before `request.rs` converts it to a JavaScript object on first access.
+//! The client's request in its native form, before `request.rs` converts it to a JavaScript object
+//! on first access.
 
 use super::body_buffer::BodyCursor;
 use dgate_core::Body;
@@ -17,7 +18,8 @@ pub(crate) struct RequestHead {
     pub(crate) https: bool,
 }
 
-/// The request that is passed to a hook. It is converted lazily, because most hooks use little or none of it.
+/// The request that is passed to a hook. It is converted lazily, because most hooks use little or
+/// none of it.
 #[derive(Clone)]
 pub(crate) struct Incoming {
     /// Shared between hooks, and copied only when a hook accesses it.
@@ -40,7 +42,8 @@ impl Incoming {
         }
     }
 
-    /// Returns the head and body to the gateway if JavaScript never accessed the request. The head stays [shared](super::shared_headers), because the module may still hold `ctx`.
+    /// Returns the head and body to the gateway if JavaScript never accessed the request. The head
+    /// stays [shared](super::shared_headers), because the module may still hold `ctx`.
     pub(crate) fn return_to_gateway(&mut self) -> (Arc<RequestHead>, Body) {
         self.is_body_sent = self.body.is_some();
         let body = self.body.take().map(BodyCursor::into_body);

@@ -1,5 +1,5 @@
-//! `ctx.next(request, { service })` in a scheduled job. There is no client request, so each call has
-//! an exchange of its own, without an IP address or a consumer.
+//! `ctx.next(request, { service })` in a scheduled job. There is no client request, so each call
+//! has an exchange of its own, without an IP address or a consumer.
 
 use super::framing::set_header;
 use super::next::service_name;

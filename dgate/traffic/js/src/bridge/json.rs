@@ -1,8 +1,11 @@
-//! Serializes JavaScript values to JSON. For plain data this is faster than `JSON.stringify`, which allocates a key array and several strings per object.
+//! Serializes JavaScript values to JSON. For plain data this is faster than `JSON.stringify`, which
+//! allocates a key array and several strings per object.
 //!
-//! The output is identical to QuickJS's. Everything else falls back to QuickJS: objects with custom prototypes, and values nested deeper than [`MAX_DEPTH`], which includes cycles.
+//! The output is identical to QuickJS's. Everything else falls back to QuickJS: objects with custom
+//! prototypes, and values nested deeper than [`MAX_DEPTH`], which includes cycles.
 //!
-//! This module also replaces the global `JSON.parse` with the native parser. It does not replace `JSON.stringify`, because the fallback can invoke a getter twice.
+//! This module also replaces the global `JSON.parse` with the native parser. It does not replace
+//! `JSON.stringify`, because the fallback can invoke a getter twice.
 
 use crate::engine::call::Call;
 use crate::engine::failure::Limit;
@@ -80,7 +83,8 @@ pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
     json.set("parse", function.with_name("parse")?)
 }
 
-/// Implements `JSON.parse(text, reviver)`. Falls back to QuickJS for revivers, invalid JSON and non-string arguments.
+/// Implements `JSON.parse(text, reviver)`. Falls back to QuickJS for revivers, invalid JSON and
+/// non-string arguments.
 fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
@@ -114,7 +118,8 @@ struct Writer<'a, 'js> {
     /// Whether to fail at the first value that is not plain data.
     is_plain_only: bool,
     out: Vec<u8>,
-    /// Maximum output size in bytes. The buffer is outside the JavaScript heap, but the same limit applies.
+    /// Maximum output size in bytes. The buffer is outside the JavaScript heap, but the same limit
+    /// applies.
     limit: usize,
     keys: &'a KeyCache<'js>,
     shapes: &'a ShapeCache<'js>,

@@ -1,4 +1,5 @@
-//! Native support for `ctx.log`, through which a module adds fields to the access log. The JavaScript side is `builtins/log_fields.ts`.
+//! Native support for `ctx.log`, through which a module adds fields to the access log. The
+//! JavaScript side is `builtins/log_fields.ts`.
 
 use super::json::{from_json, to_json};
 use crate::engine::call::Call;
@@ -10,7 +11,8 @@ use rquickjs::{Ctx, Exception, Function, Object, Result, Value};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
 
-/// Creates `ctx.log`. It holds no reference to `ctx`, because the cycle would keep both alive until the next garbage collection.
+/// Creates `ctx.log`. It holds no reference to `ctx`, because the cycle would keep both alive until
+/// the next garbage collection.
 pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:log_fields",))?;

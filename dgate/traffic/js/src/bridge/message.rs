@@ -1,4 +1,5 @@
-//! Makes the headers of an outgoing message consistent with its body: length, content coding, validators and upgrade headers.
+//! Makes the headers of an outgoing message consistent with its body: length, content coding,
+//! validators and upgrade headers.
 //!
 //! Modules copy headers between messages, so these headers often describe a different body.
 
@@ -21,7 +22,8 @@ use http::header::{
 use http::{Method, StatusCode};
 use rquickjs::{Ctx, Exception, Result};
 
-/// Records which headers that need special handling are present in a request. One pass over the names is cheaper than separate lookups.
+/// Records which headers that need special handling are present in a request. One pass over the
+/// names is cheaper than separate lookups.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct NotableHeaders {
     has_accept_encoding: bool,
@@ -47,7 +49,8 @@ impl From<&HeaderMap> for NotableHeaders {
     }
 }
 
-/// The request properties used for content negotiation and conditional responses. Rarely used fields are boxed, because every hook call moves this struct several times.
+/// The request properties used for content negotiation and conditional responses. Rarely used
+/// fields are boxed, because every hook call moves this struct several times.
 #[derive(Clone, Default)]
 pub(crate) struct Negotiation {
     is_get_or_head: bool,
@@ -94,7 +97,8 @@ impl Negotiation {
         self
     }
 
-    /// Updates copied validators for a new body. Returns whether the new `ETag` matches the client's `If-None-Match`.
+    /// Updates copied validators for a new body. Returns whether the new `ETag` matches the
+    /// client's `If-None-Match`.
     fn revalidate(&self, vm: &Vm<'_>, headers: &mut HeaderMap, body: Option<&[u8]>) -> bool {
         if !self.is_get_or_head || Validators::from_headers(headers).is_empty() {
             return false;
@@ -116,7 +120,8 @@ impl Negotiation {
 #[derive(Clone, Default)]
 struct ReceivedByModule(Vec<(usize, ReceivedResponses)>);
 
-/// Metadata of the responses that a module received during one call, and may copy to a new response.
+/// Metadata of the responses that a module received during one call, and may copy to a new
+/// response.
 #[derive(Clone, Default)]
 pub(crate) struct ReceivedResponses {
     /// The validators of `fetch` responses.
@@ -164,7 +169,8 @@ impl ReceivedResponses {
         });
     }
 
-    /// Returns the `Content-Encoding` of a matching `ctx.next` response. Returns `None` if the module changed `Accept-Encoding`, because the client might not support the coding.
+    /// Returns the `Content-Encoding` of a matching `ctx.next` response. Returns `None` if the
+    /// module changed `Accept-Encoding`, because the client might not support the coding.
     fn negotiated_by_client(
         vm: &Vm<'_>,
         negotiation: &Negotiation,
@@ -199,7 +205,8 @@ impl ReceivedResponses {
         }
     }
 
-    /// Requests the full response if the hook failed after receiving partial content, which may be truncated JSON, for example.
+    /// Requests the full response if the hook failed after receiving partial content, which may be
+    /// truncated JSON, for example.
     pub(crate) fn after_failure(exchange: &Exchange, module: &ModuleInfo) {
         let received_partial = Self::read(exchange, module, |received| {
             Some(!received.ranges.is_empty())
@@ -209,7 +216,8 @@ impl ReceivedResponses {
         }
     }
 
-    /// Whether a new response is derived from partial content, but claims to be the same range or the full representation.
+    /// Whether a new response is derived from partial content, but claims to be the same range or
+    /// the full representation.
     fn is_modified_range(
         &self,
         status: StatusCode,
@@ -222,7 +230,8 @@ impl ReceivedResponses {
         if status != StatusCode::PARTIAL_CONTENT {
             return status == StatusCode::OK;
         }
-        // Media players need ranges, and modules pipe media without changing it. `dgate-core` still checks the length.
+        // Media players need ranges, and modules pipe media without changing it. `dgate-core` still
+        // checks the length.
         if matches!(body, OutgoingBody::Native(_)) || is_audio_or_video(headers) {
             return false;
         }
@@ -305,14 +314,16 @@ pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
     }
 }
 
-/// Reconciles a request's `Content-Encoding` with its body. By default, a client upload stays compressed and other bodies are decompressed.
+/// Reconciles a request's `Content-Encoding` with its body. By default, a client upload stays
+/// compressed and other bodies are decompressed.
 pub(super) fn request<'js>(headers: &mut HeaderMap, body: OutgoingBody<'js>) -> OutgoingBody<'js> {
     reconcile_coding(headers, body, |_, source, _| {
         matches!(source, BodySource::Request | BodySource::Handled)
     })
 }
 
-/// Reconciles `Content-Encoding` with the body. If the headers omit the body's coding, `keeps_coding` decides whether the body stays compressed.
+/// Reconciles `Content-Encoding` with the body. If the headers omit the body's coding,
+/// `keeps_coding` decides whether the body stays compressed.
 fn reconcile_coding<'js>(
     headers: &mut HeaderMap,
     body: OutgoingBody<'js>,
@@ -343,7 +354,8 @@ fn reconcile_coding<'js>(
     }
 }
 
-/// Restores `Content-Encoding` on an unchanged `ctx.next` response. The service has already seen the client's `Accept-Encoding`, and an object store sends the stored encoding regardless.
+/// Restores `Content-Encoding` on an unchanged `ctx.next` response. The service has already seen
+/// the client's `Accept-Encoding`, and an object store sends the stored encoding regardless.
 fn restore_coding(
     vm: &Vm<'_>,
     negotiation: &Negotiation,
@@ -374,7 +386,8 @@ fn restore_coding(
     }
 }
 
-/// Removes the framing headers. A forwarded body keeps `Trailer`, because HTTP/1.1 sends only announced trailers.
+/// Removes the framing headers. A forwarded body keeps `Trailer`, because HTTP/1.1 sends only
+/// announced trailers.
 pub(super) fn remove_framing_for(headers: &mut HeaderMap, body: &OutgoingBody<'_>) {
     if !matches!(body, OutgoingBody::Native(_)) || !headers.contains_key(TRAILER) {
         remove_framing(headers);
@@ -430,7 +443,8 @@ pub(super) fn response<'js>(
         OutgoingBody::Stream(_) => negotiation.revalidate(vm, &mut headers, None),
         _ => false,
     };
-    // The headers of a HEAD response describe the GET body, unless a response modifier replaced that body.
+    // The headers of a HEAD response describe the GET body, unless a response modifier replaced
+    // that body.
     let describes_get = negotiation.is_head
         && match &body {
             OutgoingBody::Empty => true,

@@ -1,4 +1,5 @@
-//! Exposes HTTP messages to JavaScript through the native classes `Headers`, `Request`, `Response` and `Context`.
+//! Exposes HTTP messages to JavaScript through the native classes `Headers`, `Request`, `Response`
+//! and `Context`.
 //!
 //! Properties are created lazily, so data that a hook never accesses is moved without conversion.
 

@@ -1,6 +1,8 @@
-//! Implements `ctx.next()`, with which a request handler forwards a request to the rest of its route.
+//! Implements `ctx.next()`, with which a request handler forwards a request to the rest of its
+//! route.
 //!
-//! In a `fetch` handler, the global `fetch` does the same for a request that is derived from the client's request and targets the same host.
+//! In a `fetch` handler, the global `fetch` does the same for a request that is derived from the
+//! client's request and targets the same host.
 
 use super::cf::CONNECTING_IP;
 use super::coding::{narrow_accept_encoding, offers_unsupported};
@@ -37,7 +39,8 @@ const LOG_TARGET: &str = "dgate::js::bridge::next";
 /// Maximum number of calls by one handler, unless `limits.fetches` is higher.
 const MAX_CALLS: u32 = 50;
 
-/// The options that `ctx.next` accepts: `service`, and the standard and Cloudflare `RequestInit` fields. Most have no effect.
+/// The options that `ctx.next` accepts: `service`, and the standard and Cloudflare `RequestInit`
+/// fields. Most have no effect.
 const OPTIONS: [&str; 20] = [
     "service",
     "method",
@@ -159,7 +162,8 @@ pub(super) fn service_name<'js>(
     Ok(Some(name))
 }
 
-/// Warns about unknown options. They are not errors, for compatibility with modules written for 3.0.0.
+/// Warns about unknown options. They are not errors, for compatibility with modules written for
+/// 3.0.0.
 fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
     // Frameworks add custom properties to requests.
     if options.instance_of::<Request<'js>>() {
@@ -177,7 +181,8 @@ fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the `ctx` of the `fetch` handler that should forward this request, or `None` for an ordinary outbound request.
+/// Returns the `ctx` of the `fetch` handler that should forward this request, or `None` for an
+/// ordinary outbound request.
 pub(crate) fn forwarding_handler<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -205,7 +210,8 @@ pub(crate) fn forwarding_handler<'js>(
     context.map(Some).ok_or_else(ended)
 }
 
-/// Starts forwarding `request`, of which JavaScript can access only the signal. `call` is the handler's invocation, and `original` is the request that the handler received.
+/// Starts forwarding `request`, of which JavaScript can access only the signal. `call` is the
+/// handler's invocation, and `original` is the request that the handler received.
 pub(super) fn begin<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -265,7 +271,8 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
     Ok((next, calls))
 }
 
-/// Builds the Rust request, restoring the HTTP version, extensions and headers that are hidden from JavaScript.
+/// Builds the Rust request, restoring the HTTP version, extensions and headers that are hidden from
+/// JavaScript.
 fn build_request(
     forwarding: &Forwarding,
     sent: ReplacementRequest,
@@ -305,7 +312,8 @@ fn restore_connecting_ip(forwarding: &Forwarding, headers: &mut HeaderMap) {
     }
 }
 
-/// Runs the rest of the route. Nothing may run before the first poll, because the route may re-enter the same engine.
+/// Runs the rest of the route. Nothing may run before the first poll, because the route may
+/// re-enter the same engine.
 async fn run(
     call: Arc<Call>,
     next: Next,
@@ -370,9 +378,11 @@ fn warn_if_failed(call: &Call, result: &CallResult) {
     call.module.log(&call.exchange(), "warn", &message);
 }
 
-/// Copies the extensions of the originating `ctx.next` call to a handler's response, so that errors are logged and handled as they would be without the handler.
+/// Copies the extensions of the originating `ctx.next` call to a handler's response, so that errors
+/// are logged and handled as they would be without the handler.
 ///
-/// Error extensions disable response modifiers, so they stay with the error's own body and are never copied to a response that may contain another call's data.
+/// Error extensions disable response modifiers, so they stay with the error's own body and are
+/// never copied to a response that may contain another call's data.
 pub(crate) fn restore(call: &Call, response: &mut Response) {
     let Some((result, is_same_content)) = take_originating_call(call, response) else {
         return;
@@ -393,7 +403,8 @@ pub(crate) fn restore(call: &Call, response: &mut Response) {
     set_relayed(response, true);
 }
 
-/// Returns the `ctx.next` call that a response comes from, and whether the response contains only that call's content.
+/// Returns the `ctx.next` call that a response comes from, and whether the response contains only
+/// that call's content.
 fn take_originating_call(call: &Call, response: &Response) -> Option<(CallResult, bool)> {
     let mut forwarding = call.forwarding.lock();
     let progress = forwarding.as_mut()?.progress.as_mut()?;

@@ -1,4 +1,5 @@
-//! Shared support for `fetch` and `ctx.next`: abortable asynchronous operations that resolve to a `Response`.
+//! Shared support for `fetch` and `ctx.next`: abortable asynchronous operations that resolve to a
+//! `Response`.
 
 use super::body_buffer::BodySource;
 use super::class::instance;
@@ -52,7 +53,8 @@ impl IntoObject for UndecodedResponse {
     }
 }
 
-/// Starts the future that `prepare` returns and creates its promise. Throws if the signal is already aborted.
+/// Starts the future that `prepare` returns and creates its promise. Throws if the signal is
+/// already aborted.
 pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,

@@ -1,4 +1,6 @@
-//! Defines frequently used methods and accessors on a native class, using the low-overhead functions from `engine/raw/native.rs`. All other members are defined with `#[rquickjs::methods]`.
+//! Defines frequently used methods and accessors on a native class, using the low-overhead
+//! functions from `engine/raw/native.rs`. All other members are defined with
+//! `#[rquickjs::methods]`.
 //!
 //! ```ignore
 //! Prototype::new::<Headers>(ctx)?.method("has", 1, Headers::has)?;
@@ -66,7 +68,8 @@ impl<'js> Prototype<'js> {
     }
 }
 
-/// An accessor property made of `Function` objects. The rquickjs `Accessor` accepts only Rust closures.
+/// An accessor property made of `Function` objects. The rquickjs `Accessor` accepts only Rust
+/// closures.
 struct Accessor<'js> {
     get: Function<'js>,
     set: Option<Function<'js>>,

@@ -109,7 +109,8 @@ pub(crate) struct Outgoing<'js> {
     pub(crate) host: Option<HeaderValue>,
     pub(crate) body: OutgoingBody<'js>,
     pub(crate) redirect: Redirect,
-    /// For an upgrade: the client's exchange, if this request derives from the incoming one, and the requested protocol.
+    /// For an upgrade: the client's exchange, if this request derives from the incoming one, and
+    /// the requested protocol.
     pub(crate) upgrade: Option<(Option<WeakExchange>, HeaderValue)>,
 }
 
@@ -167,7 +168,8 @@ impl<'js> Request<'js> {
         })
     }
 
-    /// Converts this request for `ctx.next`. The client's body is buffered for a repeated call if the memory budget allows.
+    /// Converts this request for `ctx.next`. The client's body is buffered for a repeated call if
+    /// the memory budget allows.
     pub(super) fn into_forwarded(
         mut self,
         ctx: &Ctx<'js>,
@@ -321,7 +323,8 @@ impl<'js> Request<'js> {
         let bodiless = matches!(request.method, Method::GET | Method::HEAD);
         let no_body = || Exception::throw_type(ctx, "a GET or HEAD request has no body");
         match body {
-            // A copied request is exempt, because search engine clients send GET requests with a body.
+            // A copied request is exempt, because search engine clients send GET requests with a
+            // body.
             Some(_) if bodiless && init_request.is_none() => {
                 return Err(no_body());
             }
@@ -436,7 +439,8 @@ impl<'js> Request<'js> {
                 headers.insert(HOST, host);
             }
         }
-        // If the module sets a different consumer, the authenticated consumer's groups must not be inherited.
+        // If the module sets a different consumer, the authenticated consumer's groups must not be
+        // inherited.
         let inherits_identity = new.inherits_identity && !headers.contains_key(X_CONSUMER_USERNAME);
         // A module must not drop the gateway's forwarding headers.
         self.headers.with(|original| {
@@ -455,7 +459,8 @@ impl<'js> Request<'js> {
             }
         });
         if self.body.is_null() && matches!(new.body, OutgoingBody::Empty) {
-            // The client's `Content-Encoding` still applies, and an object store saves it even for an empty object.
+            // The client's `Content-Encoding` still applies, and an object store saves it even for
+            // an empty object.
             set_mark(&mut headers, false);
         }
         let body = message::request(&mut headers, new.body);
@@ -642,7 +647,8 @@ fn is_set_by_gateway(name: &HeaderName) -> bool {
         )
 }
 
-/// Downcasts to a `Request`, unwrapping the `Proxy` that routers such as itty-router pass to their handlers.
+/// Downcasts to a `Request`, unwrapping the `Proxy` that routers such as itty-router pass to their
+/// handlers.
 fn as_request<'js>(object: &Object<'js>) -> Option<Class<'js, Request<'js>>> {
     match object.as_value().as_proxy() {
         Some(proxy) => downcast(&proxy.target().ok()?).cloned(),
@@ -686,7 +692,8 @@ fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
         .map_err(|_| Exception::throw_type(ctx, &format!("invalid HTTP method {text:?}")))
 }
 
-/// Returns the error message for an invalid absolute URL. It omits the URL, because messages are logged and a webhook URL may be secret.
+/// Returns the error message for an invalid absolute URL. It omits the URL, because messages are
+/// logged and a webhook URL may be secret.
 pub(super) fn invalid_url_message(error: url::ParseError) -> String {
     format!("the URL is not absolute: {error}")
 }

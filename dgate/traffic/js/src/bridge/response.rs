@@ -94,7 +94,8 @@ impl<'js> Response<'js> {
         matches!(self.kind, ResponseKind::Original)
     }
 
-    /// Whether the module read the empty body of a HEAD response. A body derived from it would not match the GET body.
+    /// Whether the module read the empty body of a HEAD response. A body derived from it would not
+    /// match the GET body.
     pub(crate) fn has_read_head_body(&self, negotiation: &Negotiation) -> bool {
         negotiation.is_head && self.body.was_read_while_absent()
     }
@@ -113,7 +114,8 @@ impl<'js> Response<'js> {
         }
         let coding = Coding::mark(&mut parts.headers);
         if body.is_some() && coding.is_some() {
-            // The module reads the decompressed body, so these headers do not apply. `message.rs` restores the coding for the client.
+            // The module reads the decompressed body, so these headers do not apply. `message.rs`
+            // restores the coding for the client.
             parts.headers.remove(CONTENT_ENCODING);
             parts.headers.remove(CONTENT_LENGTH);
         }
@@ -156,7 +158,8 @@ impl<'js> Response<'js> {
         Ok((status, headers, body))
     }
 
-    /// Converts a response for Rust. Its headers are [copied](super::shared_headers) unless `this` is the last reference to it.
+    /// Converts a response for Rust. Its headers are [copied](super::shared_headers) unless `this`
+    /// is the last reference to it.
     pub(crate) fn send(
         this: Class<'js, Self>,
         ctx: &Ctx<'js>,
@@ -215,7 +218,9 @@ impl<'js> Response<'js> {
         }
     }
 
-    /// Sets the body of a new response. If the module copied a bodiless status such as 304 from a received response, the body is ignored instead of rejected, so a module can rewrite every response.
+    /// Sets the body of a new response. If the module copied a bodiless status such as 304 from a
+    /// received response, the body is ignored instead of rejected, so a module can rewrite every
+    /// response.
     fn set_body(
         &mut self,
         ctx: &Ctx<'js>,

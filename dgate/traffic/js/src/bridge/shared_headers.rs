@@ -1,6 +1,10 @@
-//! Copy-on-write header maps, for returning headers to the gateway while JavaScript may still reference them.
+//! Copy-on-write header maps, for returning headers to the gateway while JavaScript may still
+//! reference them.
 //!
-//! QuickJS does not reveal whether an object is still referenced. A message therefore shares its headers through an `Arc`, which the gateway unwraps after dropping its own references to the message. If the message has been freed by then, the headers are moved. Otherwise they are cloned.
+//! QuickJS does not reveal whether an object is still referenced. A message therefore shares its
+//! headers through an `Arc`, which the gateway unwraps after dropping its own references to the
+//! message. If the message has been freed by then, the headers are moved. Otherwise they are
+//! cloned.
 
 use super::coding::set_mark;
 use super::framing::remove_framing;
@@ -56,7 +60,9 @@ impl CowHeaderMap {
     }
 }
 
-/// The headers of a proxied message after a hook. The body is unchanged, so the original framing headers are restored regardless of what JavaScript set. A wrong length would corrupt the message.
+/// The headers of a proxied message after a hook. The body is unchanged, so the original framing
+/// headers are restored regardless of what JavaScript set. A wrong length would corrupt the
+/// message.
 pub(crate) struct SharedHeaders {
     pub(super) map: Arc<HeaderMap>,
     /// The original framing headers, if JavaScript has changed one.

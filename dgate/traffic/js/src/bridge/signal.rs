@@ -8,7 +8,8 @@ use rquickjs::function::Func;
 use rquickjs::{Ctx, Result, Value};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Creates an `AbortSignal` for the exchange's client. Without an exchange, the signal never aborts.
+/// Creates an `AbortSignal` for the exchange's client. Without an exchange, the signal never
+/// aborts.
 pub(super) fn for_client<'js>(ctx: &Ctx<'js>, exchange: Option<Exchange>) -> Result<Value<'js>> {
     let vm = vm(ctx)?;
     let client_left = exchange.map(|exchange| exchange.client_left());

@@ -1,4 +1,5 @@
-//! Reports the exact length of a `FixedLengthStream` body, so that it is sent with `Content-Length`.
+//! Reports the exact length of a `FixedLengthStream` body, so that it is sent with
+//! `Content-Length`.
 
 use crate::engine::channel::ChannelBody;
 use bytes::Bytes;
@@ -23,7 +24,8 @@ pub(super) fn stream_body(stream: &Object<'_>, received: ChannelBody) -> Result<
     })
 }
 
-/// A body that enforces its declared length, because a module can set the length property on any stream.
+/// A body that enforces its declared length, because a module can set the length property on any
+/// stream.
 struct ExactLengthBody {
     received: ChannelBody,
     remaining: u64,

@@ -1,6 +1,9 @@
-//! Implements `ctx.state`. The exchange stores the state as JSON shared by all modules and plugins, and each hook receives an object parsed from it.
+//! Implements `ctx.state`. The exchange stores the state as JSON shared by all modules and plugins,
+//! and each hook receives an object parsed from it.
 //!
-//! A module's later hooks reuse the same object if a round trip through JSON would lose data: when it contains a value such as a promise or a `Map`, or when the module's callbacks can still modify it. `engine/states.rs` retains these objects.
+//! A module's later hooks reuse the same object if a round trip through JSON would lose data: when
+//! it contains a value such as a promise or a `Map`, or when the module's callbacks can still
+//! modify it. `engine/states.rs` retains these objects.
 
 use super::json::{from_json, to_json, to_plain_json};
 use crate::engine::call::Call;
@@ -28,7 +31,8 @@ const MAX_WRITTEN_BYTES: usize = 64 * 1024;
 #[derive(Clone, Trace, JsLifetime)]
 pub(super) struct HookState<'js> {
     pub(super) object: Object<'js>,
-    /// The key under which the engine retains the object. `None` if the module has no other hook that could reuse it.
+    /// The key under which the engine retains the object. `None` if the module has no other hook
+    /// that could reuse it.
     #[qjs(skip_trace)]
     id: Option<u64>,
     /// See [`RetainedState::users`].
@@ -76,7 +80,8 @@ impl StateUser {
         all.iter().find(|user| user.module.name == module.name)?.id
     }
 
-    /// Warns about values that the reader receives only as a lossy JSON copy. `retained` identifies the state object that the reader accesses directly.
+    /// Warns about values that the reader receives only as a lossy JSON copy. `retained` identifies
+    /// the state object that the reader accesses directly.
     fn warn_about_copies(exchange: &Exchange, retained: Option<u64>) {
         let affected: Vec<Self> = match exchange.request_locals().get_mut() {
             Some(StateUsers(all)) => {
@@ -168,7 +173,8 @@ impl<'js> HookState<'js> {
         vm.states.borrow_mut().get(self.id?).map(access)
     }
 
-    /// Refreshes the object for code that runs between hooks. That code's changes are saved to the exchange after the next hook.
+    /// Refreshes the object for code that runs between hooks. That code's changes are saved to the
+    /// exchange after the next hook.
     pub(super) fn resume(&self, ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) -> Result<()> {
         if self
             .with_retained(vm, |retained| retained.has_unsaved_data = true)
@@ -217,7 +223,8 @@ impl<'js> HookState<'js> {
         });
         if !non_json_names.is_empty() && only_hook(vm, &call.module) == Some(Hook::RequestModifier)
         {
-            // Warn now, because only other modules and plugins can read these values, and a native plugin's read cannot be detected.
+            // Warn now, because only other modules and plugins can read these values, and a native
+            // plugin's read cannot be detected.
             warn_about_copy(&exchange, &call.module, &non_json_names);
         }
         if self.id.is_some() || !non_json_names.is_empty() {
@@ -263,7 +270,9 @@ fn parse(ctx: &Ctx<'_>, json: &[u8]) -> Result<Map<String, Json>> {
     serde_json::from_slice(json).map_err(|e| Exception::throw_type(ctx, &format!("ctx.state: {e}")))
 }
 
-/// Serializes the state, and also returns the names of properties that JSON cannot represent. These properties are included at least as `null`, because a cache must see that the state is not empty.
+/// Serializes the state, and also returns the names of properties that JSON cannot represent. These
+/// properties are included at least as `null`, because a cache must see that the state is not
+/// empty.
 fn to_shared_json<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -302,7 +311,8 @@ fn to_shared_json<'js>(
     ))
 }
 
-/// Serializes like `JSON.stringify`, but returns `None` instead of throwing, for example on a cycle or a `BigInt`.
+/// Serializes like `JSON.stringify`, but returns `None` instead of throwing, for example on a cycle
+/// or a `BigInt`.
 fn to_lossy_json<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     let bytes = value.as_object().and_then(Object::as_typed_array::<u8>);
     if bytes.is_some_and(|bytes| bytes.len() > MAX_WRITTEN_BYTES) {

@@ -1,4 +1,5 @@
-//! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a JavaScript stream.
+//! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a
+//! JavaScript stream.
 
 use super::body_buffer::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
 use super::budget::BufferBudget;
@@ -44,7 +45,8 @@ pub(super) struct Remainder {
     /// Holds the body between reads.
     body: Mutex<Option<OpenBody>>,
     is_cancelled: AtomicBool,
-    /// Wakes the pending read. That read owns the body, so it must end before the upstream sees a cancellation.
+    /// Wakes the pending read. That read owns the body, so it must end before the upstream sees a
+    /// cancellation.
     reader: AtomicWaker,
 }
 
@@ -56,8 +58,8 @@ struct OpenBody {
     awaited: Option<WaitKind>,
 }
 
-/// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise with the signal's
-/// reason.
+/// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise
+/// with the signal's reason.
 pub(super) fn start_read<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -78,7 +80,8 @@ pub(super) fn start_read<'js>(
     Ok(promise)
 }
 
-/// Decompresses the body. The route's `max_body` is applied again, because the router counted only the compressed bytes.
+/// Decompresses the body. The route's `max_body` is applied again, because the router counted only
+/// the compressed bytes.
 fn decoded(cursor: BodyCursor, call: &Call) -> std::result::Result<Body, Error> {
     let is_upload = matches!(cursor.source(), BodySource::Request | BodySource::Handled);
     if !is_upload || cursor.coding().is_none() {
@@ -118,7 +121,8 @@ impl<'js> StreamSource<'js> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "reading a body")?;
         let body = self.rest.body.lock().take();
-        // An immediately available first chunk may come from the module itself, so it must not reset the time limits.
+        // An immediately available first chunk may come from the module itself, so it must not
+        // reset the time limits.
         let mut renews_limits = body.is_some();
         let mut body = match body {
             Some(body) => body,
@@ -193,7 +197,8 @@ pub struct Sink {
     pub(super) owner: Weak<Call>,
 }
 
-/// Resets the time limits of the stream's owner. `current` is the ID of the invocation that pushed the chunk.
+/// Resets the time limits of the stream's owner. `current` is the ID of the invocation that pushed
+/// the chunk.
 fn reset_owner_limits(owner: &Weak<Call>, current: Option<u64>) {
     if let Some(owner) = owner.upgrade() {
         owner.record_chunk();
@@ -205,7 +210,8 @@ fn reset_owner_limits(owner: &Weak<Call>, current: Option<u64>) {
 
 #[rquickjs::methods]
 impl Sink {
-    /// Sends a chunk and returns whether the receiver is still reading. Returns a promise if the channel is full.
+    /// Sends a chunk and returns whether the receiver is still reading. Returns a promise if the
+    /// channel is full.
     pub fn push<'js>(&self, ctx: Ctx<'js>, chunk: Value<'js>) -> Result<Value<'js>> {
         let Some(bytes) = raw::copy_bytes(&chunk) else {
             return Err(Exception::throw_type(
@@ -240,7 +246,8 @@ impl Sink {
         Ok(vm.start(&ctx, &call, work)?.1.into_value())
     }
 
-    /// Returns a promise that resolves when the stream closes, to true if the receiver was dropped early.
+    /// Returns a promise that resolves when the stream closes, to true if the receiver was dropped
+    /// early.
     pub fn left<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "sending a stream")?;
@@ -265,7 +272,8 @@ impl Sink {
 }
 
 pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
-    // The prototypes must exist before the first instance. Modules cannot access these constructors.
+    // The prototypes must exist before the first instance. Modules cannot access these
+    // constructors.
     let hidden = Object::new(ctx.clone())?;
     Class::<StreamSource>::define(&hidden)?;
     Class::<Sink>::define(&hidden)

@@ -1,9 +1,9 @@
 //! Delays a successful response until the request body that background work holds has arrived.
 //!
-//! A client stops sending when it gets the response, so `ctx.waitUntil(ctx.next())` with a 202 would
-//! otherwise acknowledge a request that never arrives. Beyond the buffering limits, the upload
-//! proceeds at its reader's pace. Streamed responses are never delayed, because the client may wait
-//! for them before it sends more.
+//! A client stops sending when it gets the response, so `ctx.waitUntil(ctx.next())` with a 202
+//! would otherwise acknowledge a request that never arrives. Beyond the buffering limits, the
+//! upload proceeds at its reader's pace. Streamed responses are never delayed, because the client
+//! may wait for them before it sends more.
 
 use super::body_buffer::{ArrivingBody, BodyStart};
 use super::budget::BufferBudget;

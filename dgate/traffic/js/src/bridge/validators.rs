@@ -1,6 +1,7 @@
 //! Updates a response's validators (RFC 9110 §8.8) after a module has changed its body.
 //!
-//! The module or its data may change while the upstream response stays the same, so a hash of the new body is appended to a copied `ETag` as a [suffix](tag_suffix).
+//! The module or its data may change while the upstream response stays the same, so a hash of the
+//! new body is appended to a copied `ETag` as a [suffix](tag_suffix).
 
 use super::framing::set_header;
 use dgate_core::content::tag_suffix;
@@ -32,7 +33,8 @@ impl Validators {
         self.0.iter().all(Option::is_none)
     }
 
-    /// Updates any of these validators that were copied to a response with a new body. `body` is `None` for a stream. Returns whether the `ETag` was replaced.
+    /// Updates any of these validators that were copied to a response with a new body. `body` is
+    /// `None` for a stream. Returns whether the `ETag` was replaced.
     pub(super) fn renew(&self, headers: &mut HeaderMap, body: Option<&[u8]>) -> bool {
         let [tag, date] = &self.0;
         if date.is_some() && headers.get(LAST_MODIFIED) == date.as_ref() {

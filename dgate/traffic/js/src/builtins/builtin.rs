@@ -1,4 +1,5 @@
-//! Describes a built-in module: its source, its native functions and how user code reaches it. `table.rs` lists all built-in modules.
+//! Describes a built-in module: its source, its native functions and how user code reaches it.
+//! `table.rs` lists all built-in modules.
 
 use crate::engine::code::Install;
 
@@ -8,7 +9,8 @@ pub(super) struct Builtin {
     /// The path of the source file, relative to `builtins/`.
     pub(super) file: &'static str,
     pub(super) source: &'static str,
-    /// Whether the module is compiled and loaded on first use. Optional modules must not have circular imports.
+    /// Whether the module is compiled and loaded on first use. Optional modules must not have
+    /// circular imports.
     pub(super) is_optional: bool,
     pub(super) natives: &'static [Install],
     /// Whether user modules may import this module by name.
@@ -30,7 +32,8 @@ macro_rules! module {
     };
 }
 
-/// Declares an optional TypeScript module. `part!("node/path")` declares `dgate:node/path` with the source file `node/path.ts`.
+/// Declares an optional TypeScript module. `part!("node/path")` declares `dgate:node/path` with the
+/// source file `node/path.ts`.
 macro_rules! part {
     ($path:literal) => {
         module!(concat!("dgate:", $path), concat!($path, ".ts")).optional()
@@ -59,7 +62,8 @@ impl Builtin {
         }
     }
 
-    /// Sets the installers of the module's native functions. Optional modules access the functions through `natives(name)` from `dgate:idl`; other modules import `dgate:native`.
+    /// Sets the installers of the module's native functions. Optional modules access the functions
+    /// through `natives(name)` from `dgate:idl`; other modules import `dgate:native`.
     pub(super) const fn natives(self, natives: &'static [Install]) -> Self {
         Self { natives, ..self }
     }
@@ -84,7 +88,8 @@ impl Builtin {
         Self { globals, ..self }
     }
 
-    /// Sets the global variables, properties and strings that suggest that user code needs this module, so that it can be compiled in advance.
+    /// Sets the global variables, properties and strings that suggest that user code needs this
+    /// module, so that it can be compiled in advance.
     pub(super) const fn hints(self, hints: &'static [&'static str]) -> Self {
         Self { hints, ..self }
     }

@@ -1,4 +1,5 @@
-//! Native functions for `dgate/cache`, a size-limited in-memory cache. Each node has one cache per namespace or private module.
+//! Native functions for `dgate/cache`, a size-limited in-memory cache. Each node has one cache per
+//! namespace or private module.
 
 use crate::engine::cache::{Cache, Key};
 use crate::engine::json;
@@ -80,7 +81,8 @@ fn delete(ctx: Ctx<'_>, Text(key): Text) -> Result<()> {
     Ok(())
 }
 
-/// Parses a TTL in the configuration's duration syntax, such as `300ms`. Returns `None` if the value is missing, `undefined` or `null`.
+/// Parses a TTL in the configuration's duration syntax, such as `300ms`. Returns `None` if the
+/// value is missing, `undefined` or `null`.
 pub(super) fn duration<'js>(ctx: &Ctx<'js>, value: Option<Value<'js>>) -> Result<Option<Duration>> {
     let Some(value) = value.filter(|v| !v.is_undefined() && !v.is_null()) else {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! Compiles built-in modules to bytecode and caches the result for the whole process. Optional modules are compiled individually on demand, and all other modules in one batch.
+//! Compiles built-in modules to bytecode and caches the result for the whole process. Optional
+//! modules are compiled individually on demand, and all other modules in one batch.
 
 use super::builtin::Builtin;
 use super::table::{all, find};
@@ -31,7 +32,8 @@ fn cache_entry(module: &Builtin) -> &'static CacheEntry {
     &CACHE[module.name]
 }
 
-/// Returns a module's bytecode, compiling it on first use. Panics if the source is invalid, which the `all_modules_compile` test rules out.
+/// Returns a module's bytecode, compiling it on first use. Panics if the source is invalid, which
+/// the `all_modules_compile` test rules out.
 pub(super) fn code(module: &'static Builtin) -> &'static Bytecode {
     static BASE: OnceLock<()> = OnceLock::new();
     let bytecode = &cache_entry(module).code;
@@ -51,7 +53,8 @@ pub(super) fn exports(module: &'static Builtin) -> &'static BTreeSet<String> {
     &names(module).exports
 }
 
-/// Compiles a module and its transitive imports in advance, so that requests do not wait for the compiler.
+/// Compiles a module and its transitive imports in advance, so that requests do not wait for the
+/// compiler.
 pub(super) fn prepare(module: &'static Builtin) {
     if module.is_optional && cache_entry(module).code.get().is_none() {
         code(module);
@@ -110,7 +113,8 @@ fn is_typescript(module: &Builtin) -> bool {
 fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
     let compile = || {
         let runtime = Runtime::new().map_err(|e| e.to_string())?;
-        // Empty stubs are enough for imports, because the engine only checks imported names when it links a module.
+        // Empty stubs are enough for imports, because the engine only checks imported names when it
+        // links a module.
         imports::set(
             &runtime,
             |_, name| Some(name.to_owned()),

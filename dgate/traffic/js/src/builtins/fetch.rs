@@ -1,6 +1,9 @@
-//! Implements `fetch` on top of the gateway's HTTP client, sharing its connection pools, TLS settings, limits and forwarding rules.
+//! Implements `fetch` on top of the gateway's HTTP client, sharing its connection pools, TLS
+//! settings, limits and forwarding rules.
 //!
-//! Unless the module has an explicit permission for a target, the client connects only to public IP addresses. It checks the addresses after DNS resolution, for the initial request and for every redirect.
+//! Unless the module has an explicit permission for a target, the client connects only to public IP
+//! addresses. It checks the addresses after DNS resolution, for the initial request and for every
+//! redirect.
 
 use super::service_binding;
 use super::socket::Connecting;
@@ -47,7 +50,8 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     ctx.globals().set("fetch", function)
 }
 
-/// Implements `fetch(input, init)`. Invalid arguments reject the returned promise instead of throwing.
+/// Implements `fetch(input, init)`. Invalid arguments reject the returned promise instead of
+/// throwing.
 fn fetch<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let vm = vm(ctx)?;
@@ -115,7 +119,8 @@ fn fetch_from_module<'js>(
     result.or_else(|error| rejected(&ctx, error))
 }
 
-/// Attaches the request's abort signal to the response, so that aborting also cancels reading the body.
+/// Attaches the request's abort signal to the response, so that aborting also cancels reading the
+/// body.
 fn attach_signal<'js>(response: Class<'js, Response<'js>>, signal: Value<'js>) -> Result<()> {
     response.try_borrow_mut()?.body.set_signal(signal);
     Ok(())
@@ -134,10 +139,12 @@ fn prepare_fetch<'js>(
         dropped_headers::check_fetch_host(&call, &sent.url, host);
     }
     let is_binding = matches!(mode, Mode::Binding(_));
-    // A service binding needs neither check, because the callee shares the exchange: it cannot write in a shadow request, and it reports its own cache dependencies.
+    // A service binding needs neither check, because the callee shares the exchange: it cannot
+    // write in a shadow request, and it reports its own cache dependencies.
     if !is_binding {
         call.may_send(ctx, &sent.method)?;
-        // The remote service may authorize the client by its IP address, which is not part of any cache key.
+        // The remote service may authorize the client by its IP address, which is not part of any
+        // cache key.
         if sent.headers.keys().any(is_address_header) {
             call.set_depends_on_client();
         }
@@ -192,7 +199,8 @@ struct RunningFetch {
     bytes: Option<Bytes>,
     redirect: Redirect,
     upgrade: Option<(WeakExchange, HeaderValue)>,
-    /// Set if the module itself receives the WebSocket, instead of the connection being tunnelled to a client.
+    /// Set if the module itself receives the WebSocket, instead of the connection being tunnelled
+    /// to a client.
     socket: Option<Box<Connecting>>,
 }
 
@@ -265,7 +273,8 @@ impl RunningFetch {
         }
     }
 
-    /// Returns whether a `node:http` response keeps its content encoding. A range of a compressed file cannot be decoded, and callers compute ranges from the headers of a HEAD response.
+    /// Returns whether a `node:http` response keeps its content encoding. A range of a compressed
+    /// file cannot be decoded, and callers compute ranges from the headers of a HEAD response.
     fn skips_decoding(&self, response: &dgate_core::Response) -> bool {
         matches!(self.mode, Mode::Verbatim(_))
             && (response.status() == StatusCode::PARTIAL_CONTENT
@@ -326,7 +335,8 @@ impl RunningFetch {
         Ok(())
     }
 
-    /// Sends the current request. This is not `async`, so that the request does not increase the size of the `fetch` future.
+    /// Sends the current request. This is not `async`, so that the request does not increase the
+    /// size of the `fetch` future.
     fn send(&mut self) -> std::result::Result<PendingResponse, OperationError> {
         let is_verbatim = matches!(self.mode, Mode::Verbatim(_));
         let body = std::mem::take(&mut self.body);
@@ -414,12 +424,14 @@ impl RunningFetch {
         }
     }
 
-    /// Returns the origin for error messages. The full URL is omitted because it may be secret, as webhook URLs are.
+    /// Returns the origin for error messages. The full URL is omitted because it may be secret, as
+    /// webhook URLs are.
     fn origin(&self) -> &str {
         &self.url[..url::Position::BeforePath]
     }
 
-    /// Returns a hint about the missing permission if the gateway blocked a non-public address, and an empty string otherwise.
+    /// Returns a hint about the missing permission if the gateway blocked a non-public address, and
+    /// an empty string otherwise.
     fn permission_hint(&self, error: &Error) -> String {
         let causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
         let mut causes = causes.filter_map(|e| e.downcast_ref::<std::io::Error>());

@@ -1,4 +1,5 @@
-//! Native functions for `dgate:runtime` and related modules: timers, promise completion callbacks and logging.
+//! Native functions for `dgate:runtime` and related modules: timers, promise completion callbacks
+//! and logging.
 
 use crate::bridge::request::Request;
 use crate::engine::call::UnsharedOperation;
@@ -40,7 +41,8 @@ async fn elapse(milliseconds: f64) -> Outcome {
         tokio::time::sleep(wait).await;
         return Outcome::Undefined;
     }
-    // As in other runtimes, a zero delay waits for at least one event loop iteration. NaN is treated as 0.
+    // As in other runtimes, a zero delay waits for at least one event loop iteration. NaN is
+    // treated as 0.
     tokio::task::yield_now().await;
     Outcome::Immediate
 }
@@ -52,7 +54,8 @@ fn sleep(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     Ok(vm.start(&ctx, &call, elapse(milliseconds))?.1)
 }
 
-/// Starts a timer and returns its ID and promise. An interval passes `id` to keep the same ID across repetitions.
+/// Starts a timer and returns its ID and promise. An interval passes `id` to keep the same ID
+/// across repetitions.
 fn timer(
     ctx: Ctx<'_>,
     milliseconds: f64,

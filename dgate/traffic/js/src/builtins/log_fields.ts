@@ -1,4 +1,5 @@
-// `ctx.log`, through which a module adds fields to the access log. Each change is written through immediately, because a stream may set a field after its hook has returned.
+// `ctx.log`, through which a module adds fields to the access log. Each change is written through immediately, because
+// a stream may set a field after its hook has returned.
 
 /** Native accessors provided by `bridge/log_fields.rs`. */
 type Get = () => Record<string, unknown>;
@@ -24,7 +25,10 @@ export function logFields(get: Get, set: Set): object {
   );
 }
 
-/** A lenient `ctx.log` for modules that may use it for their own data. It stores any value, and logs the values that are valid fields. */
+/**
+ * A lenient `ctx.log` for modules that may use it for their own data. It stores any value, and logs the values that are
+ * valid fields.
+ */
 export function sharedLogFields(get: Get, set: Set): object {
   const tryToLog = (name: string | symbol, value: unknown) => {
     try {

@@ -1,4 +1,5 @@
-//! Native functions for `dgate/metrics`. They validate names, labels and buckets; `engine/custom_metrics.rs` stores the values.
+//! Native functions for `dgate/metrics`. They validate names, labels and buckets;
+//! `engine/custom_metrics.rs` stores the values.
 
 use crate::engine::custom_metrics::{CustomSeries, Measurement, MetricKind};
 use crate::engine::text::Text;
@@ -12,7 +13,8 @@ use std::collections::BTreeMap;
 
 const MAX_NAME_BYTES: usize = 64;
 const MAX_LABELS: usize = 10;
-/// Longer label values are truncated instead of rejected, because they may come from a client and must not fail the request.
+/// Longer label values are truncated instead of rejected, because they may come from a client and
+/// must not fail the request.
 const MAX_VALUE_BYTES: usize = 128;
 
 /// The gateway and Prometheus set these labels.

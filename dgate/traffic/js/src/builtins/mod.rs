@@ -1,6 +1,8 @@
-//! The built-in JavaScript modules and their native functions. `table` lists the modules, and `compiled` caches their bytecode.
+//! The built-in JavaScript modules and their native functions. `table` lists the modules, and
+//! `compiled` caches their bytecode.
 //!
-//! Every engine loads a few core modules. The others are *optional*: they are loaded when user code imports them or reads one of their globals, and cost nothing until then.
+//! Every engine loads a few core modules. The others are *optional*: they are loaded when user code
+//! imports them or reads one of their globals, and cost nothing until then.
 
 #[macro_use]
 mod builtin;
@@ -78,7 +80,8 @@ fn importable(name: &str, test: bool) -> Option<&'static Builtin> {
     is_allowed.then_some(module)
 }
 
-/// Returns a built-in module's exports, or `None` if user code may not import it. `test` also allows `dgate/test`.
+/// Returns a built-in module's exports, or `None` if user code may not import it. `test` also
+/// allows `dgate/test`.
 pub(super) fn exports(name: &str, test: bool) -> Option<&'static BTreeSet<String>> {
     importable(name, test).map(compiled::exports)
 }
@@ -113,7 +116,8 @@ pub(super) fn runtime() -> &'static Bytecode {
     code(RUNTIME).expect("the runtime module is in the table")
 }
 
-/// Returns the interned `name` if its occurrence in user code suggests that an optional module is needed.
+/// Returns the interned `name` if its occurrence in user code suggests that an optional module is
+/// needed.
 pub(super) fn find_hint(name: &str) -> Option<&'static str> {
     static HINTS: LazyLock<HashSet<&'static str>> = LazyLock::new(|| {
         let names = all().flat_map(|module| module.globals.iter().chain(module.hints));
@@ -122,7 +126,8 @@ pub(super) fn find_hint(name: &str) -> Option<&'static str> {
     HINTS.get(name).copied()
 }
 
-/// Precompiles the optional modules that match the results of [`find_hint`], so that the first request is not delayed.
+/// Precompiles the optional modules that match the results of [`find_hint`], so that the first
+/// request is not delayed.
 pub(super) fn prepare_for(hints: &BTreeSet<&'static str>) {
     for module in all() {
         let mut names = module.globals.iter().chain(module.hints);
@@ -148,7 +153,9 @@ pub(super) fn resolve(ctx: &Ctx<'_>, base: &str, name: &str, test: bool) -> Opti
     (!is_running).then_some(module.name)
 }
 
-/// Loads a built-in module for an import. An optional module is evaluated immediately, so that the engine has only one instance of it even if one of its globals is read before the importing module runs.
+/// Loads a built-in module for an import. An optional module is evaluated immediately, so that the
+/// engine has only one instance of it even if one of its globals is read before the importing
+/// module runs.
 pub(super) fn import<'js>(ctx: &Ctx<'js>, name: &str) -> Option<Result<Module<'js, Declared>>> {
     let module = find(name)?;
     Some(if module.is_optional {

@@ -1,4 +1,5 @@
-// Hides built-in `ctx` properties from a module that uses the same names for its own values. The compiler detects these name conflicts.
+// Hides built-in `ctx` properties from a module that uses the same names for its own values. The compiler detects these
+// name conflicts.
 import { aliasPrototype } from "dgate:contents";
 
 /** Cached `ctx` prototypes, keyed by the names that they omit. */

@@ -1,4 +1,5 @@
-// The first module that every engine loads. It sets up the globals, adds JavaScript methods to the native classes, and exports helper functions that Rust looks up by name.
+// The first module that every engine loads. It sets up the globals, adds JavaScript methods to the native classes, and
+// exports helper functions that Rust looks up by name.
 
 import native from "dgate:native";
 import { withCallerStack } from "dgate:stack";
@@ -59,7 +60,8 @@ export const abortable = (signal, operation, pendingResponse) => {
   }, removeListener);
 };
 
-// Lets a signal abort a native operation. The listener is removed afterwards, so the signal retains nothing between operations.
+// Lets a signal abort a native operation. The listener is removed afterwards, so the signal retains nothing between
+// operations.
 export const abortOnSignal = (signal, operation, work) => {
   const stop = () => native.cancel(operation, signal.reason);
   if (signal.aborted) return stop();
@@ -109,7 +111,8 @@ export const unusable = isUnusable;
 export const stream = streamFrom;
 export const source = nativeBodyOf;
 
-// Records accesses to unimplemented members of a Node module, for diagnostics. The proxy is the module's prototype, so existing members bypass it.
+// Records accesses to unimplemented members of a Node module, for diagnostics. The proxy is the module's prototype, so
+// existing members bypass it.
 export const watchMembers = ({ default: module }, name) => {
   const probes = ["__esModule", "default", "then", "toJSON"];
   const parent = Object.getPrototypeOf(module);
@@ -134,7 +137,8 @@ export const read = (from, format, limit) => withCallerStack(readStream(from, fo
 // Copies a `ReadableStream` into a native body sink, and cancels the stream if the receiver disconnects.
 export const pump = async (from, sink) => {
   const reader = new ReadableStreamDefaultReader(from);
-  // Yield first, so that user code only runs after Rust has released its borrows of the objects that provided the stream.
+  // Yield first, so that user code only runs after Rust has released its borrows of the objects that provided the
+  // stream.
   await undefined;
   let stopped;
   const stop = () => (stopped ??= reader.cancel(new DOMException("the receiver of this stream has closed it", "AbortError")));

@@ -1,4 +1,5 @@
-//! The native function behind `dgate/secrets`. It reads a secret from the module's namespace, provided that `permissions.secrets` lists it.
+//! The native function behind `dgate/secrets`. It reads a secret from the module's namespace,
+//! provided that `permissions.secrets` lists it.
 
 use crate::engine::operation::Outcome;
 use crate::engine::store::StoreError;

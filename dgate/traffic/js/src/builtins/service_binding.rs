@@ -1,4 +1,5 @@
-//! Service bindings: dispatches an `env.NAME.fetch` request to another module. `fetch.rs` contains the logic shared with network requests.
+//! Service bindings: dispatches an `env.NAME.fetch` request to another module. `fetch.rs` contains
+//! the logic shared with network requests.
 
 use crate::bridge::framing::set_header;
 use crate::bridge::incoming::X_FORWARDED_PROTO;
@@ -19,7 +20,8 @@ pub(super) fn send(
     mut request: Request,
 ) -> Result<BoxFuture<Result<Response, String>>, String> {
     let calling_module = &call.module;
-    // Check the caller's own bindings, because modules that import each other can pass bindings around.
+    // Check the caller's own bindings, because modules that import each other can pass bindings
+    // around.
     let is_bound = calling_module.env.modules().any(|name| name == module);
     if !is_bound {
         return Err(format!(
@@ -27,7 +29,8 @@ pub(super) fn send(
             calling_module.name
         ));
     }
-    // Other modules are only reachable during a request, because the engine outlives the configuration snapshot that links them.
+    // Other modules are only reachable during a request, because the engine outlives the
+    // configuration snapshot that links them.
     let Some(callees) = calling_module.links.callees.clone() else {
         return Err(format!(
             "fetch: only the code of a request can call module `{module}`. A callback of a socket or timer belongs to no \

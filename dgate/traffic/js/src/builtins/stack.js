@@ -1,4 +1,5 @@
-// Formats `error.stack` like V8, with positions mapped to the original source. `Error.prepareStackTrace` is not used, because QuickJS calls it for every exception and loses the stack of interrupted code.
+// Formats `error.stack` like V8, with positions mapped to the original source. `Error.prepareStackTrace` is not used,
+// because QuickJS calls it for every exception and loses the stack of interrupted code.
 import native from "dgate:native";
 
 const { defineProperty, getOwnPropertyDescriptor: ownDescriptor, setPrototypeOf } = Reflect;

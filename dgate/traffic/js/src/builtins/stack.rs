@@ -1,4 +1,5 @@
-//! Native functions that improve JavaScript errors: they attach the caller's stack trace to asynchronous failures, and add hints about unimplemented Node.js APIs.
+//! Native functions that improve JavaScript errors: they attach the caller's stack trace to
+//! asynchronous failures, and add hints about unimplemented Node.js APIs.
 
 use crate::engine::call_site::CallSite;
 use crate::engine::text::Text;

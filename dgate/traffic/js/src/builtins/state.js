@@ -1,4 +1,5 @@
-// The `dgate/state` module: access to collections of JSON documents. `state_request.rs` parses and executes the requests.
+// The `dgate/state` module: access to collections of JSON documents. `state_request.rs` parses and executes the
+// requests.
 
 import { tag } from "dgate:idl";
 import native from "dgate:native";

@@ -1,4 +1,5 @@
-//! Native functions and access control for `dgate/state`. A module can read and write the collections in its own namespace, and read public collections in other namespaces.
+//! Native functions and access control for `dgate/state`. A module can read and write the
+//! collections in its own namespace, and read public collections in other namespaces.
 
 use super::state_request::{StateRequest, to_outcome};
 use crate::engine::call::Call;
@@ -110,7 +111,8 @@ fn is_persistent(ctx: Ctx<'_>) -> Result<bool> {
     Ok(call.module.services.state.is_persistent())
 }
 
-/// Reads a document's JSON synchronously. This works because the gateway's stores complete reads immediately.
+/// Reads a document's JSON synchronously. This works because the gateway's stores complete reads
+/// immediately.
 fn read_sync(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<String>> {
     let call = vm(&ctx)?.call(&ctx, "getDocument")?;
     let read = async {
@@ -123,7 +125,8 @@ fn read_sync(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<St
     };
     let message = match read.now_or_never() {
         Some(Ok(found)) => return Ok(found.map(|document| document.data)),
-        // DGate 2 did not require collections to be declared, so a missing collection is not an error.
+        // DGate 2 did not require collections to be declared, so a missing collection is not an
+        // error.
         Some(Err(error)) if error.code == "not_found" => return Ok(None),
         Some(Err(error)) => error.message,
         None => "the store cannot read without waiting: use `dgate/state`".to_owned(),

@@ -82,7 +82,8 @@ impl StateRequest {
         !matches!(self.action, Action::Get | Action::List(_) | Action::Keys(_))
     }
 
-    /// Returns whether this is a consistent read, for which the node must first catch up with the cluster. Writes are always consistent.
+    /// Returns whether this is a consistent read, for which the node must first catch up with the
+    /// cluster. Writes are always consistent.
     pub(crate) fn needs_catch_up(&self) -> bool {
         self.is_consistent && !self.is_write()
     }
@@ -197,7 +198,8 @@ impl<'js> OptionReader<'js> {
         })
     }
 
-    /// Reads a revision precondition. Rejects an explicit `undefined`, which results from reading the document without `revision: true`.
+    /// Reads a revision precondition. Rejects an explicit `undefined`, which results from reading
+    /// the document without `revision: true`.
     fn revision(&mut self, name: &'static str) -> Result<Option<u64>> {
         let revision = self.integer(name)?;
         if revision.is_none()

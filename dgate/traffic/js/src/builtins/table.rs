@@ -1,4 +1,5 @@
-//! The registry of built-in modules. User code can import `dgate`, `dgate/*`, `cloudflare:*` and the Node.js modules. Names that start with `dgate:` are internal.
+//! The registry of built-in modules. User code can import `dgate`, `dgate/*`, `cloudflare:*` and
+//! the Node.js modules. Names that start with `dgate:` are internal.
 
 use super::builtin::Builtin;
 use super::{
@@ -8,7 +9,8 @@ use super::{
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// The module that imports all modules that are not optional. It exports the functions that Rust calls.
+/// The module that imports all modules that are not optional. It exports the functions that Rust
+/// calls.
 pub(super) const RUNTIME: &str = "dgate:runtime";
 
 /// Only tests may import this module. Its native functions are in `testing`.

@@ -1,4 +1,5 @@
-// The `dgate/test` module: a Vitest-style test runner for user modules, with an in-process gateway, mock upstreams and `fetch` mocks. Assertions and spies are in `test/`.
+// The `dgate/test` module: a Vitest-style test runner for user modules, with an in-process gateway, mock upstreams and
+// `fetch` mocks. Assertions and spies are in `test/`.
 
 import native from "dgate:native";
 import { load } from "dgate:idl";

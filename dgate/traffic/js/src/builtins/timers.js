@@ -1,4 +1,5 @@
-// The global timers and `queueMicrotask`, plus the hooks that let the engine track which request owns each promise and microtask.
+// The global timers and `queueMicrotask`, plus the hooks that let the engine track which request owns each promise and
+// microtask.
 import native from "dgate:native";
 import { defineLazyGlobals } from "dgate:idl";
 

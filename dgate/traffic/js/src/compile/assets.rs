@@ -9,7 +9,8 @@ use dgate_model::resource::Module;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Compiles the assets, or reuses them from `previous` if they are unchanged, and adds their binding to `values`.
+/// Compiles the assets, or reuses them from `previous` if they are unchanged, and adds their
+/// binding to `values`.
 pub(super) fn prepare(
     module: &Module,
     previous: Option<&Arc<PreparedModule>>,
@@ -34,7 +35,8 @@ impl PreparedModule {
         })
     }
 
-    /// Adds `REQUEST_HANDLER` if the module has assets, which serve requests even if the code exports no handler.
+    /// Adds `REQUEST_HANDLER` if the module has assets, which serve requests even if the code
+    /// exports no handler.
     pub(super) fn hooks_with_assets(&self, hooks: HookSet) -> HookSet {
         match self.site {
             Some(_) => hooks | HookSet::REQUEST_HANDLER,

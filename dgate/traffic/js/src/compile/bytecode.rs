@@ -1,4 +1,5 @@
-//! Compiles transpiled modules to QuickJS bytecode in a temporary runtime, and converts engine errors to diagnostics with source positions.
+//! Compiles transpiled modules to QuickJS bytecode in a temporary runtime, and converts engine
+//! errors to diagnostics with source positions.
 
 use super::{Fault, PreparedModule, engine_name, top_level};
 use crate::builtins;
@@ -85,7 +86,8 @@ pub(super) fn bytecode(
     Ok(std::mem::take(&mut *bytecodes.lock()))
 }
 
-/// Returns whether a group is a single non-strict script. An imported source is always compiled as a module.
+/// Returns whether a group is a single non-strict script. An imported source is always compiled as
+/// a module.
 pub(super) fn is_script(members: &[Arc<PreparedModule>]) -> bool {
     matches!(members, [only] if only.transpiled.is_script && !only.is_v1())
 }
@@ -111,7 +113,8 @@ pub(super) fn script(
     })
 }
 
-/// Returns a module's code with spaces inserted so that QuickJS assigns each function a unique position.
+/// Returns a module's code with spaces inserted so that QuickJS assigns each function a unique
+/// position.
 fn engine_code(member: &PreparedModule) -> String {
     member.transpiled.extents.with_gaps(&member.transpiled.code)
 }

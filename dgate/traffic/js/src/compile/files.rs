@@ -1,4 +1,5 @@
-//! Loads modules and their relative imports from files, for embedding applications and the command line.
+//! Loads modules and their relative imports from files, for embedding applications and the command
+//! line.
 
 use super::{Fault, compile_alone, siblings};
 use crate::hooks::JsModule;
@@ -26,7 +27,8 @@ pub enum LoadError {
 }
 
 impl JsModule {
-    /// Loads a module from a `.ts` or `.js` file, together with the sibling files that it imports. It uses the default limits and permissions; use [`JsModule::compile`] to set others.
+    /// Loads a module from a `.ts` or `.js` file, together with the sibling files that it imports.
+    /// It uses the default limits and permissions; use [`JsModule::compile`] to set others.
     ///
     /// # Errors
     /// A file cannot be read, or the sources have errors.
@@ -71,7 +73,8 @@ pub fn sibling_file(folder: &Path, specifier: &str) -> Option<PathBuf> {
     files.into_iter().find(|file| file.is_file())
 }
 
-/// Returns an error message if a file name is not a valid resource name. Test files are exempt, because they are not resources.
+/// Returns an error message if a file name is not a valid resource name. Test files are exempt,
+/// because they are not resources.
 pub fn file_name_problem(path: &Path) -> Option<String> {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     if stem.ends_with(".test") || is_name(&stem) {
@@ -126,7 +129,8 @@ impl ModuleFile {
         [ts, js, mts, mjs, "tsx", "jsx"]
     };
 
-    /// Returns the errors that do not depend on other modules: syntax errors and invalid non-relative imports.
+    /// Returns the errors that do not depend on other modules: syntax errors and invalid
+    /// non-relative imports.
     pub fn faults(&self) -> Vec<Fault> {
         let module = &self.module;
         let revision = 0;
@@ -161,7 +165,8 @@ fn may_import_modules(source: &str) -> bool {
     !dgate_typescript::is_bundle(source) || starts.iter().any(|start| source.contains(start))
 }
 
-/// Reads a module and its transitive sibling imports, naming each after its file. `prepare` can modify a source before its imports are followed.
+/// Reads a module and its transitive sibling imports, naming each after its file. `prepare` can
+/// modify a source before its imports are followed.
 pub fn module_with_imports<E: From<LoadError>>(
     path: &Path,
     prepare: impl Fn(&Path, &mut Module) -> Result<(), E>,

@@ -1,4 +1,5 @@
-//! Selects a module's request handler (`requestHandler` or `fetch`), and validates its exports against its configuration.
+//! Selects a module's request handler (`requestHandler` or `fetch`), and validates its exports
+//! against its configuration.
 
 use super::Fault;
 use crate::engine::code::{Exports, Hook};

@@ -1,5 +1,5 @@
-//! Checks the imports and exports of the modules in a namespace. The engine would report errors only when it links a
-//! module.
+//! Checks the imports and exports of the modules in a namespace. The engine would report errors
+//! only when it links a module.
 
 use super::{Fault, PreparedModule};
 use crate::builtins;
@@ -37,7 +37,8 @@ pub(super) fn find_module<'a>(
     all.get(key.strip_prefix("./")?)
 }
 
-/// Reports unresolved imports and imports that involve a private module. `test` allows `dgate/test`.
+/// Reports unresolved imports and imports that involve a private module. `test` allows
+/// `dgate/test`.
 pub(super) fn check_imports(
     prepared: &PreparedModule,
     all: &PreparedModules,
@@ -67,7 +68,8 @@ pub(super) fn check_imports(
         };
         report_missing_names(prepared, import, &exported, faults);
     }
-    // Dynamic imports also merge groups. Computed specifiers need no check, because they resolve only within the existing group.
+    // Dynamic imports also merge groups. Computed specifiers need no check, because they resolve
+    // only within the existing group.
     for import in &prepared.transpiled.dynamic_imports {
         if let Some(specifier) = &import.specifier
             && let Some(detail) = private_import_message(prepared, specifier, all)
@@ -77,7 +79,8 @@ pub(super) fn check_imports(
     }
 }
 
-/// Returns an error if either side of an import is private. This ensures that a private module never shares an engine.
+/// Returns an error if either side of an import is private. This ensures that a private module
+/// never shares an engine.
 fn private_import_message(
     importer: &PreparedModule,
     specifier: &str,

@@ -1,4 +1,5 @@
-//! Support for legacy modules written for DGate 1 or 2. Modules with `api: v1` are rewritten for the adapter in `builtins/v1`. Modules that use the legacy API without that setting get warnings.
+//! Support for legacy modules written for DGate 1 or 2. Modules with `api: v1` are rewritten for
+//! the adapter in `builtins/v1`. Modules that use the legacy API without that setting get warnings.
 
 use super::imports::{PreparedModules, V1_HINT, find_module, specifiers};
 use super::usage::is_access;
@@ -11,7 +12,8 @@ use dgate_typescript::{DefaultExport, Transpiled};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The methods of `ctx` in DGate 1. Calling one of the first three without `api: v1` causes a warning.
+/// The methods of `ctx` in DGate 1. Calling one of the first three without `api: v1` causes a
+/// warning.
 const V1_CONTEXT_METHODS: [&str; 6] = [
     "request",
     "response",
@@ -31,7 +33,8 @@ impl PreparedModule {
     }
 }
 
-/// Exports hooks that are declared without `export`, and lowercases relative imports. Source positions are preserved.
+/// Exports hooks that are declared without `export`, and lowercases relative imports. Source
+/// positions are preserved.
 pub(super) fn rewrite(transpiled: &mut Transpiled) {
     for import in &mut transpiled.imports {
         if let Some(lower) = lowercase_sibling(&import.specifier) {
@@ -46,7 +49,8 @@ pub(super) fn rewrite(transpiled: &mut Transpiled) {
     transpiled.code += &format!("\n;export const {DECLARED} = {{ {} }};", hooks.join(", "));
 }
 
-/// Detects which legacy features a module uses. The whole group is inspected, because a hook can pass `ctx` to any member.
+/// Detects which legacy features a module uses. The whole group is inspected, because a hook can
+/// pass `ctx` to any member.
 pub(super) fn detect_usage(
     prepared: &PreparedModule,
     members: &[Arc<PreparedModule>],
@@ -119,7 +123,8 @@ fn imports_transitively(from: &PreparedModule, to: &str, all: &PreparedModules) 
 }
 
 impl Modules {
-    /// Returns whether a legacy module should run only through another legacy module in `listed` that imports it. Modules in an import cycle all run directly. Used by `dgate-snapshot`.
+    /// Returns whether a legacy module should run only through another legacy module in `listed`
+    /// that imports it. Modules in an import cycle all run directly. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
         let all = &self.0.prepared;

@@ -1,4 +1,5 @@
-//! Derives engine settings from a module group's source code: how long TCP sockets live, which permissions apply outside requests, and whether custom thenables must be supported.
+//! Derives engine settings from a module group's source code: how long TCP sockets live, which
+//! permissions apply outside requests, and whether custom thenables must be supported.
 
 use super::PreparedModule;
 use super::imports::specifiers;
@@ -31,7 +32,9 @@ fn has_hyperdrive(member: &PreparedModule) -> bool {
     values.any(|value| matches!(value, Binding::Hyperdrive(_)))
 }
 
-/// Returns the identity under which each module's code runs outside a request. A library without `permissions.net` inherits the identity, and so the permissions, of an entry point module in its group.
+/// Returns the identity under which each module's code runs outside a request. A library without
+/// `permissions.net` inherits the identity, and so the permissions, of an entry point module in its
+/// group.
 pub(super) fn own_modules(modules: &[(String, Arc<JsModule>)]) -> Vec<Arc<ModuleInfo>> {
     let all = || modules.iter().map(|(_, module)| &*module.0);
     let entry_points = || all().filter(|module| has_entry_point(module));
@@ -57,7 +60,8 @@ fn has_entry_point(module: &Inner) -> bool {
     module.exports != HookSet::NONE || module.scheduled || completes
 }
 
-/// Returns whether any module may define a custom `then`. A false positive only makes promises slower.
+/// Returns whether any module may define a custom `then`. A false positive only makes promises
+/// slower.
 pub(super) fn has_thenables(members: &[Arc<PreparedModule>]) -> bool {
     members.iter().any(|member| member.defines_then())
 }

@@ -3,10 +3,12 @@
 use dgate_model::resource::Module;
 use std::time::Duration;
 
-/// Loading may take this many times the `cpu` limit, within [`MIN_LOAD_TIME`] and [`MAX_LOAD_TIME`].
+/// Loading may take this many times the `cpu` limit, within [`MIN_LOAD_TIME`] and
+/// [`MAX_LOAD_TIME`].
 const LOAD_TIME_FACTOR: u32 = 10;
 const MIN_LOAD_TIME: Duration = Duration::from_secs(1);
-/// Loading blocks startup and each new engine, so it may take longer only if the `cpu` limit itself is higher.
+/// Loading blocks startup and each new engine, so it may take longer only if the `cpu` limit itself
+/// is higher.
 const MAX_LOAD_TIME: Duration = Duration::from_secs(15);
 
 /// Compiling may take this many times the `memory` limit, and at least [`MIN_COMPILE_BYTES`].
@@ -21,7 +23,9 @@ pub(super) fn load_time(cpu: Duration) -> Duration {
     scaled.clamp(MIN_LOAD_TIME, MAX_LOAD_TIME).max(cpu)
 }
 
-/// Returns an error message if compiling a module would exceed its memory allowance. Only new writes are rejected. For compatibility with earlier releases, modules from files or storage still compile.
+/// Returns an error message if compiling a module would exceed its memory allowance. Only new
+/// writes are rejected. For compatibility with earlier releases, modules from files or storage
+/// still compile.
 pub fn size_problem(module: &Module) -> Option<String> {
     if module.source.len() < MAX_UNCHECKED_SOURCE_BYTES {
         return None;

@@ -1,6 +1,8 @@
 //! Links each module to the modules that it calls through service bindings.
 //!
-//! When any reachable module changes, the linked module gets a new `Arc` but keeps its engines. Routes, caches and rollouts compare modules by pointer, so they treat this as a change to the module itself.
+//! When any reachable module changes, the linked module gets a new `Arc` but keeps its engines.
+//! Routes, caches and rollouts compare modules by pointer, so they treat this as a change to the
+//! module itself.
 
 use crate::engine::links::Links;
 use crate::hooks::{JsModule, ReachableModules};
@@ -45,7 +47,8 @@ pub(super) fn link(
     linked
 }
 
-/// Returns a module and the transitive targets of its bindings. Missing targets are skipped, because the snapshot compiler reports them at their declarations.
+/// Returns a module and the transitive targets of its bindings. Missing targets are skipped,
+/// because the snapshot compiler reports them at their declarations.
 fn reachable_from(name: &str, modules: &ModulesByName) -> ModulesByName {
     let mut found = ModulesByName::new();
     let mut pending = vec![name];

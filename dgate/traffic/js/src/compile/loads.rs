@@ -1,6 +1,10 @@
-//! Caches loaded module groups, so that slow top-level code does not block other configuration changes.
+//! Caches loaded module groups, so that slow top-level code does not block other configuration
+//! changes.
 //!
-//! Before taking the write lock, a change loads its modules with [`Engine::preloading`]. While it holds the [`Preloaded`] handle, every compilation reuses those groups without running code. CPU timeouts are cached for longer, because the search for a working revision compiles stored modules repeatedly.
+//! Before taking the write lock, a change loads its modules with [`Engine::preloading`]. While it
+//! holds the [`Preloaded`] handle, every compilation reuses those groups without running code. CPU
+//! timeouts are cached for longer, because the search for a working revision compiles stored
+//! modules repeatedly.
 
 use super::{Engine, Failed, PreparedModule};
 use crate::engine::websockets::Lease;
@@ -17,7 +21,8 @@ const TIMEOUT_LIFETIME: Duration = Duration::from_secs(300);
 /// The maximum number of concurrent preloads. Each uses a core and an engine's memory.
 const MAX_RUNNING: usize = 8;
 
-/// How long to wait for a permit before proceeding anyway, because a native call can hold a permit past every limit.
+/// How long to wait for a permit before proceeding anyway, because a native call can hold a permit
+/// past every limit.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 
 /// The result of loading a group.
@@ -30,7 +35,8 @@ pub(super) struct LoadResult {
 /// A loaded group, shared by all compilations that use it.
 pub(super) struct LoadedGroup {
     pub(super) group: Arc<Group>,
-    /// WebSocket leases by module index, so that discarding one compilation does not close the sockets of the applied one.
+    /// WebSocket leases by module index, so that discarding one compilation does not close the
+    /// sockets of the applied one.
     pub(super) sockets: Vec<Arc<Lease>>,
 }
 
@@ -59,7 +65,8 @@ pub(super) struct LoadCache {
     timeouts: Mutex<VecDeque<(Arc<LoadResult>, Instant)>>,
     running: Mutex<usize>,
     permit_released: Condvar,
-    /// Serializes transpilation during preloading, because a large source needs hundreds of megabytes.
+    /// Serializes transpilation during preloading, because a large source needs hundreds of
+    /// megabytes.
     pub(super) transpiling: Mutex<()>,
 }
 

@@ -1,6 +1,8 @@
 //! Compiles a namespace's modules to bytecode.
 //!
-//! Each source is transpiled, and its imports are checked against the other modules' exports, because QuickJS would report such errors only at link time. Modules connected by imports form a group, which shares engine instances. An unchanged group is reused along with its instances.
+//! Each source is transpiled, and its imports are checked against the other modules' exports,
+//! because QuickJS would report such errors only at link time. Modules connected by imports form a
+//! group, which shares engine instances. An unchanged group is reused along with its instances.
 
 mod assets;
 mod bytecode;
@@ -65,7 +67,8 @@ pub struct Source<'a> {
     pub revision: u64,
 }
 
-/// Returns when the owner of a module's cache was created. The owner is the module if it is private, and otherwise its namespace.
+/// Returns when the owner of a module's cache was created. The owner is the module if it is
+/// private, and otherwise its namespace.
 type CacheSince<'a> = &'a dyn Fn(&Module) -> OffsetDateTime;
 
 /// A namespace's compiled modules. Cloning only increments a reference count.
@@ -117,7 +120,8 @@ impl fmt::Display for Fault {
 #[derive(Clone)]
 pub struct Failed {
     pub faults: Vec<Fault>,
-    /// Whether top-level code exceeded its CPU time limit. The remaining modules are then skipped, because each could take as long.
+    /// Whether top-level code exceeded its CPU time limit. The remaining modules are then skipped,
+    /// because each could take as long.
     pub is_out_of_time: bool,
 }
 
@@ -391,7 +395,9 @@ impl Engine {
         Self::from_services(Services::new(state, secrets, Some(host_environment)))
     }
 
-    /// Like [`Self::compile`], with explicit secrets and creation times for cache owners. The caller must report [`private_bindings`](crate::private_bindings), because a `Fault` cannot refer to a field in `env`.
+    /// Like [`Self::compile`], with explicit secrets and creation times for cache owners. The
+    /// caller must report [`private_bindings`](crate::private_bindings), because a `Fault` cannot
+    /// refer to a field in `env`.
     pub fn compile_since(
         &self,
         namespace: &str,
@@ -472,7 +478,8 @@ impl Modules {
         }
     }
 
-    /// Returns whether one of `users` imports this module, and none of its exports looks like a misspelt hook. Used by `dgate-snapshot`.
+    /// Returns whether one of `users` imports this module, and none of its exports looks like a
+    /// misspelt hook. Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn is_library_of(&self, name: &str, users: &[String]) -> bool {
         let engine_name = engine_name(name);
@@ -517,7 +524,8 @@ fn limits(module: &Module) -> Limits {
 
 fn permissions(module: &Module) -> Permissions {
     Permissions {
-        // Invalid entries are rejected when the resource is parsed. Any that remain grant no access.
+        // Invalid entries are rejected when the resource is parsed. Any that remain grant no
+        // access.
         net: module.permissions.net.as_ref().map(|entries| {
             let parsed = entries.iter().map(|entry| entry.parse());
             parsed.filter_map(Result::ok).collect()
@@ -563,7 +571,8 @@ pub fn compile_alone<'a>(
     Engine::new().compile("default", &sources_without_revision(modules), None)
 }
 
-/// Compiles a test file and its imports without running them. The test file must be first in `modules`.
+/// Compiles a test file and its imports without running them. The test file must be first in
+/// `modules`.
 #[cfg(feature = "testing")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
@@ -719,7 +728,8 @@ fn prepare_code(module: &Module) -> Result<Transpiled, Vec<Fault>> {
     Ok(transpiled)
 }
 
-/// Returns a module's relative import specifiers without their `./` prefix. The list is empty if the module has syntax errors.
+/// Returns a module's relative import specifiers without their `./` prefix. The list is empty if
+/// the module has syntax errors.
 pub fn siblings(module: &Module) -> Vec<String> {
     let Ok(transpiled) = transpile(module) else {
         return Vec::new();
@@ -745,7 +755,8 @@ fn reuse_group(
         let module = previous.modules.get(&member.module.name)?;
         reused.push((member.module.name.clone(), module.clone()));
     }
-    // A group cannot be reused after a module is removed, because it still contains that module's code.
+    // A group cannot be reused after a module is removed, because it still contains that module's
+    // code.
     let (_, first) = reused.first()?;
     let group = &first.0.group;
     (group.size() == members.len()).then_some(reused)

@@ -1,8 +1,12 @@
 //! Detects custom `ctx` properties whose names collide with newer built-in properties.
 //!
-//! Modules may add properties to `ctx`, and a later release may add a built-in property with the same name. `ctx.log = []` keeps working, because all newer properties are writable. However, `ctx.log ??= []` relies on the property being undefined, so the built-in property is hidden from such a module.
+//! Modules may add properties to `ctx`, and a later release may add a built-in property with the
+//! same name. `ctx.log = []` keeps working, because all newer properties are writable. However,
+//! `ctx.log ??= []` relies on the property being undefined, so the built-in property is hidden from
+//! such a module.
 //!
-//! The analysis tracks the context from each hook's parameter. Accesses to an unidentified object are considered only if nothing in the code could be using the built-in property.
+//! The analysis tracks the context from each hook's parameter. Accesses to an unidentified object
+//! are considered only if nothing in the code could be using the built-in property.
 
 use super::imports::specifiers;
 use super::{PreparedModule, engine_name};
@@ -12,7 +16,8 @@ use dgate_typescript::usage::{Action, Owner, Parameter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The properties added to `ctx` after the first release. Each new property must be listed here and in `usage.rs`, which `tests/modules/context.test.ts` checks.
+/// The properties added to `ctx` after the first release. Each new property must be listed here and
+/// in `usage.rs`, which `tests/modules/context.test.ts` checks.
 const LATER_NAMES: [(&str, PropertyKind); 6] = [
     ("endpoints", PropertyKind::Values),
     ("env", PropertyKind::Values),
@@ -30,11 +35,13 @@ enum PropertyKind {
     /// An object without methods, in which modules set fields.
     Fields,
     Method,
-    /// A method for which portable modules define a no-op fallback. They still get the built-in method.
+    /// A method for which portable modules define a no-op fallback. They still get the built-in
+    /// method.
     OptionalMethod,
 }
 
-/// Returns the colliding properties that a module defines. Its imports are inspected too, because they may receive its `ctx`.
+/// Returns the colliding properties that a module defines. Its imports are inspected too, because
+/// they may receive its `ctx`.
 pub(super) fn for_module(member: &PreparedModule, group: &[Arc<PreparedModule>]) -> OwnNames {
     find(&with_imports(member, group))
 }
@@ -68,7 +75,8 @@ fn find(modules: &[&PreparedModule]) -> OwnNames {
         if !is_custom_property(&accesses, kind) {
             continue;
         }
-        // `ctx.log ??= {}; ctx.log.plan = "free"` could refer to either a custom or the built-in property.
+        // `ctx.log ??= {}; ctx.log.plan = "free"` could refer to either a custom or the built-in
+        // property.
         let is_ambiguous = kind == PropertyKind::Fields
             && accesses
                 .iter()

@@ -9,7 +9,8 @@ use dgate_typescript::DefaultExport;
 // Used by `dgate-snapshot`.
 #[doc(hidden)]
 impl Modules {
-    /// For a module without `authenticate`, explains why a function that resembles it is not called.
+    /// For a module without `authenticate`, explains why a function that resembles it is not
+    /// called.
     pub fn unused_authenticate(&self, module: &str) -> Option<String> {
         let code = &self.0.prepared.get(module)?.transpiled;
         let mut exported: Vec<_> = code.exports.iter().map(|export| &export.name).collect();

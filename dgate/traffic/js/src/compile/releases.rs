@@ -1,5 +1,5 @@
-//! Finds the features in a module's code that earlier releases lack. A cluster accepts the module only when all its nodes
-//! support them.
+//! Finds the features in a module's code that earlier releases lack. A cluster accepts the module
+//! only when all its nodes support them.
 
 use super::transpile;
 use super::usage::is_access;
@@ -30,7 +30,8 @@ const MODULES_SINCE_FORMAT_4: [&str; 17] = [
 
 const MODULES_SINCE_3_2: [&str; 6] = ["dns", "dns/promises", "net", "os", "tls", "zlib"];
 
-/// Releases before 3.2 can load this module but cannot connect. Database drivers import it dynamically.
+/// Releases before 3.2 can load this module but cannot connect. Database drivers import it
+/// dynamically.
 const SOCKETS: &str = "cloudflare:sockets";
 
 /// A release that added features for modules.
@@ -60,7 +61,8 @@ impl Feature {
     }
 }
 
-/// Returns the module's feature that requires the newest release. This parses the module, so do not call it on a worker.
+/// Returns the module's feature that requires the newest release. This parses the module, so do not
+/// call it on a worker.
 pub fn newest_feature(module: &Module) -> Option<Feature> {
     let transpiled = transpile(module).ok()?;
     let newest = new_imports(&transpiled)
@@ -92,7 +94,8 @@ fn new_hook(transpiled: &Transpiled) -> Option<Feature> {
     })
 }
 
-/// Detects the `credentials` export. Earlier releases would ignore it and forward credentials that should be hidden.
+/// Detects the `credentials` export. Earlier releases would ignore it and forward credentials that
+/// should be hidden.
 fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
     let exports = |name: &str| {
         let is_property = match &transpiled.default_export {
@@ -124,7 +127,8 @@ fn revision_condition(transpiled: &Transpiled) -> Option<Feature> {
     })
 }
 
-/// Detects a service call from a scheduled job. Modules that may export a request handler are exempt, because earlier releases support the call there.
+/// Detects a service call from a scheduled job. Modules that may export a request handler are
+/// exempt, because earlier releases support the call there.
 fn service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Feature> {
     let may_export = |hook: Hook| {
         let is_property = match &transpiled.default_export {
@@ -216,7 +220,8 @@ fn new_export(module: &str, name: &str) -> Option<Feature> {
     Some(Feature::import(release, &format!("{module}.{name}")))
 }
 
-/// Detects uses of `ctx` that earlier releases accept but mishandle, for example by calling the route's service instead of the requested one.
+/// Detects uses of `ctx` that earlier releases accept but mishandle, for example by calling the
+/// route's service instead of the requested one.
 fn new_use_of_context(usage: &Usage) -> Option<&'static str> {
     let uses = |name: &'static str| usage.uses.iter().filter(move |found| found.name == name);
     if chooses_service(usage) {

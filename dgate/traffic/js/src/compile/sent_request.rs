@@ -1,4 +1,5 @@
-//! Determines whether a module may read the request after it is sent upstream. The gateway copies the request head only for such modules.
+//! Determines whether a module may read the request after it is sent upstream. The gateway copies
+//! the request head only for such modules.
 
 use super::PreparedModule;
 use crate::engine::code::Hook;

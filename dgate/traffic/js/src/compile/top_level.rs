@@ -1,6 +1,8 @@
-//! Tracks which module's top-level code is running while a group loads, so that each module has its own `env` and event listeners.
+//! Tracks which module's top-level code is running while a group loads, so that each module has its
+//! own `env` and event listeners.
 //!
-//! An import of a generated marker module is appended to each module. As the last import, the marker is evaluated immediately before the module's own code.
+//! An import of a generated marker module is appended to each module. As the last import, the
+//! marker is evaluated immediately before the module's own code.
 
 use super::PreparedModule;
 use super::imports::specifiers;
@@ -39,7 +41,8 @@ pub(super) fn collect(members: &[Arc<PreparedModule>]) -> Vec<TopLevel> {
     members.iter().map(top_level).collect()
 }
 
-/// Merges the group's `env` values for a library that defines none, omitting names with conflicting values.
+/// Merges the group's `env` values for a library that defines none, omitting names with conflicting
+/// values.
 fn common_env(namespace: &str, members: &[Arc<PreparedModule>]) -> Arc<Env> {
     let all = || members.iter().flat_map(|member| &member.env.values);
     let mut values: BTreeMap<_, _> = all()

@@ -1,6 +1,8 @@
-//! Detects which optional runtime features a module needs from its syntax tree. Comments and local variables have no effect.
+//! Detects which optional runtime features a module needs from its syntax tree. Comments and local
+//! variables have no effect.
 //!
-//! These features are enabled selectively because they would slow down other modules or change their behaviour. `own_names` and `legacy` use the same analysis.
+//! These features are enabled selectively because they would slow down other modules or change
+//! their behaviour. `own_names` and `legacy` use the same analysis.
 
 use super::{Modules, PreparedModule};
 use crate::builtins;
@@ -47,8 +49,8 @@ pub(super) fn is_access(found: &Use) -> bool {
     !matches!(found.owner, Owner::GlobalScope | Owner::LocalScope) && found.action != Action::Define
 }
 
-/// The methods of `ctx` that a group may call without their object, as in `({ next }) => next()`. Binding one costs a closure
-/// per use, which direct calls do not need.
+/// The methods of `ctx` that a group may call without their object, as in `({ next }) => next()`.
+/// Binding one costs a closure per use, which direct calls do not need.
 pub(super) fn bound_methods(members: &[Arc<PreparedModule>]) -> Vec<&'static str> {
     let mut methods = vec!["next", "passThroughOnException", "setPersonal", "waitUntil"];
     methods.retain(|&name| {
@@ -83,7 +85,8 @@ impl PreparedModule {
         symbols.any(|symbol| symbol.starts_with(TRACER_SYMBOL))
     }
 
-    /// Whether the module may define its own `then`. A false positive only makes its promises slower.
+    /// Whether the module may define its own `then`. A false positive only makes its promises
+    /// slower.
     pub(super) fn defines_then(&self) -> bool {
         let is_definition = |found: &Use| {
             // The string "then" may be used with `defineProperty` or in a `Proxy` trap.
@@ -95,8 +98,9 @@ impl PreparedModule {
                 .any(|found| found.action == Action::Extend)
     }
 
-    /// Whether the module tests for the global `WebAssembly`. It probably has a JavaScript fallback, which runs only if the
-    /// global is missing. A Worker always gets the global, because code for Cloudflare may use it without a test.
+    /// Whether the module tests for the global `WebAssembly`. It probably has a JavaScript
+    /// fallback, which runs only if the global is missing. A Worker always gets the global, because
+    /// code for Cloudflare may use it without a test.
     pub(super) fn has_fallback_for_webassembly(&self) -> bool {
         let is_test = |found: &Use| {
             is_access(found) || found.owner == Owner::GlobalScope && found.action == Action::Test
@@ -113,7 +117,8 @@ impl PreparedModule {
                 .any(|found| found.action == Action::Index)
     }
 
-    /// Returns the nonexistent members of built-in modules that the module accesses through `import * as`.
+    /// Returns the nonexistent members of built-in modules that the module accesses through
+    /// `import * as`.
     pub(super) fn missing_members(&self) -> Vec<String> {
         // For legacy modules, the same specifiers resolve to different built-in modules.
         if self.module.api == ModuleApi::V1 {
@@ -131,9 +136,11 @@ impl PreparedModule {
             .collect()
     }
 
-    /// Whether the module may call `ctx.next` with options. Only direct calls without them rule that out.
+    /// Whether the module may call `ctx.next` with options. Only direct calls without them rule
+    /// that out.
     fn may_pass_options_to_next(&self) -> bool {
-        // The string "next" is usually data. It counts as a computed key only if the module also names the option.
+        // The string "next" is usually data. It counts as a computed key only if the module also
+        // names the option.
         let names_option = self.uses("service").next().is_some();
         self.uses("next")
             .filter(|found| names_option || !matches!(found.owner, Owner::Literal))
@@ -142,7 +149,8 @@ impl PreparedModule {
 }
 
 impl Modules {
-    /// Returns whether any module may call `ctx.next` with the `service` option. Used by `dgate-snapshot`.
+    /// Returns whether any module may call `ctx.next` with the `service` option. Used by
+    /// `dgate-snapshot`.
     #[doc(hidden)]
     pub fn may_choose_services(&self) -> bool {
         let mut modules = self.0.prepared.values();
@@ -155,7 +163,8 @@ mod tests {
     use super::super::{PreparedModule, Source, prepare};
     use dgate_model::resource::{Language, Module};
 
-    /// Checks that a feature is on for `with`, and off for `without` and for comments that quote `with`.
+    /// Checks that a feature is on for `with`, and off for `without` and for comments that quote
+    /// `with`.
     fn check(feature: fn(&PreparedModule) -> bool, with: &[&str], without: &[&str]) {
         let is_on = |code: &str| {
             let module = &Module::new("default", "m", Language::JavaScript, code);

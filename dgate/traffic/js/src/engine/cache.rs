@@ -1,4 +1,5 @@
-//! The in-memory cache behind `dgate/cache` and `caches`. Modules in a namespace share one cache, and each private module has its own.
+//! The in-memory cache behind `dgate/cache` and `caches`. Modules in a namespace share one cache,
+//! and each private module has its own.
 
 use dgate_core::expiring::{Entry, ExpiringCache};
 use std::sync::Arc;
@@ -56,8 +57,8 @@ impl Cache {
         self.0.insert(key, entry);
     }
 
-    /// Atomically adds to an integer, and returns the sum. `ttl` applies only to a new entry. `None` if the value or the sum is
-    /// not a safe integer.
+    /// Atomically adds to an integer, and returns the sum. `ttl` applies only to a new entry.
+    /// `None` if the value or the sum is not a safe integer.
     pub(crate) fn increment(&self, key: &Key, by: i64, ttl: Option<Duration>) -> Option<i64> {
         let to_json = |number: i64| Arc::<[u8]>::from(number.to_string().as_bytes());
         let mut sum = Some(by);

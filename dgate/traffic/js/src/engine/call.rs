@@ -1,6 +1,8 @@
-//! The per-invocation state that host functions use: the module, its remaining limits and its pending work.
+//! The per-invocation state that host functions use: the module, its remaining limits and its
+//! pending work.
 //!
-//! The `invocation` module drives a call through one or more *entries*, which are synchronous runs of JavaScript in the engine.
+//! The `invocation` module drives a call through one or more *entries*, which are synchronous runs
+//! of JavaScript in the engine.
 
 use super::channel::Channel;
 use super::failure::{Failure, Limit};
@@ -41,30 +43,37 @@ pub(crate) struct Call {
     pub(crate) last_entry_nanos: AtomicU64,
     /// Whether a stream chunk was sent or received since the last entry began.
     streamed: AtomicBool,
-    /// Nanoseconds excluded from `limits.wall`: the time before the limits were last reset, plus `waits`.
+    /// Nanoseconds excluded from `limits.wall`: the time before the limits were last reset, plus
+    /// `waits`.
     excluded_wall_nanos: AtomicU64,
     pub(crate) waits: Waits,
     fetches: AtomicU32,
     /// The first limit that was exceeded, which ends the invocation and all its operations.
     pub(crate) exceeded: OnceLock<Limit>,
-    /// The stack trace where the CPU limit interrupted the code. Unavailable inside a promise job, such as after an `await`.
+    /// The stack trace where the CPU limit interrupted the code. Unavailable inside a promise job,
+    /// such as after an `await`.
     pub(crate) interrupted: OnceLock<String>,
     /// Whether the invocation has ended, so that no new operations may start.
     pub(crate) closed: AtomicBool,
-    /// Errors from reading bodies. If the hook fails with one of them, the original error kind is preserved.
+    /// Errors from reading bodies. If the hook fails with one of them, the original error kind is
+    /// preserved.
     pub(crate) errors: Mutex<Vec<Error>>,
-    /// Number of background operations after the response: `waitUntil` and streams that are being sent.
+    /// Number of background operations after the response: `waitUntil` and streams that are being
+    /// sent.
     pub(crate) background: AtomicU32,
     /// Shared with the body of a gRPC response, which may outlive the call.
     pub(crate) grpc_trailers: OnceLock<Arc<GrpcTrailers>>,
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
-    /// Number of pending operations that are never kept alive for other invocations, such as `AbortSignal` timeouts.
+    /// Number of pending operations that are never kept alive for other invocations, such as
+    /// `AbortSignal` timeouts.
     unshared_operations: AtomicU32,
-    /// Operations that were started for this call during another call's entry, and have not been polled yet.
+    /// Operations that were started for this call during another call's entry, and have not been
+    /// polled yet.
     inherited: Mutex<Vec<StartedOperation>>,
     has_inherited: AtomicBool,
-    /// Number of pending promises that this call may be awaiting, excluding most of its own operations.
+    /// Number of pending promises that this call may be awaiting, excluding most of its own
+    /// operations.
     pub(crate) reactions: AtomicU32,
     /// Whether the engine has a result for this invocation, such as a settled promise.
     pub(crate) settled: AtomicBool,
@@ -77,18 +86,22 @@ pub(crate) struct Call {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Hook,
-    /// Continuations of top-level code or finished requests, resumed during one entry. Used in engines without persistent sockets.
+    /// Continuations of top-level code or finished requests, resumed during one entry. Used in
+    /// engines without persistent sockets.
     Detached,
-    /// The same continuations, plus all socket and timer callbacks, in an engine with persistent sockets. Limits reset on every entry.
+    /// The same continuations, plus all socket and timer callbacks, in an engine with persistent
+    /// sockets. Limits reset on every entry.
     Engine,
 }
 
-/// An invocation's reference to its exchange. A `ctx` stored in a global keeps this reference alive.
+/// An invocation's reference to its exchange. A `ctx` stored in a global keeps this reference
+/// alive.
 #[derive(Clone)]
 pub(crate) enum ExchangeRef {
     Strong(Exchange),
-    /// With `isolation: request`, the exchange owns the engine with all its globals. A strong reference in the call
-    /// would be a cycle, so the running invocation holds the exchange instead.
+    /// With `isolation: request`, the exchange owns the engine with all its globals. A strong
+    /// reference in the call would be a cycle, so the running invocation holds the exchange
+    /// instead.
     Weak(WeakExchange),
 }
 
@@ -106,7 +119,8 @@ impl Call {
         Self::with_role(module, Role::Hook, exchange, forwarding)
     }
 
-    /// Creates a call for code that belongs to no request. If `initiator` is a shadow request, the new call is one too.
+    /// Creates a call for code that belongs to no request. If `initiator` is a shadow request, the
+    /// new call is one too.
     pub(super) fn engine_owned(module: Arc<ModuleInfo>, role: Role, initiator: &Self) -> Arc<Self> {
         let exchange = if initiator.exchange().is_shadow() {
             initiator.exchange.clone()
@@ -193,7 +207,8 @@ impl Call {
         }
     }
 
-    /// Explains why a closed call cannot start new work. `which` is an optional clause after the subject, as in "the request that …".
+    /// Explains why a closed call cannot start new work. `which` is an optional clause after the
+    /// subject, as in "the request that …".
     pub(crate) fn describe_end(&self, which: &str) -> String {
         if let Some(limit) = self.exceeded.get() {
             return format!(
@@ -222,7 +237,8 @@ impl Call {
         self.spent_nanos.store(total, Relaxed);
     }
 
-    /// Records an exceeded limit, which ends the invocation. A `Role::Engine` call only reports it, because other callbacks must keep running.
+    /// Records an exceeded limit, which ends the invocation. A `Role::Engine` call only reports it,
+    /// because other callbacks must keep running.
     pub(crate) fn exceed(&self, limit: Limit) {
         if self.role != Role::Engine {
             if self.exceeded.set(limit).is_err() {
@@ -235,7 +251,8 @@ impl Call {
         }
     }
 
-    /// Records metrics for an engine-owned call after an entry and resets its limits. Returns the CPU time used.
+    /// Records metrics for an engine-owned call after an entry and resets its limits. Returns the
+    /// CPU time used.
     pub(super) fn end_callback(&self, is_ok: bool) -> Duration {
         self.fetches.store(0, Relaxed);
         self.errors.lock().clear();
@@ -276,7 +293,8 @@ impl Call {
         self.streamed.load(Relaxed) && self.streamed.swap(false, Relaxed)
     }
 
-    /// Resets the `cpu` and `wall` limits, `age` after the invocation started. Returns the CPU time used until now.
+    /// Resets the `cpu` and `wall` limits, `age` after the invocation started. Returns the CPU time
+    /// used until now.
     pub(crate) fn restart_limits(&self, age: Duration) -> Duration {
         self.excluded_wall_nanos
             .store(age.as_nanos() as u64, Relaxed);
@@ -294,7 +312,8 @@ impl Call {
         Duration::from_nanos(self.excluded_wall_nanos.load(Relaxed)) + self.module.limits.wall
     }
 
-    /// Checks that side effects are allowed. A shadow request fails this check, and is discarded even if the module catches the error.
+    /// Checks that side effects are allowed. A shadow request fails this check, and is discarded
+    /// even if the module catches the error.
     pub(crate) fn may_write(&self, what: &str) -> std::result::Result<(), String> {
         let exchange = self.exchange();
         exchange.discard_shadow();
@@ -354,7 +373,8 @@ impl Call {
             .any(|stream| stream.is_socket() && !stream.is_over())
     }
 
-    /// Records an incoming WebSocket message. While serving a client's WebSocket, each message resets the `fetches` limit.
+    /// Records an incoming WebSocket message. While serving a client's WebSocket, each message
+    /// resets the `fetches` limit.
     pub(crate) fn record_socket_event(&self) {
         self.record_chunk();
         if self.serves_socket() {
@@ -452,7 +472,8 @@ impl Call {
     }
 }
 
-/// Marks a pending operation, such as an `AbortSignal` timeout, as one that other invocations do not keep alive.
+/// Marks a pending operation, such as an `AbortSignal` timeout, as one that other invocations do
+/// not keep alive.
 pub(crate) struct UnsharedOperation(Arc<Call>);
 
 impl UnsharedOperation {
@@ -468,14 +489,16 @@ impl Drop for UnsharedOperation {
     }
 }
 
-/// A guard for a wait that `limits.wall` excludes. One of the call's operations must own it, so that the invocation wakes when the wait ends.
+/// A guard for a wait that `limits.wall` excludes. One of the call's operations must own it, so
+/// that the invocation wakes when the wait ends.
 pub(crate) struct Wait {
     call: Arc<Call>,
     awaited: WaitKind,
 }
 
 impl Wait {
-    /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that includes all waits.
+    /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that
+    /// includes all waits.
     pub(crate) fn begin(call: &Arc<Call>, awaited: WaitKind) -> Option<Self> {
         if !call.module.limits.is_default_wall {
             return None;

@@ -1,6 +1,7 @@
 //! Attaches the caller's stack trace to the error of an asynchronous operation.
 //!
-//! No module code is running when an operation fails, so the error would otherwise have no stack frames.
+//! No module code is running when an operation fails, so the error would otherwise have no stack
+//! frames.
 
 use super::text::Text;
 use rquickjs::{Ctx, Exception, JsLifetime, Object, Result, Value};
@@ -8,7 +9,8 @@ use rquickjs::{Ctx, Exception, JsLifetime, Object, Result, Value};
 /// The prefix of each frame in `error.stack`.
 const FRAME: &str = "\n    at ";
 
-/// A stack trace, captured in an `Error` that is never thrown. Source positions are resolved lazily.
+/// A stack trace, captured in an `Error` that is never thrown. Source positions are resolved
+/// lazily.
 #[derive(JsLifetime)]
 pub(crate) struct CallSite<'js>(pub(crate) Object<'js>);
 
@@ -18,7 +20,8 @@ impl<'js> CallSite<'js> {
         Exception::from_message(ctx.clone(), "").map(|error| Self(error.into_object()))
     }
 
-    /// Adds the captured frames to an error that has only native frames. Other values are left unchanged.
+    /// Adds the captured frames to an error that has only native frames. Other values are left
+    /// unchanged.
     #[cold]
     pub(crate) fn add_to(&self, reason: &Value<'js>) {
         // Ignore failures, because an abort reason can be any object, including a frozen one.

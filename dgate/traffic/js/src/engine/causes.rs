@@ -1,4 +1,5 @@
-//! Formats nested errors for the log: `cause`, the `errors` of an `AggregateError`, and both parts of a `SuppressedError`. The labels match `console` output:
+//! Formats nested errors for the log: `cause`, the `errors` of an `AggregateError`, and both parts
+//! of a `SuppressedError`. The labels match `console` output:
 //!
 //! ```text
 //!   [cause]: AggregateError: all warehouses are unavailable
@@ -14,14 +15,16 @@ use super::vm::Vm;
 use rquickjs::{FromJs, Function, Object, Result, Value};
 use std::fmt::Write;
 
-/// Maximum number of nested errors. Together with the next two limits, this usually keeps the output within one log record.
+/// Maximum number of nested errors. Together with the next two limits, this usually keeps the
+/// output within one log record.
 const MAX_ERRORS: usize = 16;
 const MAX_MESSAGE_BYTES: usize = 500;
 const MAX_FRAMES: usize = 3;
 /// Maximum number of items shown from one `errors` array, which leaves room for their own causes.
 const MAX_LISTED: u32 = 8;
 
-/// Formats the errors nested in `error`, starting each line with a newline. Returns an empty string if there are none.
+/// Formats the errors nested in `error`, starting each line with a newline. Returns an empty string
+/// if there are none.
 pub(super) fn describe<'js>(vm: &Vm<'js>, error: &Object<'js>) -> String {
     let mut causes = Causes {
         vm,
@@ -40,7 +43,8 @@ pub(super) fn property<'js, T: FromJs<'js>>(object: &Object<'js>, name: &str) ->
     found.ok()
 }
 
-/// Redacts and then truncates a string. The order matters, because a truncated secret would not be recognized.
+/// Redacts and then truncates a string. The order matters, because a truncated secret would not be
+/// recognized.
 pub(super) fn redact_and_truncate(vm: &Vm<'_>, text: &str, max_bytes: usize) -> String {
     let text = vm.without_secrets(text).into_owned();
     let (start, rest) = text.split_at(text.floor_char_boundary(max_bytes));
@@ -152,12 +156,14 @@ impl<'js> Causes<'_, 'js> {
     }
 }
 
-/// Also accepts any object with a `stack`, because `DOMException` and errors from older packages are not native errors.
+/// Also accepts any object with a `stack`, because `DOMException` and errors from older packages
+/// are not native errors.
 fn is_error(object: &Object<'_>) -> bool {
     object.is_error() || property::<Text>(object, "stack").is_some()
 }
 
-/// Strips a multiline message from the start of a stack trace, because the message may quote another error's frames.
+/// Strips a multiline message from the start of a stack trace, because the message may quote
+/// another error's frames.
 pub(super) fn own_frames<'a>(stack: &'a str, message: &str) -> &'a str {
     match stack.split_once(message) {
         Some((_, frames)) if message.contains('\n') => frames,

@@ -1,4 +1,5 @@
-//! A single-chunk channel that streams a body from JavaScript to Rust. The end is always signalled explicitly, because a body that stopped without an error would look complete.
+//! A single-chunk channel that streams a body from JavaScript to Rust. The end is always signalled
+//! explicitly, because a body that stopped without an error would look complete.
 
 use bytes::Bytes;
 use dgate_core::Error;
@@ -35,7 +36,8 @@ impl Channel {
         (channel.clone(), ChannelBody(channel))
     }
 
-    /// Creates a channel that represents a client's WebSocket, which counts as open until the receiver is dropped.
+    /// Creates a channel that represents a client's WebSocket, which counts as open until the
+    /// receiver is dropped.
     pub(crate) fn for_socket() -> (Arc<Self>, ChannelBody) {
         let (channel, receiver) = Self::new();
         channel.0.lock().is_socket = true;
@@ -61,7 +63,8 @@ impl Channel {
         Poll::Ready(true)
     }
 
-    /// Waits for the channel to close. Returns true if the receiver was dropped before the body ended.
+    /// Waits for the channel to close. Returns true if the receiver was dropped before the body
+    /// ended.
     pub(crate) fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.0.lock();
         if state.receiver_dropped || state.end.is_some() {

@@ -1,6 +1,8 @@
-//! Tracks the CPU time and deadline of each *entry*, which is one synchronous run of JavaScript in an engine.
+//! Tracks the CPU time and deadline of each *entry*, which is one synchronous run of JavaScript in
+//! an engine.
 //!
-//! Limits apply to CPU time, but reading the thread's CPU clock costs more than a small hook. It is therefore read only when the cached reading is stale, and after slow entries.
+//! Limits apply to CPU time, but reading the thread's CPU clock costs more than a small hook. It is
+//! therefore read only when the cached reading is stale, and after slow entries.
 
 use super::queue::EngineQueue;
 use rustix::time::{ClockId, clock_gettime};
@@ -9,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Maximum age of the cached CPU reading when an entry starts. CPU time used since the reading is charged to the entry.
+/// Maximum age of the cached CPU reading when an entry starts. CPU time used since the reading is
+/// charged to the entry.
 const MAX_READING_AGE: Duration = Duration::from_millis(1);
 
 /// Entries that take longer than this are measured with the CPU clock.
@@ -23,7 +26,8 @@ const FIRST_SLICE: Duration = Duration::from_millis(5);
 /// How long an entry runs between later yields.
 const SLICE: Duration = Duration::from_millis(1);
 
-/// The CPU budget for cleanup. An entry with at most this budget never yields, so it can run in a destructor.
+/// The CPU budget for cleanup. An entry with at most this budget never yields, so it can run in a
+/// destructor.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(10);
 
 thread_local! {
@@ -37,7 +41,8 @@ pub(crate) struct Clock {
     pub(crate) queue: Arc<EngineQueue>,
     /// The value of [`now`] when the entry started, or 0 while the engine is idle.
     entered_at: AtomicU64,
-    /// The value of [`now`] when the engine last resumed, possibly in an earlier entry. `u64::MAX` while suspended.
+    /// The value of [`now`] when the engine last resumed, possibly in an earlier entry. `u64::MAX`
+    /// while suspended.
     resumed_at: AtomicU64,
     /// The value of [`now`] when the running call took over.
     call_started_at: AtomicU64,
@@ -102,7 +107,8 @@ impl Clock {
         now
     }
 
-    /// Whether the CPU budget is exhausted. Called about every 0.2 ms of JavaScript execution, and from native loops. Time in which the thread was descheduled does not count.
+    /// Whether the CPU budget is exhausted. Called about every 0.2 ms of JavaScript execution, and
+    /// from native loops. Time in which the thread was descheduled does not count.
     pub(crate) fn is_time_up(&self) -> bool {
         let now = now();
         if now < self.deadline.load(Relaxed) {
@@ -118,7 +124,8 @@ impl Clock {
         true
     }
 
-    /// Runs a job without interrupting its first step, because that step may switch the clock to another call.
+    /// Runs a job without interrupting its first step, because that step may switch the clock to
+    /// another call.
     pub(super) fn with_deferred_interrupt<T>(&self, job: impl FnOnce() -> T) -> T {
         self.defers_interrupt.store(true, Relaxed);
         let result = job();
@@ -154,7 +161,8 @@ impl Clock {
         self.deadline.store(0, Relaxed);
     }
 
-    /// Calls `pause`, which suspends the entry, and excludes the CPU time that the thread uses meanwhile.
+    /// Calls `pause`, which suspends the entry, and excludes the CPU time that the thread uses
+    /// meanwhile.
     pub(crate) fn exclude_cpu_time(&self, pause: impl FnOnce()) {
         let before = thread_cpu_time(now());
         self.resumed_at.store(u64::MAX, Relaxed);
@@ -165,9 +173,11 @@ impl Clock {
         self.resumed_at.store(resumed_at, Relaxed);
     }
 
-    /// Returns how long the current entry has run without yielding, or zero if the engine is suspended or idle.
+    /// Returns how long the current entry has run without yielding, or zero if the engine is
+    /// suspended or idle.
     pub(crate) fn since_pause(&self) -> Duration {
-        // Read the time first, so that preemption between the reads can only cause an underestimate.
+        // Read the time first, so that preemption between the reads can only cause an
+        // underestimate.
         let now = now();
         let entered_at = self.entered_at.load(Relaxed);
         if entered_at == 0 {
@@ -177,8 +187,8 @@ impl Clock {
         Duration::from_nanos(now.saturating_sub(since))
     }
 
-    /// Allows a little more CPU time if the engine was interrupted. Reading the exception calls getters, and a second
-    /// interrupt would lose its stack.
+    /// Allows a little more CPU time if the engine was interrupted. Reading the exception calls
+    /// getters, and a second interrupt would lose its stack.
     pub(crate) fn with_extra_time<T>(&self, read: impl FnOnce() -> T) -> T {
         if !self.has_interrupted() {
             return read();
@@ -192,7 +202,8 @@ impl Clock {
         result
     }
 
-    /// Whether the budget may be exhausted. Only the thread running the engine can confirm this, with [`Self::is_time_up`].
+    /// Whether the budget may be exhausted. Only the thread running the engine can confirm this,
+    /// with [`Self::is_time_up`].
     pub(super) fn is_due(&self) -> bool {
         now() >= self.deadline.load(Relaxed)
     }

@@ -19,7 +19,8 @@ pub(crate) struct Code {
     pub(crate) namespace: Arc<str>,
     /// Bytecode by module name, with a leading `./`.
     pub(crate) modules: BTreeMap<String, Bytecode>,
-    /// Used instead of `modules` if the group is a single classic script that calls `addEventListener`.
+    /// Used instead of `modules` if the group is a single classic script that calls
+    /// `addEventListener`.
     pub(crate) script: Option<Script>,
     pub(crate) lifetimes: Lifetimes,
     pub(crate) own_modules: OwnModules,
@@ -44,7 +45,8 @@ pub(crate) struct Code {
     pub(crate) test: Option<String>,
     /// Installs additional native functions for a test.
     pub(crate) natives: Option<Install>,
-    /// The host environment, if it [is isolated](HostEnvironment::is_isolated). It receives output instead of the process log.
+    /// The host environment, if it [is isolated](HostEnvironment::is_isolated). It receives output
+    /// instead of the process log.
     pub(crate) isolated: Option<Arc<dyn HostEnvironment>>,
 }
 
@@ -53,7 +55,8 @@ pub(crate) struct TopLevel {
     /// The namespace to show in log records.
     pub(crate) namespace: String,
     pub(crate) env: Arc<Env>,
-    /// Whether the module has no exports. Such a script may use `addEventListener`, and expects its `env` values as globals.
+    /// Whether the module has no exports. Such a script may use `addEventListener`, and expects its
+    /// `env` values as globals.
     pub(crate) is_script: bool,
     /// Whether the global `WebAssembly` must not exist.
     pub(crate) hides_webassembly: bool,
@@ -83,7 +86,8 @@ impl TopLevel {
 /// Adds native functions to `native`, the object that built-in modules import as `dgate:native`.
 pub(crate) type Install = for<'js> fn(&Ctx<'js>, &Object<'js>) -> rquickjs::Result<()>;
 
-/// Finds the module to which `./name`, `./name.ts` or `./name.js` refers. The result starts with `./`.
+/// Finds the module to which `./name`, `./name.ts` or `./name.js` refers. The result starts with
+/// `./`.
 pub(crate) fn sibling(specifier: &str, exists: impl Fn(&str) -> bool) -> Option<String> {
     if !specifier.starts_with("./") {
         return None;

@@ -8,11 +8,13 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::sync::{LazyLock, OnceLock};
 
-/// Limits for a schema with its references expanded. Validation blocks other changes, so its time must be bounded.
+/// Limits for a schema with its references expanded. Validation blocks other changes, so its time
+/// must be bounded.
 const MAX_VALUES: usize = 10_000;
 const MAX_DEPTH: usize = 32;
 
-/// An export with the name `configSchema`. It is compiled on first use, because it means nothing in a route's `modules`.
+/// An export with the name `configSchema`. It is compiled on first use, because it means nothing in
+/// a route's `modules`.
 pub(crate) struct ExportedSchema {
     /// `null` if the value cannot be serialized.
     json: Json,
@@ -81,7 +83,8 @@ impl ConfigSchema {
         &self.json
     }
 
-    /// Applies the top-level defaults. As for native plugins, `null` in an optional field counts as omitted.
+    /// Applies the top-level defaults. As for native plugins, `null` in an optional field counts as
+    /// omitted.
     pub fn with_defaults(&self, config: &Json) -> Json {
         let mut node = Node::from_json(config);
         drop_nulls(&mut node, &self.json);
@@ -96,7 +99,8 @@ impl ConfigSchema {
         config
     }
 
-    /// Validates a configuration at the JSON pointer `prefix`. Errors do not quote the values at the `hidden` pointers.
+    /// Validates a configuration at the JSON pointer `prefix`. Errors do not quote the values at
+    /// the `hidden` pointers.
     pub fn validate(
         &self,
         config: &Json,

@@ -176,8 +176,8 @@ impl Registry {
             .retain(|series, _| series.kind != MetricKind::Histogram || series.name != name);
     }
 
-    /// Each kind has its own form of name. An export allows one type per name, so one tenant's gauge
-    /// would otherwise hide another tenant's histogram.
+    /// Each kind has its own form of name. An export allows one type per name, so one tenant's
+    /// gauge would otherwise hide another tenant's histogram.
     fn register(
         &mut self,
         series: &CustomSeries,

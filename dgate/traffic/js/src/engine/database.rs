@@ -27,7 +27,8 @@ pub struct DatabaseUrl {
     database: String,
 }
 
-/// An invalid database URL. Callers prefix the message with the secret's name, and it never quotes the value.
+/// An invalid database URL. Callers prefix the message with the secret's name, and it never quotes
+/// the value.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error(
     "is not the URL of a database: write `postgres://USER:PASSWORD@HOST:PORT/DATABASE` or the same with `mysql://`, \
@@ -47,7 +48,8 @@ impl Database {
         }
     }
 
-    /// Returns the strings to redact from logs: the URL, and the password in encoded and decoded form.
+    /// Returns the strings to redact from logs: the URL, and the password in encoded and decoded
+    /// form.
     pub(crate) fn secrets(&self) -> [Option<&str>; 3] {
         let password = self.parts.as_ref().ok().map(|parts| &*parts.password);
         [Some(&self.url), self.encoded_password.as_deref(), password]

@@ -1,4 +1,5 @@
-//! A module's `env` with its secrets resolved. Each engine converts it to a JavaScript object on first use.
+//! A module's `env` with its secrets resolved. Each engine converts it to a JavaScript object on
+//! first use.
 
 use super::database::Database;
 use dgate_core::internal::secrets::{Registration, Scope, hide};
@@ -54,7 +55,8 @@ impl Env {
         hide(text, Scope::Team(&self.namespace))
     }
 
-    /// Resolves declared values to bindings. Missing secrets are skipped, because the caller reports them at their declaration.
+    /// Resolves declared values to bindings. Missing secrets are skipped, because the caller
+    /// reports them at their declaration.
     pub(crate) fn resolve(declared: &Declared, secrets: Secrets<'_>) -> BTreeMap<String, Binding> {
         let bind = |(name, value): (&String, &EnvValue)| {
             #[deny(clippy::wildcard_enum_match_arm)]

@@ -7,7 +7,8 @@ use super::text::{Text, text};
 use super::vm::vm;
 use rquickjs::{CaughtError, Ctx, Object, Value};
 
-/// Maximum message size for an error with causes. The log truncates long records, which would cut off the causes.
+/// Maximum message size for an error with causes. The log truncates long records, which would cut
+/// off the causes.
 const MAX_OUTER_MESSAGE_BYTES: usize = 2000;
 
 /// Converts an rquickjs error to a `Failure` and clears the pending exception.

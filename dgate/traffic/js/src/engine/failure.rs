@@ -1,4 +1,5 @@
-//! The ways in which module code can fail: an exception, an exceeded limit, or a bug in the gateway.
+//! The ways in which module code can fail: an exception, an exceeded limit, or a bug in the
+//! gateway.
 
 use super::hook::Hook;
 use super::rejection::Rejection;

@@ -4,7 +4,9 @@ use dgate_core::{Error, Next};
 use http::{Extensions, HeaderValue, StatusCode, Version};
 use smallvec::SmallVec;
 
-/// The rest of the route, and the request data that JavaScript cannot represent. It references the exchange and the module, so it is dropped when the invocation ends, even if a global still holds `ctx`.
+/// The rest of the route, and the request data that JavaScript cannot represent. It references the
+/// exchange and the module, so it is dropped when the invocation ends, even if a global still holds
+/// `ctx`.
 pub(crate) struct Forwarding {
     pub(crate) next: Next,
     /// The HTTP version of the client's request.
@@ -18,7 +20,8 @@ pub(crate) struct Forwarding {
 #[derive(Default)]
 pub(crate) struct ForwardingProgress {
     pub(crate) calls: u32,
-    /// The `CF-Connecting-IP` value sent by the client. The handler sees the gateway's value instead.
+    /// The `CF-Connecting-IP` value sent by the client. The handler sees the gateway's value
+    /// instead.
     pub(crate) connecting_ip: Option<HeaderValue>,
     /// The gateway's `traceparent`, if it is hidden from the handler.
     pub(crate) hidden_traceparent: Option<HeaderValue>,

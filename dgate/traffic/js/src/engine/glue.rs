@@ -1,4 +1,5 @@
-//! Handles to the JavaScript functions and prototypes that Rust uses. Each engine looks them up once, before any user module runs.
+//! Handles to the JavaScript functions and prototypes that Rust uses. Each engine looks them up
+//! once, before any user module runs.
 
 use rquickjs::function::Constructor;
 use rquickjs::{Function, JsLifetime, Object, Result};
@@ -36,9 +37,11 @@ pub(crate) struct Glue<'js> {
     pub(crate) abort_on_signal: Function<'js>,
     /// `until(promise, id, isStream)`: reports the end of background work.
     pub(crate) until: Function<'js>,
-    /// `discard(result, id)`: cancels the stream in a hook's result, and reports the end like `until`.
+    /// `discard(result, id)`: cancels the stream in a hook's result, and reports the end like
+    /// `until`.
     pub(crate) discard: Function<'js>,
-    /// `abortable(signal, operation, promise)`: the signal aborts a `fetch` and the reading of its response.
+    /// `abortable(signal, operation, promise)`: the signal aborts a `fetch` and the reading of its
+    /// response.
     pub(crate) abortable: Function<'js>,
     /// `signal(hasLeft, changed)`: creates `request.signal`.
     pub(crate) signal: Function<'js>,
@@ -47,7 +50,8 @@ pub(crate) struct Glue<'js> {
     pub(crate) abort_signal: Constructor<'js>,
     /// `Object.prototype`
     pub(crate) object_prototype: Object<'js>,
-    /// One empty object per frequently used class, because QuickJS frees a shape (hidden class) with its last object.
+    /// One empty object per frequently used class, because QuickJS frees a shape (hidden class)
+    /// with its last object.
     _shapes: Vec<Object<'js>>,
     /// This and the following fields are the prototypes of the native classes.
     pub(crate) context: Object<'js>,
@@ -57,7 +61,8 @@ pub(crate) struct Glue<'js> {
 }
 
 impl<'js> Glue<'js> {
-    /// Reads the exports of `dgate:runtime`, and the prototypes of the native classes by their names.
+    /// Reads the exports of `dgate:runtime`, and the prototypes of the native classes by their
+    /// names.
     pub(crate) fn read_from(exports: &Object<'js>, prototypes: &Object<'js>) -> Result<Self> {
         let globals = exports.ctx().globals();
         let promise: Object = globals.get::<_, Object>("Promise")?.get("prototype")?;

@@ -1,6 +1,8 @@
-//! Caches the conversion of JavaScript strings to header names and values. Modules use the same literals for every request, and each conversion would validate, copy and allocate.
+//! Caches the conversion of JavaScript strings to header names and values. Modules use the same
+//! literals for every request, and each conversion would validate, copy and allocate.
 //!
-//! Entries are keyed by the string's address. The cache holds a reference to the string, so QuickJS cannot mutate it or reuse the address.
+//! Entries are keyed by the string's address. The cache holds a reference to the string, so QuickJS
+//! cannot mutate it or reuse the address.
 
 use super::raw;
 use http::{HeaderName, HeaderValue};
@@ -13,7 +15,8 @@ const TABLE_SIZE: usize = 128;
 /// Maximum length of a cached string.
 const MAX_BYTES: usize = 256;
 
-/// Number of collisions that an unused entry survives, so that computed strings rarely evict a literal or incur the cost of insertion.
+/// Number of collisions that an unused entry survives, so that computed strings rarely evict a
+/// literal or incur the cost of insertion.
 const MAX_MISSES: u8 = 8;
 
 enum Converted {

@@ -11,7 +11,8 @@ pub(crate) const HOOKS: [&[&str]; 5] = [
     &["errorHandler"],
 ];
 
-/// A hook. The first five variants index [`HOOKS`]. They are followed by the Cloudflare Workers handlers and the plugin-only hooks.
+/// A hook. The first five variants index [`HOOKS`]. They are followed by the Cloudflare Workers
+/// handlers and the plugin-only hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hook {
     RequestModifier,

@@ -1,4 +1,5 @@
-//! Lets tools intercept a module's interactions with its host. `dgate module run` captures logs, while `dgate module test` and Admin API test runs also mock `fetch`.
+//! Lets tools intercept a module's interactions with its host. `dgate module run` captures logs,
+//! while `dgate module test` and Admin API test runs also mock `fetch`.
 
 use super::custom_metrics::{CustomSeries, Measurement};
 use dgate_core::{BoxFuture, Exchange, Request, Response};
@@ -8,7 +9,8 @@ use url::Url;
 
 /// Callbacks that observe or replace a module's logging, metrics and network access.
 pub trait HostEnvironment: Send + Sync + 'static {
-    /// Intercepts a `fetch`, bypassing permission checks. An error becomes a `TypeError` message. Return `None` to send the request over the network.
+    /// Intercepts a `fetch`, bypassing permission checks. An error becomes a `TypeError` message.
+    /// Return `None` to send the request over the network.
     fn fetch(&self, _: &Url, _: &mut Request) -> Option<BoxFuture<Result<Response, String>>> {
         None
     }
@@ -33,7 +35,8 @@ pub trait HostEnvironment: Send + Sync + 'static {
     /// Called when a hook and all its work passed to `waitUntil` have ended.
     fn ended(&self) {}
 
-    /// Whether to exclude the modules from the process's logs and metrics, because the process also serves live traffic.
+    /// Whether to exclude the modules from the process's logs and metrics, because the process also
+    /// serves live traffic.
     fn is_isolated(&self) -> bool {
         false
     }

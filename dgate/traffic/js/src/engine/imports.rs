@@ -4,7 +4,8 @@ use rquickjs::loader::{ImportAttributes, Loader, Resolver};
 use rquickjs::module::Declared;
 use rquickjs::{Ctx, Error, Module, Result, Runtime};
 
-/// Installs a module loader. `resolve` maps the importing module and a specifier to a module name, and `load` loads that module. Both return `None` if the module does not exist.
+/// Installs a module loader. `resolve` maps the importing module and a specifier to a module name,
+/// and `load` loads that module. Both return `None` if the module does not exist.
 pub(crate) fn set<R, L>(runtime: &Runtime, resolve: R, load: L)
 where
     R: Fn(&str, &str) -> Option<String> + Send + 'static,

@@ -1,6 +1,8 @@
-//! Parses JSON into JavaScript values. This is faster than QuickJS's parser, which allocates a string for every key.
+//! Parses JSON into JavaScript values. This is faster than QuickJS's parser, which allocates a
+//! string for every key.
 //!
-//! The results are identical. Invalid input is parsed again by QuickJS, so the error messages match too.
+//! The results are identical. Invalid input is parsed again by QuickJS, so the error messages match
+//! too.
 
 use super::clock::Clock;
 use super::json_reader::{JsonReader, Token};
@@ -59,7 +61,9 @@ pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> 
     ctx.json_parse(json.as_bytes())
 }
 
-/// Parses a JavaScript string. Returns `None` if the caller must fall back to QuickJS. That includes timeouts, because a module could catch [`time_limit_error`] and treat valid JSON as invalid.
+/// Parses a JavaScript string. Returns `None` if the caller must fall back to QuickJS. That
+/// includes timeouts, because a module could catch [`time_limit_error`] and treat valid JSON as
+/// invalid.
 pub(crate) fn parse_string<'js>(
     ctx: &Ctx<'js>,
     parser: &Parser<'js>,
@@ -108,7 +112,8 @@ fn build<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, json: &str) -> ParseResult<V
     }
 }
 
-/// Lets a native loop periodically check the CPU limit and yield, because the QuickJS interrupt handler does not run there.
+/// Lets a native loop periodically check the CPU limit and yield, because the QuickJS interrupt
+/// handler does not run there.
 pub(crate) struct StepCounter<'a> {
     clock: &'a Clock,
     count: Cell<u32>,
@@ -165,7 +170,8 @@ impl<'c, 'js> ValueBuilder<'c, 'js> {
         }
     }
 
-    /// Parses an array. A short array is allocated once. A long one grows on the JavaScript heap, where the memory limit applies.
+    /// Parses an array. A short array is allocated once. A long one grows on the JavaScript heap,
+    /// where the memory limit applies.
     #[inline(never)]
     fn array(&mut self, depth: usize) -> ParseResult<LightValue<'c, 'js>> {
         let mut first = FirstItems::new();

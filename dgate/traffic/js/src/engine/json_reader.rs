@@ -1,6 +1,8 @@
-//! A JSON tokenizer (RFC 8259) for `json.rs`. It reports no error details, because QuickJS parses invalid input again.
+//! A JSON tokenizer (RFC 8259) for `json.rs`. It reports no error details, because QuickJS parses
+//! invalid input again.
 //!
-//! A serde visitor takes twice as many instructions. `builtins/web/fuzz.rs` compares this tokenizer with serde_json.
+//! A serde visitor takes twice as many instructions. `builtins/web/fuzz.rs` compares this tokenizer
+//! with serde_json.
 //!
 //! ```ignore
 //! let mut reader = JsonReader::new("[1]");
@@ -36,7 +38,8 @@ pub(crate) enum Token<'t> {
     Object,
 }
 
-/// A cursor over JSON input. Its methods return `None` for invalid JSON and for escaped lone surrogates.
+/// A cursor over JSON input. Its methods return `None` for invalid JSON and for escaped lone
+/// surrogates.
 pub(crate) struct JsonReader<'t> {
     text: &'t str,
     position: usize,

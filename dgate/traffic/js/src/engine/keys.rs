@@ -1,4 +1,5 @@
-//! Caches the mapping between JSON object keys and QuickJS atoms (interned strings), because the same keys repeat across array items and requests.
+//! Caches the mapping between JSON object keys and QuickJS atoms (interned strings), because the
+//! same keys repeat across array items and requests.
 //!
 //! The cache is direct-mapped: a new key overwrites its bucket, which keeps misses cheap.
 
@@ -25,7 +26,8 @@ impl Key<'_> {
     }
 }
 
-/// A key cache. The parser looks keys up by string and the serializer by atom, so each has its own instance.
+/// A key cache. The parser looks keys up by string and the serializer by atom, so each has its own
+/// instance.
 #[derive(Default, JsLifetime)]
 pub(crate) struct KeyCache<'js>(RefCell<Vec<Option<Key<'js>>>>);
 

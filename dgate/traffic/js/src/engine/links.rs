@@ -1,4 +1,5 @@
-//! Types for service bindings, through which one module calls another. `compile/links.rs` resolves the target modules, and `hooks/callees.rs` invokes them.
+//! Types for service bindings, through which one module calls another. `compile/links.rs` resolves
+//! the target modules, and `hooks/callees.rs` invokes them.
 
 use dgate_core::{BoxFuture, Exchange, Pipeline, Request, Response};
 use http::HeaderName;
@@ -25,7 +26,8 @@ pub(crate) struct Caller {
     pub(crate) hook: Weak<dyn CallingHook>,
 }
 
-/// Reports what a called module reads to the calling handler, because a cache must know everything that the handler's response depends on.
+/// Reports what a called module reads to the calling handler, because a cache must know everything
+/// that the handler's response depends on.
 pub(crate) trait CallingHook: Send + Sync {
     fn callee_depends_on_client(&self);
     fn callee_reads_header(&self, name: &HeaderName);
@@ -41,7 +43,8 @@ impl Links {
 
 /// The modules that are reachable through a module's service bindings, directly or transitively.
 pub(crate) trait Callees: Send + Sync {
-    /// Sends a request with an absolute URI to a module's handler. Errors are messages for the calling module.
+    /// Sends a request with an absolute URI to a module's handler. Errors are messages for the
+    /// calling module.
     fn call(
         self: Arc<Self>,
         module: &str,

@@ -1,6 +1,9 @@
-//! Offloads slow native calls that cannot yield, such as PBKDF2, to a blocking thread while the calling fiber is suspended.
+//! Offloads slow native calls that cannot yield, such as PBKDF2, to a blocking thread while the
+//! calling fiber is suspended.
 //!
-//! The call still appears synchronous to the module, and counts towards its CPU limit. It cannot be interrupted, so callers must bound the amount of work. An engine that is not on a worker thread runs the call inline.
+//! The call still appears synchronous to the module, and counts towards its CPU limit. It cannot be
+//! interrupted, so callers must bound the amount of work. An engine that is not on a worker thread
+//! runs the call inline.
 //!
 //! ```text
 //! let sum = long_calls::run(&ctx, long_calls::time_for(data.len()), move || digest(&data))?;
@@ -45,7 +48,8 @@ pub(crate) fn is_long(estimate: Duration) -> bool {
 /// Runs a native call. `estimate` is its expected duration on a fast machine.
 ///
 /// # Errors
-/// A long call fails if the CPU limit is exceeded before or after it, or if no thread becomes available.
+/// A long call fails if the CPU limit is exceeded before or after it, or if no thread becomes
+/// available.
 #[inline]
 pub(crate) fn run<R: Send + 'static>(
     ctx: &Ctx<'_>,
@@ -91,7 +95,8 @@ fn run_long(ctx: &Ctx<'_>, estimate: Duration, work: Work) -> Result<()> {
     Ok(())
 }
 
-/// Suspends the fiber while another thread runs `work`. Returns the CPU time used, or `None` if no thread became available.
+/// Suspends the fiber while another thread runs `work`. Returns the CPU time used, or `None` if no
+/// thread became available.
 fn run_on_thread(clock: &Clock, work: Work) -> Option<Duration> {
     let free_threads = FREE_THREADS.with(Arc::clone);
     let (sender, mut receiver) = oneshot::channel();

@@ -1,4 +1,5 @@
-//! Per-module metrics. They are shared by all versions of a module and dropped with the last version.
+//! Per-module metrics. They are shared by all versions of a module and dropped with the last
+//! version.
 
 use super::custom_metrics::{CustomMetrics, CustomSeries, Measurement, Recording};
 use super::failure::Limit;
@@ -91,7 +92,8 @@ impl ModuleMetrics {
         })
     }
 
-    /// Declares the counters for these hooks, so that they are exported as 0 before the first failure.
+    /// Declares the counters for these hooks, so that they are exported as 0 before the first
+    /// failure.
     pub(crate) fn init_counters(&self, hooks: HookSet, handler: Hook, is_scheduled: bool) {
         let exported = (0..HOOKS.len()).filter(|index| hooks.contains(Hook::set(*index)));
         let names = exported.map(|index| {

@@ -1,7 +1,9 @@
-//! Adds a hint to errors caused by unimplemented members of built-in modules, which QuickJS reports only as "not a function".
+//! Adds a hint to errors caused by unimplemented members of built-in modules, which QuickJS reports
+//! only as "not a function".
 //!
-//! Such a member must stay `undefined`, because packages test for it before they choose a fallback. `watchMembers` in
-//! `runtime.js` therefore reports reads of a default export, and the compiler finds those through `import * as`.
+//! Such a member must stay `undefined`, because packages test for it before they choose a fallback.
+//! `watchMembers` in `runtime.js` therefore reports reads of a default export, and the compiler
+//! finds those through `import * as`.
 
 use super::source_maps::SourceMaps;
 use std::cell::RefCell;

@@ -1,11 +1,14 @@
-//! The core of the JavaScript engine, built on QuickJS. It does not depend on the web API classes or the built-in modules.
+//! The core of the JavaScript engine, built on QuickJS. It does not depend on the web API classes
+//! or the built-in modules.
 //!
-//! An *engine* is one QuickJS runtime, and an *entry* is one synchronous run of JavaScript in it. The main submodules are:
+//! An *engine* is one QuickJS runtime, and an *entry* is one synchronous run of JavaScript in it.
+//! The main submodules are:
 //!
 //! - Per gateway: `services`, `cache`, `store`, `threads` and `host_environment`.
 //! - Per module: `code`, `module_info`, `env`, `links`, `metrics`, `websockets` and `source_maps`.
 //! - Per engine: `vm`, `glue` and `resources`.
-//! - Per hook invocation: `call`, `forwarding`, `operation`, `waits`, `channel`, `failure` and `exception`.
+//! - Per hook invocation: `call`, `forwarding`, `operation`, `waits`, `channel`, `failure` and
+//!   `exception`.
 //! - CPU limits and scheduling: `clock`, `watchdog`, `queue`, `pausable` and `long_calls`.
 //! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `keys` and `shapes`.
 //! - `regexp` speeds up frequently used regular expressions.

@@ -42,12 +42,14 @@ pub(crate) struct Permissions {
     pub(crate) state: Option<Vec<String>>,
     /// Allowed secrets. `None` allows no secrets.
     pub(crate) secrets: Option<Vec<String>>,
-    /// Whether `ctx.next` accepts `service`. A private module reaches only the service of its route.
+    /// Whether `ctx.next` accepts `service`. A private module reaches only the service of its
+    /// route.
     pub(crate) may_choose_service: bool,
 }
 
 impl Permissions {
-    /// Applies the module's IP address restrictions to a target. Returns `None` if access is denied.
+    /// Applies the module's IP address restrictions to a target. Returns `None` if access is
+    /// denied.
     pub(crate) fn target(&self, target: Target) -> Option<Target> {
         let port = Some(target.port());
         restrict(self.net.as_deref(), target, port)
@@ -69,7 +71,8 @@ pub(crate) fn restrict(
     if widest.is_only_public() {
         return Some(target.public_only());
     }
-    // A domain's owner can point subdomains at any IP address, so wildcards never allow the local machine.
+    // A domain's owner can point subdomains at any IP address, so wildcards never allow the local
+    // machine.
     if widest.is_wildcard() {
         return Some(target.elsewhere_only());
     }
@@ -110,7 +113,8 @@ pub(crate) struct ModuleInfo {
     pub(crate) on_error: OnError,
     pub(crate) env: Arc<Env>,
     pub(crate) links: Links,
-    /// Whether any module in the group accesses a `cf` property. Otherwise `ctx.client.cf` is omitted to save time.
+    /// Whether any module in the group accesses a `cf` property. Otherwise `ctx.client.cf` is
+    /// omitted to save time.
     pub(crate) mentions_cf: bool,
     pub(crate) sockets: Arc<ModuleSockets>,
     pub(crate) services: Arc<Services>,
@@ -127,7 +131,8 @@ pub(crate) struct ModuleInfo {
     pub(crate) index: usize,
 }
 
-/// The built-in `ctx` properties that a module overwrites with its own values, as detected by `compile/own_names.rs`.
+/// The built-in `ctx` properties that a module overwrites with its own values, as detected by
+/// `compile/own_names.rs`.
 #[derive(Clone, Default)]
 pub(crate) struct OwnNames {
     /// The built-in properties to hide from the module.
@@ -156,7 +161,8 @@ impl ModuleInfo {
         self.with_stack(head, &thrown.stack) + &thrown.causes
     }
 
-    /// Converts an exception to an error cause. The cause appears in traces, so it is redacted like the module's logs.
+    /// Converts an exception to an error cause. The cause appears in traces, so it is redacted like
+    /// the module's logs.
     pub(crate) fn exception(&self, exchange: &Exchange, thrown: &Thrown) -> Exception {
         let hide = |text: &str| redact_credentials(exchange, self.env.redact(text)).into_owned();
         let stack = self.maps.stack(&thrown.stack) + &thrown.causes;
@@ -258,7 +264,8 @@ impl ModuleInfo {
         }
     }
 
-    /// Logs and counts a failure. `interrupted` is the stack at which the CPU limit stopped the code.
+    /// Logs and counts a failure. `interrupted` is the stack at which the CPU limit stopped the
+    /// code.
     pub(crate) fn report_failure(
         &self,
         exchange: &Exchange,

@@ -1,6 +1,8 @@
 //! Asynchronous host functions, called *operations*.
 //!
-//! An operation queues a future in `Vm::outbox` and returns a promise. The invocation owns and polls the future, then re-enters the engine to settle the promise. `invocation/background.rs` describes what happens to operations that outlive their hook.
+//! An operation queues a future in `Vm::outbox` and returns a promise. The invocation owns and
+//! polls the future, then re-enters the engine to settle the promise. `invocation/background.rs`
+//! describes what happens to operations that outlive their hook.
 
 use super::call_site::CallSite;
 use super::json::{self, Parser};

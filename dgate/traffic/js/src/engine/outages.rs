@@ -1,4 +1,5 @@
-//! Detects repeated failures of a module for the gateway's conditions. Successful hooks record nothing.
+//! Detects repeated failures of a module for the gateway's conditions. Successful hooks record
+//! nothing.
 
 use dgate_core::condition::Condition;
 use parking_lot::Mutex;

@@ -1,4 +1,5 @@
-//! Runs JavaScript in a fiber on worker threads, so that a long computation can yield to other requests.
+//! Runs JavaScript in a fiber on worker threads, so that a long computation can yield to other
+//! requests.
 
 use super::clock::Clock;
 use super::queue::on_worker;
@@ -16,7 +17,8 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     }
 }
 
-/// Yields if the time slice is used up, and returns false if the CPU limit is exceeded. Called by the interrupt handler and by native loops.
+/// Yields if the time slice is used up, and returns false if the CPU limit is exceeded. Called by
+/// the interrupt handler and by native loops.
 pub(crate) fn may_continue(clock: &Clock) -> bool {
     if clock.is_time_up() {
         return false;
@@ -27,7 +29,8 @@ pub(crate) fn may_continue(clock: &Clock) -> bool {
     true
 }
 
-/// A future that can be suspended in the middle of a poll. The fiber owns the inner future while polling it, so this wrapper can be dropped at any time.
+/// A future that can be suspended in the middle of a poll. The fiber owns the inner future while
+/// polling it, so this wrapper can be dropped at any time.
 pub(crate) struct Pausable<T> {
     future: Option<BoxFuture<'static, T>>,
     paused: Option<Paused<Polled<T>>>,
@@ -58,7 +61,8 @@ impl<T: Send + 'static> Future for Pausable<T> {
                 self.paused = None;
                 match polled {
                     Polled::Ready(value) => return Poll::Ready(value),
-                    // Poll again, because the future may have been woken while the fiber was suspended.
+                    // Poll again, because the future may have been woken while the fiber was
+                    // suspended.
                     Polled::Pending(future) => self.future = Some(future),
                 }
             }

@@ -1,7 +1,7 @@
 //! A `module/NAME` entry in a list of plugins. All entries of a module share its engines.
 //!
-//! `ctx.config` lives on a prototype that each engine creates once per entry. A hook therefore copies nothing, and the name
-//! stays free in modules that do not run as plugins.
+//! `ctx.config` lives on a prototype that each engine creates once per entry. A hook therefore
+//! copies nothing, and the name stays free in modules that do not run as plugins.
 
 use super::glue::Glue;
 use dgate_core::internal::plugin::DeclaredCredential;
@@ -38,7 +38,8 @@ struct EntryPrototype<'js> {
 }
 
 impl<'js> EntryPrototypes<'js> {
-    /// The prototype of an entry. It stays the same while the entry exists, so modules can use `ctx.config` as a cache key.
+    /// The prototype of an entry. It stays the same while the entry exists, so modules can use
+    /// `ctx.config` as a cache key.
     pub(crate) fn get(&self, entry: &Arc<PluginEntry>, glue: &Glue<'js>) -> Result<Object<'js>> {
         let address = Arc::as_ptr(entry) as usize;
         if let Some(known) = self.by_address.borrow().get(&address) {

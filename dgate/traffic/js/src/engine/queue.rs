@@ -1,6 +1,10 @@
-//! Decides when to offload JavaScript from a worker to a blocking thread, and queues other callers while the engine is busy.
+//! Decides when to offload JavaScript from a worker to a blocking thread, and queues other callers
+//! while the engine is busy.
 //!
-//! An *entry* is one synchronous run of JavaScript. It cannot change threads once started, so the decision is made in advance: an entry is offloaded if it processes a lot of data, or if a recent entry was slow. It uses the same engine either way, so modules see no difference. An unexpectedly slow entry stays on the worker and yields periodically.
+//! An *entry* is one synchronous run of JavaScript. It cannot change threads once started, so the
+//! decision is made in advance: an entry is offloaded if it processes a lot of data, or if a recent
+//! entry was slow. It uses the same engine either way, so modules see no difference. An
+//! unexpectedly slow entry stays on the worker and yields periodically.
 
 use super::raw::fiber;
 use std::cell::Cell;
@@ -23,7 +27,8 @@ pub(super) const LARGE_DATA_BYTES: usize = 256 * 1024;
 
 thread_local! { static IS_WORKER: Cell<bool> = const { Cell::new(false) }; }
 
-/// Marks this thread as a worker, which enables yielding and offloading. The thread must have exclusive use of its engines.
+/// Marks this thread as a worker, which enables yielding and offloading. The thread must have
+/// exclusive use of its engines.
 pub fn enter_worker() {
     IS_WORKER.set(true);
 }
@@ -36,7 +41,8 @@ pub(crate) fn on_worker() -> bool {
 /// Serializes access to an engine while an entry is offloaded or suspended.
 #[derive(Default)]
 pub(crate) struct EngineQueue {
-    /// Whether an entry is offloaded or suspended. Waiting entries do not set this flag, because under steady load every new entry would queue behind them and the queue would never drain.
+    /// Whether an entry is offloaded or suspended. Waiting entries do not set this flag, because
+    /// under steady load every new entry would queue behind them and the queue would never drain.
     is_busy: AtomicBool,
     /// Number of upcoming entries to offload.
     offloads_left: AtomicU32,
@@ -53,7 +59,8 @@ pub(crate) struct EnginePermit {
 }
 
 impl EngineQueue {
-    /// Whether entering the engine could block, because another thread or a suspended entry holds it.
+    /// Whether entering the engine could block, because another thread or a suspended entry holds
+    /// it.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Relaxed)
     }
@@ -83,7 +90,8 @@ impl EngineQueue {
         self.offloads_left.store(ALWAYS, Relaxed);
     }
 
-    /// Suspends the current entry so that the worker can run other tasks. Tasks that need this engine queue meanwhile.
+    /// Suspends the current entry so that the worker can run other tasks. Tasks that need this
+    /// engine queue meanwhile.
     pub(super) fn pause(&self, until: fiber::ResumeEvent) {
         self.is_busy.store(true, Relaxed);
         self.is_paused.store(true, Relaxed);
@@ -114,7 +122,8 @@ impl EngineQueue {
 }
 
 impl EnginePermit {
-    /// Marks the entry as offloaded, so the worker does not enter the engine until the permit is dropped.
+    /// Marks the entry as offloaded, so the worker does not enter the engine until the permit is
+    /// dropped.
     pub(crate) fn mark_offloaded(&self) {
         self.queue.is_busy.store(true, Relaxed);
     }

@@ -1,10 +1,12 @@
-//! Registers the secrets that a module reads through `dgate/secrets`, so that they are redacted like those in its `env`.
+//! Registers the secrets that a module reads through `dgate/secrets`, so that they are redacted
+//! like those in its `env`.
 
 use dgate_core::internal::secrets::Registration;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of values per secret that stay redacted. A module may still hold an old value after a rotation.
+/// The number of values per secret that stay redacted. A module may still hold an old value after a
+/// rotation.
 const MAX_VERSIONS: usize = 8;
 
 /// The values that one version of a module has read, by the name of the secret.

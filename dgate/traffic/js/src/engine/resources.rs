@@ -1,6 +1,9 @@
-//! Engine resources that outlive individual requests: sockets, and the tasks that poll sockets and timers.
+//! Engine resources that outlive individual requests: sockets, and the tasks that poll sockets and
+//! timers.
 //!
-//! An engine is *retired* when it stops accepting requests, and *closed* once its remaining requests have finished. Closing ends its sockets and tasks, so nothing reconnects. Both steps are safe on any thread, even outside a Tokio runtime.
+//! An engine is *retired* when it stops accepting requests, and *closed* once its remaining
+//! requests have finished. Closing ends its sockets and tasks, so nothing reconnects. Both steps
+//! are safe on any thread, even outside a Tokio runtime.
 
 use super::call::Call;
 use super::module_info::ModuleInfo;
@@ -29,7 +32,8 @@ impl Lifetimes {
     }
 }
 
-/// For each module index, the module that supplies `env` and permissions to code running outside a request. Set after the group's first engine has loaded.
+/// For each module index, the module that supplies `env` and permissions to code running outside a
+/// request. Set after the group's first engine has loaded.
 pub(crate) type OwnModules = Arc<OnceLock<Vec<Arc<ModuleInfo>>>>;
 
 /// The interface through which an engine manages a socket.
@@ -97,7 +101,8 @@ impl EngineResources {
         self.is_retired.load(SeqCst)
     }
 
-    /// Marks the engine for replacement. Returns false if it is already marked or needs no replacement.
+    /// Marks the engine for replacement. Returns false if it is already marked or needs no
+    /// replacement.
     pub(super) fn mark_broken(&self) -> bool {
         !self.is_retired()
             && !self.discards_shadow_requests()
@@ -122,7 +127,8 @@ impl EngineResources {
         self.is_closed.load(Relaxed)
     }
 
-    /// Discards all further shadow requests in this engine, because one of them was denied a connection.
+    /// Discards all further shadow requests in this engine, because one of them was denied a
+    /// connection.
     pub(crate) fn discard_shadow_requests(&self) {
         self.discards_shadow_requests.store(true, Relaxed);
     }
@@ -171,9 +177,11 @@ impl EngineResources {
         self.close_sockets(|socket| socket.opener == call.id);
     }
 
-    /// Closes sockets that have been idle for `max_idle`. Activity is sampled each time this method runs.
+    /// Closes sockets that have been idle for `max_idle`. Activity is sampled each time this method
+    /// runs.
     pub(crate) fn close_idle_sockets(&self, max_idle: Duration) {
-        // Drop the connections after unlocking, because dropping a `SocketRegistration` takes the lock.
+        // Drop the connections after unlocking, because dropping a `SocketRegistration` takes the
+        // lock.
         let mut connections = Vec::new();
         for socket in self.sockets.lock().iter_mut() {
             let Some(connection) = socket.connection.upgrade() else {
@@ -197,7 +205,8 @@ impl EngineResources {
     }
 
     fn close_sockets(&self, is_chosen: impl Fn(&OpenSocket) -> bool) {
-        // Close the sockets after unlocking, because dropping a `SocketRegistration` takes the lock.
+        // Close the sockets after unlocking, because dropping a `SocketRegistration` takes the
+        // lock.
         let chosen: Vec<_> = self
             .sockets
             .lock()

@@ -1,4 +1,5 @@
-//! Services shared by all modules in a gateway: the `fetch` client, the caches, and the stores for `dgate/state` and `dgate/secrets`.
+//! Services shared by all modules in a gateway: the `fetch` client, the caches, and the stores for
+//! `dgate/state` and `dgate/secrets`.
 
 use super::cache::{Cache, CacheOwner, Values};
 use super::host_environment::HostEnvironment;
@@ -35,7 +36,8 @@ impl Services {
         secrets: Option<Arc<dyn SecretStore>>,
         host_environment: Option<Arc<dyn HostEnvironment>>,
     ) -> Arc<Self> {
-        // The client needs no timeouts, because the `AbortSignal` and `limits.wall` bound each `fetch`.
+        // The client needs no timeouts, because the `AbortSignal` and `limits.wall` bound each
+        // `fetch`.
         let mut timeouts = TimeoutsConfig::default();
         timeouts.request = Some(Limit::None);
         timeouts.idle = Some(Limit::None);

@@ -1,6 +1,11 @@
-//! Keeps the shapes of frequently created JSON objects alive, which halves the cost of creating them.
+//! Keeps the shapes of frequently created JSON objects alive, which halves the cost of creating
+//! them.
 //!
-//! A *shape* (hidden class) describes an object's keys. Whenever a property is added, QuickJS looks up the resulting shape or builds it. A shape is freed with its last object, so intermediate shapes are usually rebuilt for every object. This cache prevents that by holding a dummy object for each prefix of a frequent key list. Object literals and spreads with the same keys also benefit.
+//! A *shape* (hidden class) describes an object's keys. Whenever a property is added, QuickJS looks
+//! up the resulting shape or builds it. A shape is freed with its last object, so intermediate
+//! shapes are usually rebuilt for every object. This cache prevents that by holding a dummy object
+//! for each prefix of a frequent key list. Object literals and spreads with the same keys also
+//! benefit.
 
 use super::keys::MAX_KEY_BYTES;
 use super::raw::light::{AtomRef, LightValue};
@@ -10,10 +15,12 @@ use std::cell::RefCell;
 /// Number of buckets.
 const TABLE_SIZE: usize = 16;
 
-/// Maximum number of keys per shape. Together with [`TABLE_SIZE`], this limits the cache to about 100 KiB.
+/// Maximum number of keys per shape. Together with [`TABLE_SIZE`], this limits the cache to about
+/// 100 KiB.
 const MAX_KEYS: usize = 16;
 
-/// The score at which a key list is cached. Its dummy objects cost at most half as much as creating this many real objects.
+/// The score at which a key list is cached. Its dummy objects cost at most half as much as creating
+/// this many real objects.
 const FREQUENT: u8 = 16;
 
 /// A hash of an object's keys, in order. A collision only causes a cache miss.
@@ -39,9 +46,12 @@ impl KeyList {
 #[derive(Default, JsLifetime)]
 struct Bucket<'js> {
     keys: KeyList,
-    /// Incremented on each hit and decremented on each collision. At 0, another key list can take the bucket.
+    /// Incremented on each hit and decremented on each collision. At 0, another key list can take
+    /// the bucket.
     score: u8,
-    /// One dummy object per prefix of the key list, or `None` until the list is frequent. Modules cannot access these objects, and QuickJS copies a shared shape before modifying it, so their shapes never change.
+    /// One dummy object per prefix of the key list, or `None` until the list is frequent. Modules
+    /// cannot access these objects, and QuickJS copies a shared shape before modifying it, so their
+    /// shapes never change.
     dummies: Option<Vec<Value<'js>>>,
 }
 
@@ -50,7 +60,8 @@ struct Bucket<'js> {
 pub(crate) struct ShapeCache<'js>(RefCell<Vec<Bucket<'js>>>);
 
 impl<'js> ShapeCache<'js> {
-    /// Records an object with these keys. It must not be a `Proxy`, because no JavaScript may run here.
+    /// Records an object with these keys. It must not be a `Proxy`, because no JavaScript may run
+    /// here.
     pub(crate) fn count(
         &self,
         ctx: &Ctx<'js>,
@@ -82,7 +93,8 @@ impl<'js> ShapeCache<'js> {
     }
 }
 
-/// Creates a dummy object for each prefix of the object's keys, including the empty prefix. Stops at the first overlong key.
+/// Creates a dummy object for each prefix of the object's keys, including the empty prefix. Stops
+/// at the first overlong key.
 #[cold]
 fn create_dummies<'js>(ctx: &Ctx<'js>, object: &LightValue<'_, 'js>) -> Result<Vec<Value<'js>>> {
     let mut keys = Vec::new();

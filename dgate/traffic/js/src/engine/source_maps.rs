@@ -1,5 +1,5 @@
-//! Maps the positions in stack traces from the running JavaScript to the original source, and further to the files of a
-//! bundle if the source ends with an inline source map.
+//! Maps the positions in stack traces from the running JavaScript to the original source, and
+//! further to the files of a bundle if the source ends with an inline source map.
 
 use super::raw::Script;
 use dgate_model::input::source_map::InlineMap;
@@ -54,7 +54,8 @@ impl SourceFile {
         self.transpiled.usage.patterns.contains(pattern)
     }
 
-    /// Converts a QuickJS position to a position in the transpiled code. The column still starts at [`first_column`].
+    /// Converts a QuickJS position to a position in the transpiled code. The column still starts at
+    /// [`first_column`].
     fn position_in_code(&self, row: u32, column: u32) -> Option<(u32, u32)> {
         let line = row.checked_sub(self.added_lines).filter(|line| *line > 0)?;
         let extents = &self.transpiled.extents;
@@ -78,7 +79,8 @@ pub(crate) enum File<'a> {
 }
 
 impl SourceMaps {
-    /// Maps a stack trace to source positions and removes frames in built-in modules. Already mapped frames are unchanged, because modules read and reuse stack traces.
+    /// Maps a stack trace to source positions and removes frames in built-in modules. Already
+    /// mapped frames are unchanged, because modules read and reuse stack traces.
     pub(crate) fn stack(&self, stack: &str) -> String {
         let frames = stack.lines().filter_map(|line| self.map_frame(line));
         frames.take(MAX_FRAMES).collect::<Vec<_>>().join("\n")
@@ -91,7 +93,8 @@ impl SourceMaps {
             .find_map(|line| self.location(split_frame(line)?.1))
     }
 
-    /// Returns the source of the function at a QuickJS position. Bytecode omits function sources to save memory.
+    /// Returns the source of the function at a QuickJS position. Bytecode omits function sources to
+    /// save memory.
     pub(crate) fn function_text(&self, file: &str, row: u32, column: u32) -> Option<&str> {
         let source = self.0.get(file.strip_prefix("./")?)?;
         let code = &source.transpiled.code;
@@ -121,7 +124,8 @@ impl SourceMaps {
         })
     }
 
-    /// Parses a QuickJS location (`./orders:7:25`) or an already mapped one (`orders.ts:12:9`), and returns the original file and position.
+    /// Parses a QuickJS location (`./orders:7:25`) or an already mapped one (`orders.ts:12:9`), and
+    /// returns the original file and position.
     fn location<'a>(&'a self, text: &'a str) -> Option<(File<'a>, (u32, u32))> {
         let mut parts = text.rsplitn(3, ':');
         let column: u32 = parts.next()?.parse().ok()?;
@@ -143,7 +147,8 @@ impl SourceMaps {
         }
     }
 
-    /// Returns the module whose bundle contains the top frame. Several bundles may contain the same file, so lower frames break ties. Too slow for the request path.
+    /// Returns the module whose bundle contains the top frame. Several bundles may contain the same
+    /// file, so lower frames break ties. Too slow for the request path.
     pub(crate) fn bundle_for_stack(&self, stack: &str) -> Option<&str> {
         let mut candidates: Vec<_> = self.bundles().collect();
         let frames = stack

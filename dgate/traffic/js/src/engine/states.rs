@@ -1,6 +1,9 @@
-//! Retains `ctx.state` objects between the hooks of a request. `bridge/state.rs` creates and updates them.
+//! Retains `ctx.state` objects between the hooks of a request. `bridge/state.rs` creates and
+//! updates them.
 //!
-//! JavaScript objects can be freed only inside the engine, which does not run when a request ends. Each hook therefore sweeps a few retained objects first, which frees memory before the hook needs it.
+//! JavaScript objects can be freed only inside the engine, which does not run when a request ends.
+//! Each hook therefore sweeps a few retained objects first, which frees memory before the hook
+//! needs it.
 
 use super::raw::ids::IdMap;
 use dgate_core::Exchange;
@@ -11,10 +14,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of states swept per hook. Sweeping all of them would be slow with many concurrent requests.
+/// Number of states swept per hook. Sweeping all of them would be slow with many concurrent
+/// requests.
 const SWEEP_BATCH: usize = 16;
 
-/// The age at which a request is assumed to have ended if its tower stack does not report completion. A state that references `ctx` would otherwise keep the request alive forever.
+/// The age at which a request is assumed to have ended if its tower stack does not report
+/// completion. A state that references `ctx` would otherwise keep the request alive forever.
 const MAX_UNREPORTED_AGE: Duration = Duration::from_secs(300);
 
 /// The state of one module in one request.
@@ -41,7 +46,8 @@ impl<'js> RetainedState<'js> {
         }
     }
 
-    /// Whether the object must be retained, because it cannot be recreated from JSON or is still in use.
+    /// Whether the object must be retained, because it cannot be recreated from JSON or is still in
+    /// use.
     fn is_needed(&self) -> bool {
         self.has_unsaved_data || Arc::strong_count(&self.users) > 1
     }

@@ -47,8 +47,8 @@ pub struct Query {
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct StoreError {
-    /// `conflict`, `invalid`, `not_found`, `forbidden`, `too_large` or `unavailable`. This is the `code` property of
-    /// the JavaScript error.
+    /// `conflict`, `invalid`, `not_found`, `forbidden`, `too_large` or `unavailable`. This is the
+    /// `code` property of the JavaScript error.
     pub code: &'static str,
     /// A human-readable error message.
     pub message: String,

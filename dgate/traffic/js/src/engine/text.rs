@@ -1,6 +1,9 @@
-//! Converts JavaScript strings to Rust strings. Every string that leaves the engine goes through this module.
+//! Converts JavaScript strings to Rust strings. Every string that leaves the engine goes through
+//! this module.
 //!
-//! A JavaScript string may contain a lone surrogate, such as `"😀".slice(0, 1)`, which UTF-8 cannot represent. It is replaced with U+FFFD, as in the WHATWG standards. rquickjs would fail instead, so native functions must take [`Text`] or [`JsonText`], never `String` or `Coerced<String>`.
+//! A JavaScript string may contain a lone surrogate, such as `"😀".slice(0, 1)`, which UTF-8 cannot
+//! represent. It is replaced with U+FFFD, as in the WHATWG standards. rquickjs would fail instead,
+//! so native functions must take [`Text`] or [`JsonText`], never `String` or `Coerced<String>`.
 
 use super::raw;
 use rquickjs::{Coerced, Ctx, FromJs, Result, String as JsString, Value};
@@ -42,7 +45,8 @@ pub(crate) fn coerced<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<String>
     }
 }
 
-/// Replaces each lone surrogate with one U+FFFD. QuickJS encodes a surrogate as three bytes starting with 0xED, which `String::from_utf8_lossy` would replace individually.
+/// Replaces each lone surrogate with one U+FFFD. QuickJS encodes a surrogate as three bytes
+/// starting with 0xED, which `String::from_utf8_lossy` would replace individually.
 #[cold]
 fn without_surrogates(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -55,8 +59,8 @@ fn without_surrogates(bytes: &[u8]) -> String {
     text
 }
 
-/// Replaces the escapes of lone surrogates in JSON, such as `\ud83d`. `JSON.stringify` writes them, and serde_json
-/// rejects them.
+/// Replaces the escapes of lone surrogates in JSON, such as `\ud83d`. `JSON.stringify` writes them,
+/// and serde_json rejects them.
 pub(crate) fn replace_lone_escapes(json: &mut [u8]) {
     const ESCAPE: &[u8] = br"\ufffd";
     let unit = |json: &[u8], at: usize| {

@@ -1,4 +1,5 @@
-//! Threads for `isolation: thread`, so that a long native call that cannot be interrupted does not block a worker.
+//! Threads for `isolation: thread`, so that a long native call that cannot be interrupted does not
+//! block a worker.
 
 use super::failure::{Failure, Limit};
 use dgate_core::upstream::{SIDE_THREADS, enter_worker, workers};
@@ -11,7 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 const LOG_TARGET: &str = "dgate::js::engine::threads";
 
-/// Number of threads. They run code that may block them, and more would take CPU time from the workers.
+/// Number of threads. They run code that may block them, and more would take CPU time from the
+/// workers.
 pub(crate) const THREADS: usize = SIDE_THREADS;
 
 /// Maximum number of queued invocations per thread. Additional invocations fail immediately.
@@ -35,12 +37,14 @@ struct Thread {
 #[derive(Default)]
 struct Load {
     queued: AtomicUsize,
-    /// The sequence number of the thread's last wakeup, or 0 while it is idle. A low number suggests a long-running call.
+    /// The sequence number of the thread's last wakeup, or 0 while it is idle. A low number
+    /// suggests a long-running call.
     busy_since: AtomicU64,
 }
 
 impl Load {
-    /// Orders threads by their number of jobs. Among equals, idle threads come first, and the longest busy one last.
+    /// Orders threads by their number of jobs. Among equals, idle threads come first, and the
+    /// longest busy one last.
     fn rank(&self) -> (usize, bool, Reverse<u64>) {
         let queued = self.queued.load(Relaxed);
         let busy_since = self.busy_since.load(Relaxed);
@@ -79,7 +83,8 @@ impl Threads {
         chosen.unwrap_or_default()
     }
 
-    /// Runs an invocation on the given thread. `end` returns the deadline, which may be extended meanwhile. Dropping the future cancels the invocation.
+    /// Runs an invocation on the given thread. `end` returns the deadline, which may be extended
+    /// meanwhile. Dropping the future cancels the invocation.
     pub(crate) async fn run<T, F>(
         &self,
         thread: usize,
@@ -95,7 +100,8 @@ impl Threads {
         let job: Job = Box::new(move || {
             tokio::task::spawn_local(async move {
                 tokio::select! {
-                    // Check for cancellation first, because the caller may have timed out while the job was queued.
+                    // Check for cancellation first, because the caller may have timed out while the
+                    // job was queued.
                     biased;
                     () = sender.closed() => {}
                     result = work() => drop(sender.send(result)),

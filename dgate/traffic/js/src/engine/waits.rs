@@ -1,4 +1,5 @@
-//! Tracks when a hook is waiting for I/O that has its own timeout. The default `limits.wall` excludes this time, under the conditions in `invocation/wall.rs`.
+//! Tracks when a hook is waiting for I/O that has its own timeout. The default `limits.wall`
+//! excludes this time, under the conditions in `invocation/wall.rs`.
 
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 

@@ -2,7 +2,8 @@
 
 use parking_lot::RwLock;
 
-/// Maximum number of distinct warnings. The limit is needed because messages may contain client-controlled names.
+/// Maximum number of distinct warnings. The limit is needed because messages may contain
+/// client-controlled names.
 const MAX_WARNINGS: usize = 32;
 
 /// The warnings that have already been logged.

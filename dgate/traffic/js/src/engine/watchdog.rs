@@ -1,6 +1,9 @@
-//! A thread that monitors running engines. It requests an interrupt when an engine's deadline or time slice expires, and warns about engines that block their thread, for example in a native call that cannot be interrupted.
+//! A thread that monitors running engines. It requests an interrupt when an engine's deadline or
+//! time slice expires, and warns about engines that block their thread, for example in a native
+//! call that cannot be interrupted.
 //!
-//! Entering an engine registers it for [`CHECKS_PER_REGISTRATION`] checks, so idle engines cost nothing and the thread sleeps when the gateway is idle.
+//! Entering an engine registers it for [`CHECKS_PER_REGISTRATION`] checks, so idle engines cost
+//! nothing and the thread sleeps when the gateway is idle.
 
 use super::clock::Clock;
 use super::code::Code;

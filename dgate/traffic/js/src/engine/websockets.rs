@@ -1,4 +1,5 @@
-//! Tracks a module version's WebSockets: it limits their number and memory, and notifies them when the version is replaced.
+//! Tracks a module version's WebSockets: it limits their number and memory, and notifies them when
+//! the version is replaced.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -8,7 +9,8 @@ use tokio::sync::Notify;
 /// State shared by all WebSockets of one module version.
 #[derive(Default)]
 pub(crate) struct ModuleSockets {
-    /// Whether any module in the group accesses `webSocket`. Otherwise `fetch` proxies a client's WebSocket unchanged.
+    /// Whether any module in the group accesses `webSocket`. Otherwise `fetch` proxies a client's
+    /// WebSocket unchanged.
     pub(crate) is_mentioned: bool,
     connections: Arc<AtomicUsize>,
     bytes: Arc<AtomicUsize>,
@@ -60,7 +62,8 @@ impl ModuleSockets {
     }
 }
 
-/// Keeps a module version's WebSockets open. Only configurations hold leases, so the sockets close when the last one is dropped.
+/// Keeps a module version's WebSockets open. Only configurations hold leases, so the sockets close
+/// when the last one is dropped.
 pub(crate) struct Lease(Arc<ModuleSockets>);
 
 impl Lease {

@@ -24,7 +24,8 @@ pub(super) struct Arguments {
     pub(super) extra: ExtraArgument,
 }
 
-/// A hook's input in addition to the request. The variants are boxed, because the arguments are moved several times.
+/// A hook's input in addition to the request. The variants are boxed, because the arguments are
+/// moved several times.
 pub(super) enum ExtraArgument {
     Nothing,
     Response(Box<OriginalResponse>),
@@ -40,7 +41,8 @@ pub(super) struct OriginalResponse {
 }
 
 impl Arguments {
-    /// Creates `ctx` and calls the hook in the current invocation. The arguments are taken out of `self`, so closures need to capture only a reference.
+    /// Creates `ctx` and calls the hook in the current invocation. The arguments are taken out of
+    /// `self`, so closures need to capture only a reference.
     pub(super) fn call<'js>(
         &mut self,
         ctx: &Ctx<'js>,

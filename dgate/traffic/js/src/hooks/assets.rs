@@ -32,7 +32,8 @@ impl JsModule {
         self.0.assets.is_some()
     }
 
-    /// Returns the module's [exports](Self::exports), excluding the implicit handler that serves assets.
+    /// Returns the module's [exports](Self::exports), excluding the implicit handler that serves
+    /// assets.
     pub fn hooks_of_code(&self) -> HookSet {
         match &self.0.assets {
             Some(assets) => assets.hooks_of_code,
@@ -54,7 +55,8 @@ impl JsModule {
         }
     }
 
-    /// Returns the paths that serve an asset while bypassing the handler that `run_worker_first` requires.
+    /// Returns the paths that serve an asset while bypassing the handler that `run_worker_first`
+    /// requires.
     pub fn asset_detours_around_handler(&self) -> Vec<AssetAlias> {
         match &self.0.assets {
             Some(assets) if assets.has_handler() => assets.site.aliases_bypassing_module(),
@@ -62,7 +64,8 @@ impl JsModule {
         }
     }
 
-    /// Serves a matching asset. Other requests go to the handler, or to the route's service if there is no handler.
+    /// Serves a matching asset. Other requests go to the handler, or to the route's service if
+    /// there is no handler.
     #[inline(never)]
     pub(super) fn handle_with_assets<'a>(
         &'a self,

@@ -1,5 +1,5 @@
-//! Runs the `authenticate` export of a module that is listed as a plugin. It fails closed: `on_error` does not apply, and any
-//! unexpected result is an error.
+//! Runs the `authenticate` export of a module that is listed as a plugin. It fails closed:
+//! `on_error` does not apply, and any unexpected result is an error.
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
@@ -43,8 +43,8 @@ enum Verdict {
 }
 
 impl Verdict {
-    /// Whether the hook names an earlier plugin's `anonymous` consumer, or the owner of a credential
-    /// that a plugin supplied. That lets the request pass, but proves nothing.
+    /// Whether the hook names an earlier plugin's `anonymous` consumer, or the owner of a
+    /// credential that a plugin supplied. That lets the request pass, but proves nothing.
     fn repeats_unverified_consumer(&self, ctx: &Exchange) -> bool {
         let Some(earlier) = ctx.identity() else {
             return false;
@@ -171,7 +171,8 @@ impl<'js> FinishedHook<'_, 'js> {
         let Some(name) = value.as_string() else {
             return self.external_identity(value).map(Verdict::External);
         };
-        // A Kubernetes Filter must not spend the quota of another team's consumer, or read its metadata.
+        // A Kubernetes Filter must not spend the quota of another team's consumer, or read its
+        // metadata.
         let is_private = !self
             .context
             .borrow()

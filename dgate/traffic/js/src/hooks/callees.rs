@@ -1,6 +1,7 @@
 //! Calls another module's request handler through a service binding.
 //!
-//! The called module has its own `env`, limits and permissions. It shares the caller's exchange, so it logs the same request ID, sees the same consumer, and cannot write during a shadow request.
+//! The called module has its own `env`, limits and permissions. It shares the caller's exchange, so
+//! it logs the same request ID, sees the same consumer, and cannot write during a shadow request.
 
 use super::{Inner, JsModule};
 use crate::engine::links::{Callees, Caller, Links};
@@ -17,14 +18,16 @@ use tokio::task::JoinSet;
 /// Maximum nesting depth of service binding calls.
 const MAX_DEPTH: u32 = 16;
 
-/// Maximum number of nested calls per request. Each module has its own `limits.fetches`, so the total could otherwise grow exponentially with depth.
+/// Maximum number of nested calls per request. Each module has its own `limits.fetches`, so the
+/// total could otherwise grow exponentially with depth.
 const MAX_NESTED_CALLS: u32 = 1000;
 
 /// The number of nested calls so far, stored in the exchange.
 #[derive(Clone, Default)]
 struct NestedCalls(u32);
 
-/// The callable modules, by name. They are stored without their own links, so mutual bindings do not create reference cycles.
+/// The callable modules, by name. They are stored without their own links, so mutual bindings do
+/// not create reference cycles.
 pub(crate) struct ReachableModules(pub(crate) BTreeMap<String, Arc<JsModule>>);
 
 impl JsModule {
@@ -61,7 +64,8 @@ impl Callees for ReachableModules {
             caller: Some(Arc::new(caller)),
             job_services: None,
         });
-        // Spawn a task, so that nested calls do not grow the stack. The `JoinSet` aborts it if the caller is dropped.
+        // Spawn a task, so that nested calls do not grow the stack. The `JoinSet` aborts it if the
+        // caller is dropped.
         let mut task = JoinSet::new();
         task.spawn(run_handler(callee, exchange, request));
         Ok(Box::pin(async move {

@@ -1,4 +1,5 @@
-//! Runs a module as a plugin, which shares the module's code and engines but adds `ctx.config` and the `authenticate` hook.
+//! Runs a module as a plugin, which shares the module's code and engines but adds `ctx.config` and
+//! the `authenticate` hook.
 
 use super::{Inner, JsModule};
 use crate::engine::code::Hook;
@@ -14,13 +15,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl JsModule {
-    /// Creates the layer that a `module/NAME` entry with this `config` adds to a route. Unlike the plain module, it sets
-    /// `ctx.config`. All layers of a module share its engines.
+    /// Creates the layer that a `module/NAME` entry with this `config` adds to a route. Unlike the
+    /// plain module, it sets `ctx.config`. All layers of a module share its engines.
     ///
-    /// A stack outside a gateway has no declared consumers, so `authenticate` must return `{ name }` there.
+    /// A stack outside a gateway has no declared consumers, so `authenticate` must return
+    /// `{ name }` there.
     ///
     /// # Errors
-    /// `config` does not match the module's `configSchema`, the schema is invalid, or the module exports no hook.
+    /// `config` does not match the module's `configSchema`, the schema is invalid, or the module
+    /// exports no hook.
     pub fn plugin(&self, config: Json) -> Result<Self, FieldError> {
         let schema = self
             .plugin_schema()
@@ -63,8 +66,8 @@ impl JsModule {
             || has_schema && self.plugin_schema().is_ok()
     }
 
-    /// Whether `dgate dev` and `dgate module run` select plugin mode. Beside another hook, a function
-    /// named `authenticate` or `requestComplete` may be only a helper.
+    /// Whether `dgate dev` and `dgate module run` select plugin mode. Beside another hook, a
+    /// function named `authenticate` or `requestComplete` may be only a helper.
     pub fn is_unambiguous_plugin(&self) -> bool {
         let group = &self.0.group;
         let index = self.0.meta.index;

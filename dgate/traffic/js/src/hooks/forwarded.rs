@@ -24,7 +24,8 @@ pub(super) struct ForwardedHead {
 struct ForwardedHeads(SmallVec<[(usize, ForwardedHead); 2]>);
 
 impl JsModule {
-    /// Saves the request head for later hooks. `may_be_used` is true if they may access `ctx.request`.
+    /// Saves the request head for later hooks. `may_be_used` is true if they may access
+    /// `ctx.request`.
     pub(super) fn save_head(
         &self,
         ctx: &Exchange,
@@ -63,7 +64,8 @@ impl JsModule {
         own.map(|(_, head)| head.clone()).unwrap_or_default()
     }
 
-    /// Returns a copy with a separate identity, so that one module can appear twice in a stack and save a head for each.
+    /// Returns a copy with a separate identity, so that one module can appear twice in a stack and
+    /// save a head for each.
     pub(super) fn for_new_position(&self) -> Self {
         Self(Arc::new(super::Inner::clone(&self.0)))
     }

@@ -17,7 +17,8 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
 
 impl JsModule {
-    /// Starts the handler eagerly, so the returned future does not have to store the request. If `next` is `None`, the handler cannot forward the request.
+    /// Starts the handler eagerly, so the returned future does not have to store the request. If
+    /// `next` is `None`, the handler cannot forward the request.
     pub(super) fn handle<'a>(
         &'a self,
         ctx: &'a Exchange,
@@ -82,7 +83,8 @@ impl JsModule {
         })
     }
 
-    /// Forwards the request after an exception, if the handler called `ctx.passThroughOnException()`.
+    /// Forwards the request after an exception, if the handler called
+    /// `ctx.passThroughOnException()`.
     async fn pass_through(
         &self,
         ctx: &Exchange,
@@ -109,7 +111,8 @@ impl JsModule {
     }
 }
 
-/// Overwrites `CF-Connecting-IP`, so that clients cannot spoof it. Returns forwarding state holding the client's value, if it sent one.
+/// Overwrites `CF-Connecting-IP`, so that clients cannot spoof it. Returns forwarding state holding
+/// the client's value, if it sent one.
 fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<ForwardingProgress>> {
     let address = ctx
         .client_ip()
@@ -126,7 +129,9 @@ fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<Forw
     })
 }
 
-/// Removes `traceparent` if the gateway started the trace and is not sampling it, because a tracer in the module would inherit that decision and drop all spans. Traces started by the gateway use the request ID as their trace ID.
+/// Removes `traceparent` if the gateway started the trace and is not sampling it, because a tracer
+/// in the module would inherit that decision and drop all spans. Traces started by the gateway use
+/// the request ID as their trace ID.
 fn take_unsampled_traceparent(ctx: &Exchange, headers: &mut HeaderMap) -> Option<HeaderValue> {
     let parent = headers.get(TRACEPARENT)?.to_str().ok()?;
     let trace_id = parent.split('-').nth(1)?;

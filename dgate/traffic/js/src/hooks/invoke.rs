@@ -1,4 +1,5 @@
-//! Invokes a hook: selects an engine according to the module's `isolation`, creates `ctx` and starts the invocation.
+//! Invokes a hook: selects an engine according to the module's `isolation`, creates `ctx` and
+//! starts the invocation.
 
 use super::JsModule;
 use super::arguments::Arguments;
@@ -35,7 +36,8 @@ use tokio::time::Instant;
 #[derive(Clone, Default)]
 struct RequestEngines(Vec<(usize, Arc<EngineInstance>)>);
 
-/// The thread that runs all of a request's hooks under `isolation: thread`, so that they see the same globals.
+/// The thread that runs all of a request's hooks under `isolation: thread`, so that they see the
+/// same globals.
 #[derive(Clone, Copy)]
 struct RequestThread(usize);
 
@@ -55,7 +57,8 @@ pub(super) fn then<'a, T: Send + 'static>(
 }
 
 impl JsModule {
-    /// Selects the engine for this request. Returns `None` if a per-request engine must be created first.
+    /// Selects the engine for this request. Returns `None` if a per-request engine must be created
+    /// first.
     fn engine(&self, ctx: &Exchange, hook: Hook) -> Option<EngineChoice> {
         let group = self.0.group.for_request(ctx);
         if self.0.isolation != Isolation::Request {
@@ -69,7 +72,8 @@ impl JsModule {
         Some(EngineChoice::Ready(engine))
     }
 
-    /// Selects the thread for this request. All shadow requests share one thread, so they cannot occupy the others.
+    /// Selects the thread for this request. All shadow requests share one thread, so they cannot
+    /// occupy the others.
     fn thread(&self, ctx: &Exchange) -> usize {
         if ctx.is_shadow() {
             return 0;
@@ -87,7 +91,8 @@ impl JsModule {
         thread
     }
 
-    /// Runs a hook. `forwarding` enables `ctx.next`, and `convert` turns the result into a Rust value. A pending hook's state is boxed, which keeps the future small for synchronous hooks.
+    /// Runs a hook. `forwarding` enables `ctx.next`, and `convert` turns the result into a Rust
+    /// value. A pending hook's state is boxed, which keeps the future small for synchronous hooks.
     pub(super) fn invoke<T: Send + 'static>(
         &self,
         ctx: &Exchange,
@@ -131,7 +136,8 @@ impl JsModule {
                 if timed_call.waits.is_empty() {
                     return started_at + timed_call.wall_deadline();
                 }
-                // The real deadline is extended only after the wait ends, so return a provisional one.
+                // The real deadline is extended only after the wait ends, so return a provisional
+                // one.
                 Instant::now() + timed_call.module.limits.wall
             };
             let begin = as_begin_fn(move |ctx, vm| arguments.call(ctx, vm));
@@ -318,7 +324,8 @@ fn release_context(vm: &Vm<'_>, hook: Hook) {
 // Needed by `dgate-acme`.
 #[doc(hidden)]
 impl JsModule {
-    /// Calls an exported function in a dedicated engine, outside any request. ACME DNS hooks receive their record's name and value this way.
+    /// Calls an exported function in a dedicated engine, outside any request. ACME DNS hooks
+    /// receive their record's name and value this way.
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
@@ -349,7 +356,8 @@ impl JsModule {
     /// Like [`Self::call`], for a predicate that returns `true` or `false`.
     ///
     /// # Errors
-    /// Also fails on a non-boolean result, because a `Response` with status 403 must not count as `true`.
+    /// Also fails on a non-boolean result, because a `Response` with status 403 must not count as
+    /// `true`.
     #[doc(alias = "call_predicate")]
     pub async fn ask(&self, name: &'static str, argument: String) -> Result<bool, String> {
         let read = as_convert_fn(|_, _, value| Ok(value.as_bool()));

@@ -8,8 +8,8 @@ use tower_layer::Layer;
 
 /// Runs the module at its position in a stack. `ctx.next()` calls the inner service.
 ///
-/// A module that exports `authenticate` runs as a [plugin](JsModule::plugin) with an empty `config`. If its schema rejects
-/// that, every request fails.
+/// A module that exports `authenticate` runs as a [plugin](JsModule::plugin) with an empty
+/// `config`. If its schema rejects that, every request fails.
 impl<S: Inner> Layer<S> for JsModule {
     type Service = HookService;
 

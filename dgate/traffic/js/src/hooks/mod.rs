@@ -1,4 +1,5 @@
-//! Implements `Hooks` for modules, so that [`dgate_core::ModuleLayer`] runs them like native plugins.
+//! Implements `Hooks` for modules, so that [`dgate_core::ModuleLayer`] runs them like native
+//! plugins.
 
 mod arguments;
 mod assets;
@@ -140,7 +141,8 @@ impl JsModule {
             .then(|| Box::new(req.headers().clone()));
         let notable = NotableHeaders::from(req.headers());
         if self.has(Hook::ErrorHandler) {
-            // If this hook fails, the module's own error handler runs and sees the original request.
+            // If this hook fails, the module's own error handler runs and sees the original
+            // request.
             self.save_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
@@ -265,7 +267,8 @@ impl InPlaceModifiers for JsModule {
 #[async_trait::async_trait]
 impl Hooks for JsModule {
     fn points(&self) -> HookSet {
-        // The request modifier phase also saves the request head for later hooks and runs `authenticate`.
+        // The request modifier phase also saves the request head for later hooks and runs
+        // `authenticate`.
         if self.needs_stored_head() || self.authenticates() {
             self.0.exports | HookSet::REQUEST_MODIFIER
         } else {

@@ -125,7 +125,8 @@ impl<'js> FinishedHook<'_, 'js> {
         Ok(response)
     }
 
-    /// Converts a request modifier's result. A `Request` replaces the request, a `Response` is sent to the client, and no value forwards `ctx.request`.
+    /// Converts a request modifier's result. A `Request` replaces the request, a `Response` is sent
+    /// to the client, and no value forwards `ctx.request`.
     pub(super) fn request(
         &self,
         value: Value<'js>,

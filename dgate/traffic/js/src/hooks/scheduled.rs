@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "dgate::js::hooks::scheduled";
 
-/// The runtime for the timers and connections of all scheduled runs. It never shuts down, because `fetch` pools connections between runs.
+/// The runtime for the timers and connections of all scheduled runs. It never shuts down, because
+/// `fetch` pools connections between runs.
 static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
         .worker_threads(1)
@@ -42,7 +43,8 @@ impl JsModule {
         self.with_links(links)
     }
 
-    /// Runs `scheduled` with a cron expression and a Unix time in milliseconds, and records logs and metrics. Blocks until the handler and its `waitUntil` work have finished.
+    /// Runs `scheduled` with a cron expression and a Unix time in milliseconds, and records logs
+    /// and metrics. Blocks until the handler and its `waitUntil` work have finished.
     ///
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.

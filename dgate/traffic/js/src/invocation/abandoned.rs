@@ -1,6 +1,9 @@
 //! Handles hooks that are still running when their client disconnects.
 //!
-//! If the module uses sockets, the hook runs until it finishes or reaches `limits.wall`, so it can commit its transaction or release its connection. Otherwise its pending operations are rejected. Timers cannot be rejected, so a hook that awaits only timers keeps running, which lets its `finally` blocks execute.
+//! If the module uses sockets, the hook runs until it finishes or reaches `limits.wall`, so it can
+//! commit its transaction or release its connection. Otherwise its pending operations are rejected.
+//! Timers cannot be rejected, so a hook that awaits only timers keeps running, which lets its
+//! `finally` blocks execute.
 
 use super::Invocation;
 use crate::engine::failure::Failure;
@@ -10,7 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::runtime::Handle;
 
 impl Invocation {
-    /// Moves an unfinished hook to a background task. Returns false if the hook should end now instead.
+    /// Moves an unfinished hook to a background task. Returns false if the hook should end now
+    /// instead.
     pub(super) fn continue_without_client(&mut self) -> bool {
         let has_sockets = self.engine.resources.lifetimes.has_sockets();
         if self.call.exceeded.get().is_some() || !has_sockets && !self.may_be_shared() {
@@ -82,7 +86,8 @@ impl Invocation {
         }
     }
 
-    /// Runs a hook that uses no sockets. `is_needed` is true if `waitUntil` or another hook currently depends on its operations.
+    /// Runs a hook that uses no sockets. `is_needed` is true if `waitUntil` or another hook
+    /// currently depends on its operations.
     async fn run_abandoned(&mut self, mut is_needed: bool) -> Result<(), Failure> {
         loop {
             if is_needed {

@@ -1,4 +1,5 @@
-//! Tracks which worker last used an engine with persistent sockets, so that the engine's I/O task can run on the same worker. Also detects when the engine's module version has been replaced.
+//! Tracks which worker last used an engine with persistent sockets, so that the engine's I/O task
+//! can run on the same worker. Also detects when the engine's module version has been replaced.
 
 use crate::engine::call::Call;
 use crate::engine::websockets::ModuleSockets;
@@ -43,7 +44,8 @@ impl WorkerAffinity {
         }
     }
 
-    /// Whether the module version has been removed from all configurations. Its group is usually dropped with the last request, but a `ctx` stored in a global can keep the group alive.
+    /// Whether the module version has been removed from all configurations. Its group is usually
+    /// dropped with the last request, but a `ctx` stored in a global can keep the group alive.
     pub(super) fn is_outdated(&self) -> bool {
         self.version
             .get()

@@ -1,8 +1,14 @@
-//! Runs work that is still pending when a hook returns, such as `waitUntil` promises and response streams.
+//! Runs work that is still pending when a hook returns, such as `waitUntil` promises and response
+//! streams.
 //!
-//! An invocation owns the operations and streams that its code starts. After the hook returns or the client disconnects, they continue in a separate task for as long as something may need them: the active request, `waitUntil`, a stream's receiver, or another hook in the same engine that awaits a promise stored in a global. Exceeding a limit cancels them immediately.
+//! An invocation owns the operations and streams that its code starts. After the hook returns or
+//! the client disconnects, they continue in a separate task for as long as something may need them:
+//! the active request, `waitUntil`, a stream's receiver, or another hook in the same engine that
+//! awaits a promise stored in a global. Exceeding a limit cancels them immediately.
 //!
-//! Cancelled work never looks complete: streams end with an error, and promises are rejected. If another invocation is active, it performs the rejections, so that rejection handlers can start new operations.
+//! Cancelled work never looks complete: streams end with an error, and promises are rejected. If
+//! another invocation is active, it performs the rejections, so that rejection handlers can start
+//! new operations.
 
 use super::instance::EngineInstance;
 use super::operations::Operations;
@@ -60,7 +66,8 @@ impl Invocation {
         }
         let mut background = self.call.background.load(Relaxed) as usize;
         if background > 0 && self.stage == Stage::Running {
-            // The hook has returned no response, so its streams are the bodies of its own `fetch` calls.
+            // The hook has returned no response, so its streams are the bodies of its own `fetch`
+            // calls.
             background = background.saturating_sub(self.call.open_streams());
         }
         if background > 0 || self.has_work_for_active_request() {
@@ -120,7 +127,8 @@ impl Invocation {
         }
     }
 
-    /// Whether `limits.wall` cancelled only work that was not passed to `waitUntil`, such as a forgotten timer. This is not a failure.
+    /// Whether `limits.wall` cancelled only work that was not passed to `waitUntil`, such as a
+    /// forgotten timer. This is not a failure.
     fn is_idle_at_wall(&self) -> bool {
         self.call.exceeded.get() == Some(&Limit::Wall) && self.call.background.load(Relaxed) == 0
     }
@@ -138,8 +146,8 @@ impl Invocation {
 
     /// Delays graceful shutdown until the result is dropped.
     ///
-    /// The engine's token covers configured modules, even without a client. The server's token covers modules that an
-    /// application uses as layers, whose engines the gateway does not know.
+    /// The engine's token covers configured modules, even without a client. The server's token
+    /// covers modules that an application uses as layers, whose engines the gateway does not know.
     pub(super) fn delay_shutdown(&self) -> impl Send + use<> {
         let engine = self.call.module.services.background_tasks.clone();
         (engine, self.call.exchange().background_token())
@@ -212,7 +220,8 @@ impl Invocation {
 
 /// Removes an ended invocation and its unfinished operations from the engine.
 fn forget(engine: &Arc<EngineInstance>, call: &Arc<Call>, operations: &[u64]) {
-    // Leave a small CPU budget for rejection handlers, which run here if no other invocation is active.
+    // Leave a small CPU budget for rejection handlers, which run here if no other invocation is
+    // active.
     let spent = call
         .module
         .limits
@@ -245,7 +254,8 @@ impl Drop for Invocation {
             && self.call.exceeded.get().is_some()
             && resources.socket_count() > 0
         {
-            // The hook's `finally` blocks did not run, so a database connection may still hold locks.
+            // The hook's `finally` blocks did not run, so a database connection may still hold
+            // locks.
             resources.retire();
         }
         if self.stage == Stage::Background {

@@ -1,4 +1,5 @@
-//! The fast path for synchronous hooks. Most hooks finish during their first entry into the engine and start no asynchronous work, so they never need a full [`Invocation`].
+//! The fast path for synchronous hooks. Most hooks finish during their first entry into the engine
+//! and start no asynchronous work, so they never need a full [`Invocation`].
 
 use super::instance::EngineInstance;
 use super::{Invocation, Stage, close, first_entry};
@@ -13,7 +14,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A call that is counted as active in its engine. It must be consumed by [`Self::close`] or [`Self::into_invocation`].
+/// A call that is counted as active in its engine. It must be consumed by [`Self::close`] or
+/// [`Self::into_invocation`].
 #[must_use]
 pub(crate) struct FirstEntry {
     engine: Arc<EngineInstance>,
@@ -71,7 +73,8 @@ impl FirstEntry {
         self.started.is_empty() && !is_known && !may_resume
     }
 
-    /// Returns the duration measured by the engine, which saves most hooks from reading the clock again.
+    /// Returns the duration measured by the engine, which saves most hooks from reading the clock
+    /// again.
     #[inline]
     pub(crate) fn entry_time(&self) -> Duration {
         Duration::from_nanos(self.call.last_entry_nanos.load(Relaxed))
@@ -84,7 +87,8 @@ impl FirstEntry {
         close(&self.call);
     }
 
-    /// Converts to a full invocation. The start time defaults to the start of the entry that just ended.
+    /// Converts to a full invocation. The start time defaults to the start of the entry that just
+    /// ended.
     pub(crate) fn into_invocation(self, started_at: Option<Instant>) -> Invocation {
         let started_at = started_at.unwrap_or_else(|| {
             let now = Instant::now();

@@ -1,6 +1,9 @@
 //! An engine instance: a QuickJS runtime with one context, loaded with one group of modules.
 //!
-//! A thread locks the engine only for one synchronous run of JavaScript (an *entry*), never across an `await`. The interrupt handler stops code that exceeds its CPU limit. After an interrupt, an out-of-memory error or a panic in a host function, the engine is *retired*: pending requests may finish, but new ones use another engine. Its sockets close when the pending requests have ended.
+//! A thread locks the engine only for one synchronous run of JavaScript (an *entry*), never across
+//! an `await`. The interrupt handler stops code that exceeds its CPU limit. After an interrupt, an
+//! out-of-memory error or a panic in a host function, the engine is *retired*: pending requests may
+//! finish, but new ones use another engine. Its sockets close when the pending requests have ended.
 
 use super::Invocation;
 use super::affinity::WorkerAffinity;
@@ -68,7 +71,9 @@ impl Drop for EngineInstance {
 /// Counts the invocations that are using an engine.
 #[derive(Default)]
 pub(crate) struct Occupancy {
-    /// Number of invocations that a caller is waiting for: unfinished hooks, outgoing streams, `waitUntil`, and other work for an active request. Any of them may await another invocation's operations.
+    /// Number of invocations that a caller is waiting for: unfinished hooks, outgoing streams,
+    /// `waitUntil`, and other work for an active request. Any of them may await another
+    /// invocation's operations.
     pub(super) awaited: AtomicU32,
     /// Number of invocations running in background tasks.
     pub(super) in_background: AtomicU32,
@@ -187,7 +192,8 @@ impl EngineInstance {
     #[inline]
     pub(super) fn remove_awaited(&self) {
         let occupancy = &self.occupancy;
-        // Another thread may write `in_background` or retire the engine, and then read `awaited`. Only `SeqCst` on both sides guarantees that one of the threads sees the other's write.
+        // Another thread may write `in_background` or retire the engine, and then read `awaited`.
+        // Only `SeqCst` on both sides guarantees that one of the threads sees the other's write.
         if occupancy.awaited.fetch_sub(1, SeqCst) > 1 {
             return;
         }
@@ -219,8 +225,8 @@ impl EngineInstance {
                 .is_some_and(|(took, _)| took > STALL_THRESHOLD)
     }
 
-    /// Runs an action in the engine for an invocation, followed by all pending jobs. New operations are added to
-    /// `started`.
+    /// Runs an action in the engine for an invocation, followed by all pending jobs. New operations
+    /// are added to `started`.
     pub(crate) fn enter<R>(
         self: &Arc<Self>,
         call: &Arc<Call>,
@@ -238,7 +244,8 @@ impl EngineInstance {
         result.ok_or_else(|| Failure::Internal("an entry has no result".to_owned()))
     }
 
-    /// The non-generic part of [`Self::enter`], which is compiled once to save instruction cache space.
+    /// The non-generic part of [`Self::enter`], which is compiled once to save instruction cache
+    /// space.
     pub(super) fn enter_once(
         self: &Arc<Self>,
         call: &Arc<Call>,
@@ -302,7 +309,8 @@ impl EngineInstance {
         if matches!(result, Err(Failure::Thrown(_))) {
             after_exception(ctx, vm, call);
         }
-        // Run jobs even after an exception or interrupt, because other invocations may depend on them.
+        // Run jobs even after an exception or interrupt, because other invocations may depend on
+        // them.
         if vm.run_jobs(ctx) && !vm.unhandled.borrow().is_empty() {
             workers::announce_rejections(ctx, vm);
             vm.run_jobs(ctx);
@@ -350,7 +358,8 @@ impl EngineInstance {
         call.exceed(limit);
     }
 
-    /// Fails a shadow request in an engine that was denied a connection. The request would otherwise hang in its database driver or produce a misleading response.
+    /// Fails a shadow request in an engine that was denied a connection. The request would
+    /// otherwise hang in its database driver or produce a misleading response.
     #[cold]
     fn discard(&self, vm: &Vm<'_>, call: &Call) -> Failure {
         if self.resources.close() {

@@ -1,6 +1,7 @@
 //! The task that polls an engine's sockets and timers, even between requests.
 //!
-//! It holds only a weak reference to the engine and exits when the engine closes. If the engine moves to another worker, the task follows, so that two workers never contend for one engine.
+//! It holds only a weak reference to the engine and exits when the engine closes. If the engine
+//! moves to another worker, the task follows, so that two workers never contend for one engine.
 
 use super::instance::EngineInstance;
 use super::operations::Operations;
@@ -100,9 +101,12 @@ impl EngineIoTask {
         }
     }
 
-    /// Closes a retired engine's sockets. One long-lived stream can keep the engine alive, but must not retain its connection pools and database locks.
+    /// Closes a retired engine's sockets. One long-lived stream can keep the engine alive, but must
+    /// not retain its connection pools and database locks.
     ///
-    /// No hook waits longer than `wall` for a query, so a socket that is idle for that long is no longer needed. Heartbeats and reconnecting drivers defeat that check, so there is also an overall deadline.
+    /// No hook waits longer than `wall` for a query, so a socket that is idle for that long is no
+    /// longer needed. Heartbeats and reconnecting drivers defeat that check, so there is also an
+    /// overall deadline.
     fn drain_if_retired(&mut self) {
         let Some(engine) = self.engine.upgrade() else {
             return;
@@ -159,7 +163,8 @@ impl EngineIoTask {
         self.ended = std::mem::take(&mut entry.ended);
         self.count_idle_time(is_idle);
         entry.engine.close_if_drained();
-        // Keep running after an exceeded limit: it was already reported, and active requests still need the other sockets.
+        // Keep running after an exceeded limit: it was already reported, and active requests still
+        // need the other sockets.
         if let Err(failure @ Failure::Internal(_)) = result {
             self.call.report_failure(CALLBACK, &failure);
             return Err(failure);
@@ -185,7 +190,8 @@ impl EngineIoTask {
     }
 }
 
-/// Retires the engine, because its sockets cannot work without this task, for example after the runtime shuts down.
+/// Retires the engine, because its sockets cannot work without this task, for example after the
+/// runtime shuts down.
 impl Drop for EngineIoTask {
     fn drop(&mut self) {
         self.call.close();

@@ -1,4 +1,5 @@
-//! Initializes a new JavaScript engine with native functions, built-in modules and user modules, and finds the exported hooks.
+//! Initializes a new JavaScript engine with native functions, built-in modules and user modules,
+//! and finds the exported hooks.
 
 use crate::builtins::workers;
 use crate::engine::clock::Clock;
@@ -141,7 +142,8 @@ fn evaluate<'js>(ctx: &Ctx<'js>, module: Module<'js, Declared>) -> rquickjs::Res
     module.namespace()
 }
 
-/// Runs jobs until the promise settles and returns its value. Fails if it stays pending, because loading cannot wait for I/O.
+/// Runs jobs until the promise settles and returns its value. Fails if it stays pending, because
+/// loading cannot wait for I/O.
 fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Result<Value<'js>> {
     let vm = vm(ctx)?;
     while promise.state() == PromiseState::Pending && vm.run_job(ctx) {}

@@ -1,6 +1,8 @@
 //! Drives one hook call to completion within its limits.
 //!
-//! An invocation enters the engine, polls the asynchronous operations that JavaScript started, and re-enters with their results. Each synchronous run of JavaScript is called an *entry*. All of this happens in the request's own future, without a thread or task switch.
+//! An invocation enters the engine, polls the asynchronous operations that JavaScript started, and
+//! re-enters with their results. Each synchronous run of JavaScript is called an *entry*. All of
+//! this happens in the request's own future, without a thread or task switch.
 //!
 //! - `group` selects an engine (`instance`), and `loading` initializes new ones.
 //! - `fast_path` handles hooks that finish in their first entry.
@@ -69,7 +71,8 @@ type CallFunction<'a> =
 type TakeResult<'a> =
     &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<()>;
 
-/// A running hook and its pending operations. Dropping it before [`Self::finish`] is treated as a client disconnect.
+/// A running hook and its pending operations. Dropping it before [`Self::finish`] is treated as a
+/// client disconnect.
 pub(crate) struct Invocation {
     engine: Arc<EngineInstance>,
     call: Arc<Call>,
@@ -80,7 +83,8 @@ pub(crate) struct Invocation {
     stage: Stage,
     /// The hook that finished, if it belongs to a request that may still be active.
     finished_hook: Option<Hook>,
-    /// Whether a caller is waiting for this invocation's results, so that it counts in `Occupancy::awaited`.
+    /// Whether a caller is waiting for this invocation's results, so that it counts in
+    /// `Occupancy::awaited`.
     is_awaited: bool,
     /// Whether each stream chunk resets the time limits.
     renews_limits: bool,
@@ -164,14 +168,15 @@ impl Invocation {
         self.started_at.elapsed()
     }
 
-    /// Stops stream chunks from resetting the time limits, because there is no client that could cancel an endless stream.
+    /// Stops stream chunks from resetting the time limits, because there is no client that could
+    /// cancel an endless stream.
     pub(crate) fn without_client(mut self) -> Self {
         self.renews_limits = false;
         self
     }
 
-    /// Calls a function in the engine and waits for its promise. `convert` turns the result into a Rust value, inside
-    /// the engine.
+    /// Calls a function in the engine and waits for its promise. `convert` turns the result into a
+    /// Rust value, inside the engine.
     pub(crate) async fn run<T: Send + 'static>(
         &mut self,
         begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
@@ -255,7 +260,8 @@ impl Invocation {
         }
     }
 
-    /// Calls `entry` whenever operations complete, until it returns a value or `limits.wall` expires. Returns `None` if the next entry must go through [`Self::enter_queued`].
+    /// Calls `entry` whenever operations complete, until it returns a value or `limits.wall`
+    /// expires. Returns `None` if the next entry must go through [`Self::enter_queued`].
     fn poll_entries<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -323,7 +329,8 @@ impl Invocation {
                     break;
                 };
                 vm.complete(ctx, id, outcome)?;
-                // Each result is a separate event loop task, so its microtasks run before the next result is delivered.
+                // Each result is a separate event loop task, so its microtasks run before the next
+                // result is delivered.
                 if !vm.run_jobs(ctx) {
                     return Ok(None);
                 }
@@ -359,7 +366,8 @@ impl Invocation {
         }
     }
 
-    /// Like [`Self::finish`], but lets the hook's pending work continue while its request is active.
+    /// Like [`Self::finish`], but lets the hook's pending work continue while its request is
+    /// active.
     pub(crate) fn finish_hook(mut self, hook: Hook) {
         self.finished_hook = Some(hook);
         self.finish();
@@ -394,7 +402,8 @@ fn close(call: &Call) {
     }
 }
 
-/// Returns the result if it is a plain value or a settled promise. Otherwise watches the promise and returns `None`.
+/// Returns the result if it is a plain value or a settled promise. Otherwise watches the promise
+/// and returns `None`.
 fn settled_or_watch<'js>(
     vm: &Vm<'js>,
     id: u64,

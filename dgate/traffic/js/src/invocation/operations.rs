@@ -6,7 +6,9 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// A set of pending operations, optimized for the common case of one. That one is stored inline, because `FuturesUnordered` wakes its task after polling all futures, which would poll the whole request again.
+/// A set of pending operations, optimized for the common case of one. That one is stored inline,
+/// because `FuturesUnordered` wakes its task after polling all futures, which would poll the whole
+/// request again.
 #[derive(Default)]
 pub(super) struct Operations {
     first: Option<StartedOperation>,
@@ -68,7 +70,8 @@ impl Operations {
     }
 }
 
-/// Sorts timers of 0 ms by the order in which they were set, because the runtime wakes the last one first.
+/// Sorts timers of 0 ms by the order in which they were set, because the runtime wakes the last one
+/// first.
 fn sort_immediate_timers(ended: &mut [(u64, Outcome)]) {
     let is_immediate = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Immediate);
     let mut ids: Vec<u64> = ended

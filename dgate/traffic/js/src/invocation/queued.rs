@@ -1,4 +1,6 @@
-//! Runs JavaScript after waiting for a busy engine, and offloads it to a blocking thread if it is expected to be slow. `engine/queue.rs` defines the policy. An *entry* is one synchronous run of JavaScript.
+//! Runs JavaScript after waiting for a busy engine, and offloads it to a blocking thread if it is
+//! expected to be slow. `engine/queue.rs` defines the policy. An *entry* is one synchronous run of
+//! JavaScript.
 
 use super::{Convert, Invocation, Stage, Start};
 use crate::engine::failure::Failure;
@@ -54,7 +56,8 @@ impl Invocation {
             return Ok(entry(self));
         }
         permit.mark_offloaded();
-        // Move the whole invocation to the thread. If the client disconnects, the invocation is dropped after the entry but before the permit.
+        // Move the whole invocation to the thread. If the client disconnects, the invocation is
+        // dropped after the entry but before the permit.
         let stage = std::mem::replace(&mut self.stage, Stage::Moved);
         let mut moved = self.take(stage);
         let index = worker();

@@ -1,4 +1,5 @@
-//! Enforces `limits.wall`, an invocation's wall-clock limit. The clock is suspended during I/O that has its own timeout (see `engine/waits.rs`).
+//! Enforces `limits.wall`, an invocation's wall-clock limit. The clock is suspended during I/O that
+//! has its own timeout (see `engine/waits.rs`).
 
 use super::{Invocation, Stage};
 use crate::engine::waits::WaitKind;
@@ -9,12 +10,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 impl Invocation {
-    /// Resolves when the limit expires. The timer is created lazily, when the invocation first waits.
+    /// Resolves when the limit expires. The timer is created lazily, when the invocation first
+    /// waits.
     pub(super) fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let start = self.started_at;
         if self.has_uncounted_wait() {
             let age = start.elapsed();
-            // Check the deadline here, because a series of excluded waits would never poll the timer.
+            // Check the deadline here, because a series of excluded waits would never poll the
+            // timer.
             if age >= self.call.wall_deadline() {
                 return Poll::Ready(());
             }
@@ -39,7 +42,8 @@ impl Invocation {
         }
     }
 
-    /// Whether only the active request keeps this invocation alive, in which case the route's timeouts apply.
+    /// Whether only the active request keeps this invocation alive, in which case the route's
+    /// timeouts apply.
     fn waits_for_its_request(&self) -> bool {
         if !self.has_work_for_active_request() || self.call.background.load(Relaxed) > 0 {
             return false;

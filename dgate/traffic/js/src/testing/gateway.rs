@@ -1,4 +1,5 @@
-//! The gateway behind `gateway()` in `dgate/test`. It is built on first use, with a mocked network and in-memory collections and secrets.
+//! The gateway behind `gateway()` in `dgate/test`. It is built on first use, with a mocked network
+//! and in-memory collections and secrets.
 
 use super::{FileContext, FixtureScope, GatewayPlan, KvBinding, Serve};
 use crate::builtins::state_request::StateRequest;
@@ -63,7 +64,8 @@ impl Gateway {
         }
     }
 
-    /// Returns the gateway's request handler. The first call compiles the modules, which blocks this thread for a few milliseconds.
+    /// Returns the gateway's request handler. The first call compiles the modules, which blocks
+    /// this thread for a few milliseconds.
     pub(super) fn serve(&self, file_context: &FileContext) -> Result<Serve, String> {
         let make = || {
             let secrets = MemorySecrets::default();
@@ -268,7 +270,8 @@ impl Collections {
         }
     }
 
-    /// Creates the store for the test file itself, which contains only the collections bound in its `env`.
+    /// Creates the store for the test file itself, which contains only the collections bound in its
+    /// `env`.
     pub(super) fn bound_in(env: &Env) -> Self {
         let bindings = env.values.iter().filter_map(|(name, value)| match value {
             Binding::Collection(collection) => Some(KvBinding {

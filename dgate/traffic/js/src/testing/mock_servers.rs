@@ -1,4 +1,5 @@
-//! Mock servers for `dgate/test`: upstreams on real loopback listeners, and `fetch` mocks. Both call a handler in the test file to produce responses.
+//! Mock servers for `dgate/test`: upstreams on real loopback listeners, and `fetch` mocks. Both
+//! call a handler in the test file to produce responses.
 
 use super::{FileContext, TIMEOUT};
 use crate::bridge::body::BodyCell;
@@ -90,7 +91,8 @@ async fn serve_connection(
         .await;
 }
 
-/// Calls the test's handler for upstream `id`, or its `fetch` mocks if `id` is 0. Exceptions are returned as errors.
+/// Calls the test's handler for upstream `id`, or its `fetch` mocks if `id` is 0. Exceptions are
+/// returned as errors.
 pub(super) async fn serve(
     file_context: &FileContext,
     id: u64,

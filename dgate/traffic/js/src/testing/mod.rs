@@ -1,6 +1,9 @@
-//! The Rust side of the `dgate/test` framework. Each test file runs in its own engine instance, and each test is one invocation. Tests use real gateways, built by a factory that the command line provides. Upstreams and other servers are mocked by functions in the test file.
+//! The Rust side of the `dgate/test` framework. Each test file runs in its own engine instance, and
+//! each test is one invocation. Tests use real gateways, built by a factory that the command line
+//! provides. Upstreams and other servers are mocked by functions in the test file.
 //!
-//! The engine instance is unlocked while a test awaits its gateway, so a mock's handler runs there as another invocation.
+//! The engine instance is unlocked while a test awaits its gateway, so a mock's handler runs there
+//! as another invocation.
 
 mod gateway;
 mod mock_servers;
@@ -117,7 +120,9 @@ pub enum TestLoadError {
 }
 
 impl TestFile {
-    /// Loads a test file, which must be first in `modules`, and runs its top-level code. `secrets` are added to every gateway that the file creates. Sockets may connect only to the hosts in `permit_net`.
+    /// Loads a test file, which must be first in `modules`, and runs its top-level code. `secrets`
+    /// are added to every gateway that the file creates. Sockets may connect only to the hosts in
+    /// `permit_net`.
     pub async fn load(
         path: &Path,
         modules: &[Module],
@@ -190,7 +195,8 @@ impl TestFile {
     pub async fn run(&self, index: usize) -> Result<(), TestFailure> {
         let timeout = Duration::from_millis(self.test_list.tests[index].timeout);
         self.file_context.fixtures.lock().scope = FixtureScope::Test;
-        // The JavaScript runner enforces the timeout for the test and its setup and teardown hooks. These limits stop code that the runner cannot interrupt.
+        // The JavaScript runner enforces the timeout for the test and its setup and teardown hooks.
+        // These limits stop code that the runner cannot interrupt.
         let wall = timeout * 3 + Duration::from_secs(1);
         let call = self.file_context.call_with_limits(timeout, wall);
         let mut invocation =
@@ -219,7 +225,8 @@ struct FileContext {
     permit_net: Vec<NetPermission>,
     instance: OnceLock<Weak<EngineInstance>>,
     fixtures: Mutex<Fixtures>,
-    /// The time that gateways have taken to load their modules. It does not count against the timeout of a test.
+    /// The time that gateways have taken to load their modules. It does not count against the
+    /// timeout of a test.
     loading_time: Mutex<Duration>,
     log: Arc<Mutex<Vec<LogRecord>>>,
 }

@@ -1,4 +1,5 @@
-//! Calls the JavaScript test runner in `builtins/test.js` to list tests, run a test, or serve a mocked request.
+//! Calls the JavaScript test runner in `builtins/test.js` to list tests, run a test, or serve a
+//! mocked request.
 
 use super::FileContext;
 use crate::bridge::request::Request;

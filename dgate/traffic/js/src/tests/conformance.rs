@@ -1,4 +1,5 @@
-//! Runs the conformance tests from `builtins/web` and `builtins/crypto` in a production engine instance, with all built-in modules, real timers and compiled bytecode.
+//! Runs the conformance tests from `builtins/web` and `builtins/crypto` in a production engine
+//! instance, with all built-in modules, real timers and compiled bytecode.
 
 use super::{call_handler, compiled, module};
 use crate::builtins::crypto::cases::{CASES, PRELUDE, vectors};

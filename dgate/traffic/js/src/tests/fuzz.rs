@@ -1,6 +1,8 @@
-//! Passes random values to native functions and classes, and returns random values from hooks. The process must not panic or report an internal error, and its engine instances must keep working.
+//! Passes random values to native functions and classes, and returns random values from hooks. The
+//! process must not panic or report an internal error, and its engine instances must keep working.
 //!
-//! Failures print their seed. `FUZZ_SEED` sets the first seed, and `FUZZ_SECONDS` sets the duration.
+//! Failures print their seed. `FUZZ_SEED` sets the first seed, and `FUZZ_SECONDS` sets the
+//! duration.
 
 use super::{call_handler, compiled, exchange, module, text};
 use crate::JsModule;
@@ -28,7 +30,8 @@ pub(super) fn env_number(name: &str, default: u64) -> u64 {
     given.and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
-/// Runs one round per seed, until at least `min_rounds` rounds have run and `FUZZ_SECONDS` has elapsed.
+/// Runs one round per seed, until at least `min_rounds` rounds have run and `FUZZ_SECONDS` has
+/// elapsed.
 async fn rounds(min_rounds: u64, mut run_round: impl AsyncFnMut(u64)) {
     let end = Instant::now() + Duration::from_secs(env_number("FUZZ_SECONDS", 0));
     let first = env_number("FUZZ_SEED", 1);
@@ -46,7 +49,8 @@ async fn rounds(min_rounds: u64, mut run_round: impl AsyncFnMut(u64)) {
     eprintln!("seeds {first} to {}", seed - 1);
 }
 
-/// Number of panics in this thread. They have to be counted, because a module can catch them like exceptions.
+/// Number of panics in this thread. They have to be counted, because a module can catch them like
+/// exceptions.
 pub(super) fn panics() -> usize {
     thread_local!(static COUNT: Arc<AtomicUsize> = Arc::default());
     static HOOK: Once = Once::new();
@@ -136,7 +140,8 @@ async fn natives_and_classes_accept_random_calls() {
             Err(Failure::Thrown(thrown)) => panic!("seed {seed}: {thrown:?}"),
             Err(Failure::Internal(what)) => panic!("seed {seed}: {what}"),
         }
-        // Simulate an exceeded limit, so that `waitUntil` work does not overlap with the next invocation.
+        // Simulate an exceeded limit, so that `waitUntil` work does not overlap with the next
+        // invocation.
         let _ = finished_call.exceeded.set(Limit::Wall);
         drop(invocation);
         assert_eq!(

@@ -2,8 +2,9 @@
 
 use super::{call_handler, compiled, module};
 
-/// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()` and the global
-/// `JSON.parse` must equal the engine's parser. Errors must have the same class. The response lists the differences.
+/// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()`
+/// and the global `JSON.parse` must equal the engine's parser. Errors must have the same class. The
+/// response lists the differences.
 const COMPARISON_MODULE: &str = r#"
     const keys = [];
     const keyed = { toJSON(key) { keys.push(key); return key; } };

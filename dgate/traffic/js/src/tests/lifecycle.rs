@@ -1,4 +1,5 @@
-//! Tests of the invocation lifecycle: reentrant calls, background work, cancellation and exceeded limits must not affect other requests.
+//! Tests of the invocation lifecycle: reentrant calls, background work, cancellation and exceeded
+//! limits must not affect other requests.
 
 use super::fuzz::{env_number, panics};
 use super::{call_handler, compiled, exchange, module, text};
@@ -246,7 +247,8 @@ async fn an_idle_instance_uses_little_memory() {
     assert!(memory < 600 << 10, "{memory} bytes");
 }
 
-/// Asserts that `body` exceeds `limit` on every call, and that a new engine instance then serves requests.
+/// Asserts that `body` exceeds `limit` on every call, and that a new engine instance then serves
+/// requests.
 async fn assert_exceeds_limit(limit: &str, body: &str) {
     let source = format!(
         "import {{ sleep }} from 'dgate'; export const requestHandler = async (ctx) => {{ if (await ctx.request.text()) return 'fine'; {body} }};"
@@ -328,7 +330,8 @@ async fn enforces_the_stack_limit_everywhere() {
             module.limits.cpu = Some(dgate_core::units::Duration::from_millis(200));
             module.limits.wall = Some(dgate_core::units::Duration::from_secs(1));
             let module = compiled(&module);
-            // Some functions catch the exception. In any case, the process must survive without reporting a bug.
+            // Some functions catch the exception. In any case, the process must survive without
+            // reporting a bug.
             if let Err(error) = call_handler(&module).await {
                 assert_ne!(error.kind(), ErrorKind::Internal, "{body}: {error:?}");
             }

@@ -1,4 +1,5 @@
-//! Tests that need access to engine internals, such as instances and native functions. `tests/it/js` tests everything else with real listeners.
+//! Tests that need access to engine internals, such as instances and native functions.
+//! `tests/it/js` tests everything else with real listeners.
 
 mod builtins;
 mod conformance;

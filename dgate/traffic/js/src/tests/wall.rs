@@ -1,4 +1,5 @@
-//! Tests which waits count towards the default `limits.wall`. Time is paused, so long delays complete immediately.
+//! Tests which waits count towards the default `limits.wall`. Time is paused, so long delays
+//! complete immediately.
 
 use super::{compiled, module, text};
 use dgate_core::hook::Interrupt;

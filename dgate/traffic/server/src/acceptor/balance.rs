@@ -1,11 +1,13 @@
 //! Spreads long-lived connections evenly over the workers.
 //!
-//! The kernel assigns connections by a hash, which is even only for large numbers. A load balancer or a gRPC client
-//! opens few connections, so one worker could saturate while others are idle. The accepting worker therefore transfers a
-//! new connection to a clearly emptier worker, before TLS or HTTP begins.
+//! The kernel assigns connections by a hash, which is even only for large numbers. A load balancer
+//! or a gRPC client opens few connections, so one worker could saturate while others are idle. The
+//! accepting worker therefore transfers a new connection to a clearly emptier worker, before TLS or
+//! HTTP begins.
 //!
-//! A transfer costs a few system calls, which are wasted on a short connection. Lifetimes are not known in advance, so
-//! wasted transfers are counted afterwards, and a listener with too many of them keeps the kernel's choice for a moment.
+//! A transfer costs a few system calls, which are wasted on a short connection. Lifetimes are not
+//! known in advance, so wasted transfers are counted afterwards, and a listener with too many of
+//! them keeps the kernel's choice for a moment.
 
 use super::{Accepted, report_failure};
 use crate::drain::Level;
@@ -17,7 +19,8 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The maximum number of transferred connections that wait for one worker. A blocked worker receives no more.
+/// The maximum number of transferred connections that wait for one worker. A blocked worker
+/// receives no more.
 const INBOX_CAPACITY: usize = 32;
 /// A transfer is wasted if its connection closes within this time.
 const SHORT_LIFETIME: Duration = Duration::from_secs(1);
@@ -25,7 +28,8 @@ const SHORT_LIFETIME: Duration = Duration::from_secs(1);
 const WASTED_PER_SECOND: u64 = 100;
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// The connection counts of a server's workers. Listeners and workers are identified by their indexes.
+/// The connection counts of a server's workers. Listeners and workers are identified by their
+/// indexes.
 #[derive(Debug)]
 pub(crate) struct Balancer {
     workers: Vec<WorkerLoad>,
@@ -35,7 +39,8 @@ pub(crate) struct Balancer {
 
 #[derive(Debug)]
 struct WorkerLoad {
-    /// Counted separately, so that thousands of idle browsers do not hide a few busy connections on another port.
+    /// Counted separately, so that thousands of idle browsers do not hide a few busy connections on
+    /// another port.
     by_listener: Vec<Counter>,
     /// Breaks ties, for example among many listeners with one connection each.
     total: Counter,
@@ -94,14 +99,16 @@ impl Balancer {
         (Arc::new(balancer), inboxes)
     }
 
-    /// Transfers a connection that the worker `acceptor` has accepted, or returns it if that worker should serve it.
+    /// Transfers a connection that the worker `acceptor` has accepted, or returns it if that worker
+    /// should serve it.
     pub(crate) fn dispatch(
         self: &Arc<Self>,
         listener: usize,
         acceptor: usize,
         mut accepted: Accepted,
     ) -> Option<Accepted> {
-        // During shutdown, another worker may already have exited. Before shutdown, the connection's guard keeps all workers running.
+        // During shutdown, another worker may already have exited. Before shutdown, the
+        // connection's guard keeps all workers running.
         if self.workers.len() == 1 || accepted.guard.level() >= Level::Draining {
             return Some(accepted);
         }
@@ -120,7 +127,8 @@ impl Balancer {
 
     /// Chooses a worker and counts the connection for it.
     fn assign(self: &Arc<Self>, listener: usize, acceptor: usize) -> Assignment {
-        // Workers that accept concurrently choose the same target. Only the first finds its count unchanged.
+        // Workers that accept concurrently choose the same target. Only the first finds its count
+        // unchanged.
         for _ in 0..self.workers.len() {
             let chosen = self.choose(listener, acceptor);
             let (mut assignment, previous_count) = self.assign_to(listener, chosen.worker);
@@ -132,7 +140,8 @@ impl Balancer {
         self.assign_to(listener, acceptor).0
     }
 
-    /// Assigns a connection to `worker`, and also returns the worker's previous connection count on this listener.
+    /// Assigns a connection to `worker`, and also returns the worker's previous connection count on
+    /// this listener.
     fn assign_to(self: &Arc<Self>, listener: usize, worker: usize) -> (Assignment, usize) {
         let load = &self.workers[worker];
         let previous_count = load.by_listener[listener].0.fetch_add(1, Relaxed);
@@ -170,7 +179,8 @@ impl Balancer {
 }
 
 impl Candidate {
-    /// Tolerates a difference of one eighth, so that few connections are balanced exactly and many are rarely transferred.
+    /// Tolerates a difference of one eighth, so that few connections are balanced exactly and many
+    /// are rarely transferred.
     fn is_clearly_emptier_than(self, other: Self) -> bool {
         let is_clearly_less = |count: usize, than: usize| count + count / 8 < than;
         if self.on_listener == other.on_listener {
@@ -181,7 +191,8 @@ impl Candidate {
 }
 
 impl Inbox {
-    /// Passes each connection to `serve`, with the index of its listener. Runs until the worker exits.
+    /// Passes each connection to `serve`, with the index of its listener. Runs until the worker
+    /// exits.
     pub(crate) async fn receive(mut self, serve: impl Fn(usize, Accepted)) {
         while let Some(transfer) = self.0.recv().await {
             let accepted = transfer.accepted;
@@ -207,7 +218,8 @@ impl Drop for Assignment {
     }
 }
 
-/// A leaky bucket that holds one second's worth of wasted transfers. Times are in microseconds since `created`.
+/// A leaky bucket that holds one second's worth of wasted transfers. Times are in microseconds
+/// since `created`.
 #[derive(Debug)]
 struct WasteBudget {
     created: Instant,

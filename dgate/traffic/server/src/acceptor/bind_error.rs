@@ -1,5 +1,6 @@
-//! Errors from binding a listener. The operating system reports a privileged port and an unreadable file alike, so the
-//! error for a port carries a marker that lets the command line give the right hint.
+//! Errors from binding a listener. The operating system reports a privileged port and an unreadable
+//! file alike, so the error for a port carries a marker that lets the command line give the right
+//! hint.
 
 use std::fmt::Display;
 use std::io::{Error, ErrorKind};

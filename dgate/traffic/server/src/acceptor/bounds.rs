@@ -77,7 +77,8 @@ impl ConnectionLimiter {
         self.freed.notify_waiters();
     }
 
-    /// Changes the limits without closing any connections. Connections are counted per IP address only while `per_ip` is set.
+    /// Changes the limits without closing any connections. Connections are counted per IP address
+    /// only while `per_ip` is set.
     pub(crate) fn set(&self, max: Option<usize>, per_ip: Option<u32>) {
         self.max.store(max.unwrap_or(0), SeqCst);
         self.per_ip.store(per_ip.unwrap_or(0), Relaxed);
@@ -139,8 +140,8 @@ impl ConnectionLimiter {
     }
 
     /// Returns a permit for a connection from `peer`, or `None` if its IP address is at the limit.
-    /// [`ConnectionLimiter::wait_for_capacity`] enforces the total limit beforehand, so that clients
-    /// wait instead of being rejected.
+    /// [`ConnectionLimiter::wait_for_capacity`] enforces the total limit beforehand, so that
+    /// clients wait instead of being rejected.
     pub(crate) fn admit(
         self: &Arc<Self>,
         peer: SocketAddr,
@@ -164,7 +165,8 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Counts a connection against its client's IP address. Returns `None` if the client is at the limit, and `Some(None)` if there is no per-IP limit.
+    /// Counts a connection against its client's IP address. Returns `None` if the client is at the
+    /// limit, and `Some(None)` if there is no per-IP limit.
     fn count(&self, client: SocketAddr, listen: &dyn Display) -> Option<Option<IpAddr>> {
         let per_ip = self.per_ip.load(Relaxed);
         if per_ip == 0 {
@@ -213,12 +215,13 @@ impl ConnectionLimiter {
             .filter(|(limit, _)| self.open_connections() >= *limit)
     }
 
-    /// Waits while the limit is reached, and closes idle connections meanwhile. Several workers may check at the same
-    /// time, so each can admit one connection too many.
+    /// Waits while the limit is reached, and closes idle connections meanwhile. Several workers may
+    /// check at the same time, so each can admit one connection too many.
     pub(crate) async fn wait_for_capacity(&self) {
         while self.reached_limit().is_some() {
             let mut freed = pin!(self.freed.notified());
-            // Registered before the second check, or a connection that closes in between would be missed.
+            // Registered before the second check, or a connection that closes in between would be
+            // missed.
             freed.as_mut().enable();
             if self.reached_limit().is_some() {
                 *self.last_wait.lock() = Some(Instant::now());

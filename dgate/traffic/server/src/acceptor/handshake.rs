@@ -50,7 +50,8 @@ pub async fn secure(
     Some(Box::new(stream))
 }
 
-/// Applies a deadline to a handshake. This is not an `async fn`, which would store the large future twice.
+/// Applies a deadline to a handshake. This is not an `async fn`, which would store the large future
+/// twice.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]
 pub(crate) fn handshake_until<T, E: Into<BoxError>>(
     deadline: Instant,

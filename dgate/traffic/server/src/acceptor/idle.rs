@@ -46,7 +46,8 @@ struct IdleConnection {
 pub(crate) struct IdleOffer(Arc<IdleConnection>);
 
 impl IdleOffers {
-    /// Adds a connection to the queue. `task` is woken when the connection is selected for eviction.
+    /// Adds a connection to the queue. `task` is woken when the connection is selected for
+    /// eviction.
     pub(super) fn add(self: &Arc<Self>, task: &Waker) -> IdleOffer {
         let mut queue = self.0.lock();
         queue.last_number += 1;

@@ -1,6 +1,9 @@
 //! Listening sockets and their addresses.
 //!
-//! Each proxy worker has its own socket on the same port (`SO_REUSEPORT`). The kernel distributes connections by a hash of their addresses, and `balance.rs` evens out the result. Binding with `SO_REUSEPORT` can succeed even if another process uses the port, so a normal bind first checks that the port is free.
+//! Each proxy worker has its own socket on the same port (`SO_REUSEPORT`). The kernel distributes
+//! connections by a hash of their addresses, and `balance.rs` evens out the result. Binding with
+//! `SO_REUSEPORT` can succeed even if another process uses the port, so a normal bind first checks
+//! that the port is free.
 
 use super::{bind_error, unix};
 use dgate_model::config::ListenAddr;
@@ -11,16 +14,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// How many connections wait in the kernel while a worker is busy. Linux limits it to `net.core.somaxconn`, which is
-/// 4096 by default. With a smaller number, the kernel drops SYNs in a burst, and clients try again after a second.
+/// How many connections wait in the kernel while a worker is busy. Linux limits it to
+/// `net.core.somaxconn`, which is 4096 by default. With a smaller number, the kernel drops SYNs in
+/// a burst, and clients try again after a second.
 pub(super) const BACKLOG: i32 = 4096;
-/// Probes a client after 60 s without data, and closes the connection 30 s later if there is no response. Only tunnels and event streams stay idle that long, and nothing else detects that their clients are unreachable.
+/// Probes a client after 60 s without data, and closes the connection 30 s later if there is no
+/// response. Only tunnels and event streams stay idle that long, and nothing else detects that
+/// their clients are unreachable.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
-/// How much unsent data the kernel accepts. It would otherwise buffer some megabytes, and a slow client would then read
-/// for minutes before the gateway can write again.
+/// How much unsent data the kernel accepts. It would otherwise buffer some megabytes, and a slow
+/// client would then read for minutes before the gateway can write again.
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 128 * 1024;
 
@@ -41,7 +47,8 @@ impl Address {
         }
     }
 
-    /// Returns the address to use for limits, access rules and hooks, which all need an IP address. Both ends of a Unix socket are reported as `127.0.0.1:0`.
+    /// Returns the address to use for limits, access rules and hooks, which all need an IP address.
+    /// Both ends of a Unix socket are reported as `127.0.0.1:0`.
     pub fn socket_addr(&self) -> SocketAddr {
         match self {
             Self::Tcp(address) => *address,
@@ -67,7 +74,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// A listening socket that is not yet registered with a runtime. Its TCP connections inherit `TCP_NODELAY` and `SO_KEEPALIVE`.
+/// A listening socket that is not yet registered with a runtime. Its TCP connections inherit
+/// `TCP_NODELAY` and `SO_KEEPALIVE`.
 #[derive(Debug)]
 pub struct Listener {
     pub(super) socket: Socket,
@@ -78,7 +86,8 @@ impl Listener {
     /// Binds one listener.
     ///
     /// # Errors
-    /// The address cannot be bound. `AddrInUse` includes a port that another process uses with `SO_REUSEPORT`.
+    /// The address cannot be bound. `AddrInUse` includes a port that another process uses with
+    /// `SO_REUSEPORT`.
     pub fn bind(address: &Address) -> io::Result<Self> {
         match address {
             Address::Tcp(address) => Self::listen(socket(*address, false, false)?),
@@ -93,8 +102,8 @@ impl Listener {
         }
     }
 
-    /// Binds one listener per worker, all on the same port, even if that is 0. `only_v6` leaves the IPv4 clients of
-    /// `[::]` to another listener.
+    /// Binds one listener per worker, all on the same port, even if that is 0. `only_v6` leaves the
+    /// IPv4 clients of `[::]` to another listener.
     pub(crate) fn bind_each(
         address: &Address,
         only_v6: bool,
@@ -108,13 +117,15 @@ impl Listener {
             return Ok(vec![Self::listen(first)?]);
         }
         let bound = first.local_addr()?.as_socket().unwrap_or(*address);
-        // On Linux, this socket reserves the port until the listeners are bound. On other systems, it would make their binds fail. It never listens, so closing it drops no connections.
+        // On Linux, this socket reserves the port until the listeners are bound. On other systems,
+        // it would make their binds fail. It never listens, so closing it drops no connections.
         #[cfg(not(target_os = "linux"))]
         drop(first);
         let sockets = (0..workers)
             .map(|_| socket(bound, only_v6, true))
             .collect::<io::Result<Vec<_>>>()?;
-        // Start listening on all sockets together, so that the first connections are distributed too.
+        // Start listening on all sockets together, so that the first connections are distributed
+        // too.
         sockets.into_iter().map(Self::listen).collect()
     }
 

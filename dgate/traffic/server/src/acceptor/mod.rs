@@ -58,7 +58,8 @@ pub struct Accepted {
     pub(crate) local: Address,
     /// The listener's port, regardless of any PROXY header. 0 for a Unix socket.
     pub(crate) listener_port: u16,
-    /// Whether the peer may send a PROXY header. If so, the per-IP limit is applied once the client is known.
+    /// Whether the peer may send a PROXY header. If so, the per-IP limit is applied once the client
+    /// is known.
     pub(super) is_load_balancer: bool,
     /// Set if a load balancer's connection is served before any data arrives, so its PROXY header
     /// may still follow.
@@ -81,7 +82,8 @@ impl Drop for DrainOnDrop {
 }
 
 impl Listener {
-    /// Serves each connection in a task of its own. Dropping the future closes the listener and drains the connections.
+    /// Serves each connection in a task of its own. Dropping the future closes the listener and
+    /// drains the connections.
     pub async fn serve<F>(
         self,
         limiter: ConnectionLimiter,
@@ -96,7 +98,8 @@ impl Listener {
         self.accept(signal, limiter, |_| false, on_connection).await;
     }
 
-    /// Accepts connections until shutdown and passes them to `on_connection`, which spawns a task. Accept errors are retried.
+    /// Accepts connections until shutdown and passes them to `on_connection`, which spawns a task.
+    /// Accept errors are retried.
     pub(super) async fn accept(
         self,
         drain: Drain,
@@ -239,8 +242,9 @@ async fn accept_loop(
     Ok(())
 }
 
-/// Restarts a timer that nothing waits for. tokio wakes its own thread with a system call whenever a new timer is the
-/// earliest one, which would otherwise happen for each connection of a lightly loaded worker.
+/// Restarts a timer that nothing waits for. tokio wakes its own thread with a system call whenever
+/// a new timer is the earliest one, which would otherwise happen for each connection of a lightly
+/// loaded worker.
 fn rearm_early_timer(early_timer: Pin<&mut Sleep>) {
     let now = Instant::now();
     if early_timer.deadline() <= now {
@@ -248,9 +252,12 @@ fn rearm_early_timer(early_timer: Pin<&mut Sleep>) {
     }
 }
 
-/// Accepts the connections that are still queued at shutdown, because closing the socket would reset them.
+/// Accepts the connections that are still queued at shutdown, because closing the socket would
+/// reset them.
 ///
-/// This bypasses the runtime, which may not have been notified of the latest connections. The total limit does not apply, since no other listener would accept them. It stops after `BACKLOG` connections, because an inherited socket keeps receiving connections for the next process.
+/// This bypasses the runtime, which may not have been notified of the latest connections. The total
+/// limit does not apply, since no other listener would accept them. It stops after `BACKLOG`
+/// connections, because an inherited socket keeps receiving connections for the next process.
 fn accept_queued(
     socket: &AsyncListener,
     listen: &Address,

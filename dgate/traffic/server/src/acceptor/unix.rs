@@ -1,4 +1,5 @@
-//! Binds Unix sockets and cleans up their files. A stale socket file is replaced, but binding fails if another process is still listening on it.
+//! Binds Unix sockets and cleans up their files. A stale socket file is replaced, but binding fails
+//! if another process is still listening on it.
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{self, Permissions};
@@ -12,7 +13,8 @@ fn socket() -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Binds a socket without listening, so that no client can connect before the file's permissions are set.
+/// Binds a socket without listening, so that no client can connect before the file's permissions
+/// are set.
 pub(super) fn bind(path: &Path, mode: Option<u32>) -> io::Result<Socket> {
     let address = SockAddr::unix(path)?;
     if let Ok(file) = fs::symlink_metadata(path) {
@@ -41,7 +43,8 @@ pub(super) fn bind(path: &Path, mode: Option<u32>) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Removes a socket file when dropped. Drop it while the socket is still listening, because the next process may replace the file afterwards.
+/// Removes a socket file when dropped. Drop it while the socket is still listening, because the
+/// next process may replace the file afterwards.
 pub(crate) struct SocketFile {
     path: PathBuf,
     inode: Option<u64>,

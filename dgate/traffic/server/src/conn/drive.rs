@@ -1,4 +1,5 @@
-//! Runs the HTTP protocol of a client connection, and moves the connection from one stage to the next.
+//! Runs the HTTP protocol of a client connection, and moves the connection from one stage to the
+//! next.
 
 use super::linger::LingeringClose;
 use super::timers::{self, DRAIN_GRACE};
@@ -28,9 +29,11 @@ const LOG_TARGET: &str = "dgate::server::conn::drive";
 
 /// The number of pipelined requests to serve before yielding to other tasks.
 const REQUESTS_PER_POLL: usize = 16;
-/// The minimum limit on hyper's buffer for bodies and queued responses. hyper's default of 408 KiB is too much to spend on every slow client.
+/// The minimum limit on hyper's buffer for bodies and queued responses. hyper's default of 408 KiB
+/// is too much to spend on every slow client.
 const MIN_HYPER_BUFFER: usize = 128 * 1024;
-/// hyper parses up to 100 headers on the stack. Setting any explicit limit makes it allocate for each request.
+/// hyper parses up to 100 headers on the stack. Setting any explicit limit makes it allocate for
+/// each request.
 const HYPER_HEADERS: usize = 100;
 
 impl<S, H> Driver<S, H>
@@ -48,7 +51,8 @@ where
                     service,
                     exchange: Some(exchange),
                 } => {
-                    // After the response, shutdown waits only for a request body that the handler still holds.
+                    // After the response, shutdown waits only for a request body that the handler
+                    // still holds.
                     let result = ready!(exchange.as_mut().poll(wire, service, cx));
                     self.end_direct(result);
                     served += 1;
@@ -89,7 +93,8 @@ where
                         if self.update_head_timer() != Phase::Idle {
                             return Poll::Pending;
                         }
-                        // The handler still holds the request body, for example because the upstream responded early.
+                        // The handler still holds the request body, for example because the
+                        // upstream responded early.
                         let state = &self.info.state;
                         if state.is_reading() {
                             if state.read_ahead() {
@@ -97,7 +102,8 @@ where
                             }
                             return Poll::Pending;
                         }
-                        // The response has been sent. Without the rest of the body, hyper ends the connection.
+                        // The response has been sent. Without the rest of the body, hyper ends the
+                        // connection.
                         if self.info.state.is_closing()
                             && self.info.state.unread_body().drop_abandoned()
                         {
@@ -124,7 +130,8 @@ where
         }
     }
 
-    /// Starts `header_timeout` for a partially received head, and returns the phase. Most heads arrive in one read and need no timer.
+    /// Starts `header_timeout` for a partially received head, and returns the phase. Most heads
+    /// arrive in one read and need no timer.
     fn update_head_timer(&mut self) -> Phase {
         let phase = self.info.state.phase();
         if phase != Phase::Head {
@@ -137,7 +144,9 @@ where
         phase
     }
 
-    /// Returns whether shutdown should close this idle connection now. The client may already be sending a request, so it gets a grace period, and the response then carries `Connection: close`.
+    /// Returns whether shutdown should close this idle connection now. The client may already be
+    /// sending a request, so it gets a grace period, and the response then carries
+    /// `Connection: close`.
     fn is_drained(&mut self) -> bool {
         if !self.is_draining {
             return false;
@@ -200,7 +209,8 @@ where
         let head = self.limits.max_head();
         let mut builder = http1::Builder::new();
         builder
-            // hyper's timeout would also run while the connection is idle. `timers.rs` enforces both timeouts instead.
+            // hyper's timeout would also run while the connection is idle. `timers.rs` enforces
+            // both timeouts instead.
             .header_read_timeout(None)
             // An upstream might interpret a malformed request differently.
             .ignore_invalid_headers(false)
@@ -208,7 +218,8 @@ where
             // A response must not wait for the next one, and `Wire` acts on each flush.
             .pipeline_flush(false)
             .title_case_headers(service.handler.header_case() == HeaderCase::Title)
-            // A half-closed client may still be waiting for the response. `Wire::check_liveness` detects whether it is.
+            // A half-closed client may still be waiting for the response. `Wire::check_liveness`
+            // detects whether it is.
             .half_close(true)
             .max_header_size(head)
             .max_buf_size(head.max(MIN_HYPER_BUFFER));
@@ -263,13 +274,15 @@ where
                 _ => tracing::debug!(target: LOG_TARGET, %error, "connection failed"),
             }
         } else {
-            // The end of the response may still be buffered, even if the client has stopped sending.
+            // The end of the response may still be buffered, even if the client has stopped
+            // sending.
             let linger = !wire.is_eof() && !self.info.state.has_read_body();
             self.close_with(wire, Bytes::new(), linger);
         }
     }
 
-    /// Reports an I/O error. Only timeouts are counted, because disconnects are normal and failed responses are logged separately.
+    /// Reports an I/O error. Only timeouts are counted, because disconnects are normal and failed
+    /// responses are logged separately.
     #[cold]
     fn report_failure(&self, error: &io::Error) {
         match error.kind() {
@@ -370,7 +383,8 @@ where
         }
     }
 
-    /// Returns whether hyper is known to be idle. After a request with a body, hyper may still be reading, and it does not expose that state.
+    /// Returns whether hyper is known to be idle. After a request with a body, hyper may still be
+    /// reading, and it does not expose that state.
     fn is_hyper_idle(&self) -> bool {
         !self.is_before_first_request() && !self.info.state.had_body()
     }
@@ -412,7 +426,8 @@ where
     }
 }
 
-/// Returns whether an invalid head is a PROXY protocol header. Leading empty lines have already been skipped.
+/// Returns whether an invalid head is a PROXY protocol header. Leading empty lines have already
+/// been skipped.
 fn is_proxy_header(head: &[u8]) -> bool {
     head.starts_with(V1) || head.starts_with(V2.trim_ascii_start())
 }

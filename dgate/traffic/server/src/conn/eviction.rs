@@ -1,4 +1,5 @@
-//! Evicts idle connections at the connection limit. An idle connection offers its slot to new clients (see `acceptor/idle.rs`), and closes if the acceptor takes the offer.
+//! Evicts idle connections at the connection limit. An idle connection offers its slot to new
+//! clients (see `acceptor/idle.rs`), and closes if the acceptor takes the offer.
 
 use super::{Driver, Handler, Stage};
 use crate::acceptor::{OFFER_DELAY, OFFER_DELAY_HTTP2, OFFER_DELAY_UNUSED};
@@ -14,7 +15,8 @@ where
     S: Transport,
     H: Handler,
 {
-    /// Offers the connection's slot once it has been idle long enough. Called on each timer tick. Returns the time of the next tick, which is no later than `next`.
+    /// Offers the connection's slot once it has been idle long enough. Called on each timer tick.
+    /// Returns the time of the next tick, which is no later than `next`.
     pub(super) fn offer_slot_if_idle(
         &mut self,
         now: Instant,
@@ -23,7 +25,8 @@ where
     ) -> Instant {
         let requests = self.info.state.requests();
         let withdrawn = self.offer.take_if(|offer| offer.is_withdrawn()).is_some();
-        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames while it reads, and a closed socket would respond to them with a reset.
+        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames
+        // while it reads, and a closed socket would respond to them with a reset.
         let may_still_read = requests > 0 && matches!(self.stage, Stage::Http2(_));
         let progress = self.info.state.progress();
         let has_progressed = mem::replace(&mut self.idle_progress, progress) != progress;
@@ -53,7 +56,8 @@ where
         next
     }
 
-    /// Closes the connection and returns `true` if a new client needs its slot. Withdraws the offer instead if a request has arrived.
+    /// Closes the connection and returns `true` if a new client needs its slot. Withdraws the offer
+    /// instead if a request has arrived.
     #[cold]
     pub(super) fn close_if_offer_taken(&mut self) -> bool {
         let Some(offer) = &self.offer else {

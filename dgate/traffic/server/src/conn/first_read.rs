@@ -10,7 +10,9 @@ use std::task::Poll;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// Peeks at the first byte. Returns `None` if the client closes the connection, as TCP health checks do. Also returns `None` if the connection stays unused, like a browser's preconnect, during shutdown or at the connection limit.
+/// Peeks at the first byte. Returns `None` if the client closes the connection, as TCP health
+/// checks do. Also returns `None` if the connection stays unused, like a browser's preconnect,
+/// during shutdown or at the connection limit.
 pub(crate) async fn first_byte(
     stream: &TcpStream,
     guard: &Guard,

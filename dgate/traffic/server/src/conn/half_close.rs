@@ -1,6 +1,9 @@
 //! Detects whether an HTTP/1 client that half-closed its connection has disconnected.
 //!
-//! Most such clients have disconnected, but some, such as BusyBox wget, still wait for the response. TCP reveals the difference only when the gateway sends data, because a fully closed socket responds with a reset. This module schedules when the [`Wire`](crate::wire::Wire) sends such a probe and checks for the reset.
+//! Most such clients have disconnected, but some, such as BusyBox wget, still wait for the
+//! response. TCP reveals the difference only when the gateway sends data, because a fully closed
+//! socket responds with a reset. This module schedules when the [`Wire`](crate::wire::Wire) sends
+//! such a probe and checks for the reset.
 
 use crate::client_disconnect::{FORWARD_GRACE, MIN_CHECK_INTERVAL, MIN_REQUEST_AGE};
 use crate::state::{ConnState, Phase};
@@ -9,9 +12,11 @@ use tokio::time::Instant;
 
 /// The longest time between two checks for the reset.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a response that cannot carry a probe may stall, if the client half-closed before the response started.
+/// How long a response that cannot carry a probe may stall, if the client half-closed before the
+/// response started.
 const MAX_STALL_AFTER_EARLY_CLOSE: Duration = Duration::from_secs(5);
-/// The stall limit if the client half-closed during the response, which a client that is still reading rarely does.
+/// The stall limit if the client half-closed during the response, which a client that is still
+/// reading rarely does.
 const MAX_STALL_AFTER_LATE_CLOSE: Duration = Duration::from_secs(1);
 
 /// The probe schedule for a half-closed connection.
@@ -31,7 +36,8 @@ impl HalfCloseMonitor {
         }
     }
 
-    /// Requests a probe if one is due, and returns when to call this again. `request_seen_at` is when the timer first observed the request.
+    /// Requests a probe if one is due, and returns when to call this again. `request_seen_at` is
+    /// when the timer first observed the request.
     pub(super) fn tick(
         &mut self,
         state: &ConnState,
@@ -45,7 +51,8 @@ impl HalfCloseMonitor {
         let can_probe = state.phase() != Phase::Call
             || state.is_forwarded()
             || now >= request_seen_at + FORWARD_GRACE;
-        // Only a few probes are available and the client may disconnect much later, so the interval doubles.
+        // Only a few probes are available and the client may disconnect much later, so the interval
+        // doubles.
         let due = |probed_at: Instant| {
             now - probed_at >= (probed_at - self.closed_at).max(MAX_CHECK_INTERVAL)
         };
@@ -57,7 +64,8 @@ impl HalfCloseMonitor {
         now + (waited / 2).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
     }
 
-    /// Returns how long the response may stall before the client is presumed disconnected, or `None` if probes can detect a disconnect.
+    /// Returns how long the response may stall before the client is presumed disconnected, or
+    /// `None` if probes can detect a disconnect.
     pub(super) fn max_stall(&self, state: &ConnState) -> Option<Duration> {
         match state.phase() {
             Phase::Response if state.is_chunked() => None,

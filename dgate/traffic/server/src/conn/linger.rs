@@ -1,7 +1,8 @@
-//! Implements lingering close for HTTP/1: sends the remaining output, shuts down the write side, and discards further input from the client.
+//! Implements lingering close for HTTP/1: sends the remaining output, shuts down the write side,
+//! and discards further input from the client.
 //!
-//! hyper does not do this. Closing a socket with unread data resets the connection, and a client that is reset can lose
-//! the response.
+//! hyper does not do this. Closing a socket with unread data resets the connection, and a client
+//! that is reset can lose the response.
 
 use crate::unread_body::LINGER_BYTES;
 use crate::wire::{Transport, Wire};
@@ -71,7 +72,8 @@ impl<S: Transport> LingeringClose<S> {
             }
         }
         if !self.sent {
-            // The shutdown also flushes, so the end of the response, TLS's `close_notify` and the FIN share one packet.
+            // The shutdown also flushes, so the end of the response, TLS's `close_notify` and the
+            // FIN share one packet.
             if ready!(Pin::new(&mut self.stream).poll_shutdown(cx)).is_err() {
                 return Poll::Ready(());
             }

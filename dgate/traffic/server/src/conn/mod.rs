@@ -1,4 +1,5 @@
-//! Serves one HTTP/1 or HTTP/2 client connection, including its timeouts, limits and graceful shutdown.
+//! Serves one HTTP/1 or HTTP/2 client connection, including its timeouts, limits and graceful
+//! shutdown.
 //!
 //! ```text
 //!   Hyper ◀──▶ Direct ──▶ Http2
@@ -11,11 +12,11 @@
 //!
 //! `drive.rs` runs the protocols and switches between stages. `timers.rs` enforces timeouts,
 //! `linger.rs` closes HTTP/1 connections, `half_close.rs` handles half-closed connections, and
-//! `eviction.rs` closes idle connections at the connection limit. `first_read.rs` waits for the first byte
-//! before TLS or the PROXY protocol.
+//! `eviction.rs` closes idle connections at the connection limit. `first_read.rs` waits for the
+//! first byte before TLS or the PROXY protocol.
 //!
-//! [`serve`] returns the future. Spawn it as a task of its own, because the timer and the drain keep the waker of the
-//! first poll.
+//! [`serve`] returns the future. Spawn it as a task of its own, because the timer and the drain
+//! keep the waker of the first poll.
 
 mod drive;
 mod eviction;
@@ -52,7 +53,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Serves one connection until it ends or is upgraded.
 ///
-/// Graceful shutdown waits for `guard`, which is created on accept so that it also covers the TLS handshake. Call this inside a tokio runtime, and run the future as its own task.
+/// Graceful shutdown waits for `guard`, which is created on accept so that it also covers the TLS
+/// handshake. Call this inside a tokio runtime, and run the future as its own task.
 pub(super) fn serve<S, H>(
     stream: S,
     info: Arc<ConnInfo>,
@@ -177,8 +179,9 @@ where
     }
 }
 
-/// Sets the timer and stores the task's waker in it. This is outside the cooperative budget: without budget the timer
-/// would not store the waker, and later polls only use [`Sleep::is_elapsed`].
+/// Sets the timer and stores the task's waker in it. This is outside the cooperative budget:
+/// without budget the timer would not store the waker, and later polls only use
+/// [`Sleep::is_elapsed`].
 fn arm(mut sleep: Pin<&mut Sleep>, deadline: Option<Instant>, cx: &mut Context<'_>) {
     if let Some(deadline) = deadline {
         sleep.as_mut().reset(deadline);
@@ -227,7 +230,8 @@ struct Driver<S, H: Handler> {
 
 type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, HandlerService<H>>;
 
-/// The protocol state. The larger variants are boxed, because an idle connection needs only 1% of their memory.
+/// The protocol state. The larger variants are boxed, because an idle connection needs only 1% of
+/// their memory.
 enum Stage<S, H: Handler> {
     Direct {
         wire: Wire<S>,

@@ -1,6 +1,8 @@
 //! Enforces the timeouts of a client connection.
 //!
-//! Each connection has one periodic timer, which requests do not reset. On each tick, it checks for activity since the previous tick and schedules the next deadline. A partially received head moves the deadline earlier.
+//! Each connection has one periodic timer, which requests do not reset. On each tick, it checks for
+//! activity since the previous tick and schedules the next deadline. A partially received head
+//! moves the deadline earlier.
 
 use super::{Driver, Handler, Stage};
 use crate::info::ConnLimits;
@@ -22,7 +24,8 @@ const BUSY_REQUESTS: u32 = 4;
 const FAR_FUTURE: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a drain waits for a request on an idle connection.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(1);
-/// The minimum time without a TCP acknowledgement before a client counts as unreachable. It allows for brief network outages.
+/// The minimum time without a TCP acknowledgement before a client counts as unreachable. It allows
+/// for brief network outages.
 const MIN_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a new connection's tick interval.

@@ -1,6 +1,9 @@
-//! The HTTP/1.1 fast path. It serves common requests without hyper, which keeps 17 to 40 KiB of buffers per connection.
+//! The HTTP/1.1 fast path. It serves common requests without hyper, which keeps 17 to 40 KiB of
+//! buffers per connection.
 //!
-//! A fast path exchange buffers only the bytes that it has not forwarded yet. `request.rs` decides which requests qualify. It never rejects a request, and passes all others to hyper unchanged. The connection returns to the fast path after hyper serves a request without a body.
+//! A fast path exchange buffers only the bytes that it has not forwarded yet. `request.rs` decides
+//! which requests qualify. It never rejects a request, and passes all others to hyper unchanged.
+//! The connection returns to the fast path after hyper serves a request without a body.
 //!
 //! ```text
 //!   request::parse ──▶ Handler::call ──▶ response::head ──▶ ResponseWriter
@@ -47,7 +50,8 @@ pin_project! {
 }
 
 impl<H: Handler> Direct<H> {
-    /// Calls the handler if the buffered input starts with a fast path request. Otherwise, returns `None` without consuming it.
+    /// Calls the handler if the buffered input starts with a fast path request. Otherwise, returns
+    /// `None` without consuming it.
     pub(super) fn begin<S>(
         wire: &mut Wire<S>,
         service: &HandlerService<H>,
@@ -80,7 +84,8 @@ impl<H: Handler> Direct<H> {
         }))
     }
 
-    /// Completes when the response is sent and no more of the request body is needed. Returns whether the connection can be reused.
+    /// Completes when the response is sent and no more of the request body is needed. Returns
+    /// whether the connection can be reused.
     ///
     /// # Errors
     /// The connection or the response body has failed, so nothing more can be sent.

@@ -1,6 +1,8 @@
-//! Parses requests for the fast path, which requires HTTP/1.1, an origin-form target, a fully received head, and either no body or a `Content-Length`.
+//! Parses requests for the fast path, which requires HTTP/1.1, an origin-form target, a fully
+//! received head, and either no body or a `Content-Length`.
 //!
-//! The framing of these requests is unambiguous. hyper handles everything else: chunked bodies, duplicate `Content-Length` headers, upgrades, trailers, HTTP/1.0, and all invalid requests.
+//! The framing of these requests is unambiguous. hyper handles everything else: chunked bodies,
+//! duplicate `Content-Length` headers, upgrades, trailers, HTTP/1.0, and all invalid requests.
 
 use bytes::{Buf, Bytes};
 use dgate_core::internal::buffer::parse_length;
@@ -26,7 +28,8 @@ pub(super) struct RequestHead {
     pub(super) closes_connection: bool,
 }
 
-/// Consumes a head of at most `limit` bytes if it qualifies for the fast path. Otherwise, leaves `input` unchanged.
+/// Consumes a head of at most `limit` bytes if it qualifies for the fast path. Otherwise, leaves
+/// `input` unchanged.
 pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<RequestHead> {
     let mut lines = [const { MaybeUninit::uninit() }; MAX_HEADERS];
     let mut parsed = httparse::Request::new(&mut []);

@@ -1,4 +1,5 @@
-//! Encodes response heads for the HTTP/1.1 fast path. The body's framing is chosen here too, so it always matches the headers.
+//! Encodes response heads for the HTTP/1.1 fast path. The body's framing is chosen here too, so it
+//! always matches the headers.
 
 use crate::date;
 use dgate_core::internal::buffer::{parse_length, put_header};
@@ -26,7 +27,8 @@ pub(super) enum Framing {
     Chunks,
 }
 
-/// Encodes a response head. Set `head_only` for HEAD requests. With `title_case`, header names are written like `Content-Type`.
+/// Encodes a response head. Set `head_only` for HEAD requests. With `title_case`, header names are
+/// written like `Content-Type`.
 pub(super) fn head(response: &Response<impl Body>, head_only: bool, title_case: bool) -> Head {
     let mut out = HeadWriter {
         buffer: Vec::with_capacity(INITIAL_CAPACITY),

@@ -1,4 +1,5 @@
-//! Writes responses on the HTTP/1.1 fast path. The buffer is freed while waiting for body data, so an idle event stream uses little memory.
+//! Writes responses on the HTTP/1.1 fast path. The buffer is freed while waiting for body data, so
+//! an idle event stream uses little memory.
 
 use super::response::{Framing, Head};
 use crate::state::ConnState;
@@ -21,7 +22,8 @@ const STEPS_PER_POLL: usize = 64;
 
 /// Writes one response, and holds its unwritten data.
 pub(super) struct ResponseWriter<B> {
-    /// The head, small frames and the sizes of chunks. They are written first, then `data`, then `suffix`.
+    /// The head, small frames and the sizes of chunks. They are written first, then `data`, then
+    /// `suffix`.
     buffer: Vec<u8>,
     /// Number of bytes of `buffer` that are written.
     written: usize,
@@ -80,7 +82,8 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
                     written => self.advance(written),
                 }
             } else if self.failed.is_some() {
-                // The connection is about to close, which would discard data not yet written to the kernel.
+                // The connection is about to close, which would discard data not yet written to the
+                // kernel.
                 ready!(batch::strictly(|| wire.as_mut().poll_flush(cx)))?;
                 return Poll::Ready(self.failed.take().map_or(Ok(()), Err));
             } else {
@@ -115,7 +118,8 @@ impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> ResponseWriter<B> 
         }
         match ready!(Pin::new(body).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
             Some(Ok(Ok(data))) => self.add(data),
-            // Trailers end the body. They are dropped, because fast path requests never carry `TE: trailers`.
+            // Trailers end the body. They are dropped, because fast path requests never carry
+            // `TE: trailers`.
             Some(Ok(Err(_))) | None => self.end(),
             Some(Err(error)) => self.fail(io::Error::other(error)),
         }

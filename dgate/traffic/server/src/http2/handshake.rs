@@ -1,6 +1,9 @@
-//! Validates the handshake response for a WebSocket over HTTP/2, as an HTTP/1.1 client would (RFC 6455 §4.1).
+//! Validates the handshake response for a WebSocket over HTTP/2, as an HTTP/1.1 client would (RFC
+//! 6455 §4.1).
 //!
-//! An HTTP/2 client cannot do this, because it treats any 2xx status as success and does not know the key. Validation runs before the access log is written, so that the log shows the status that the client receives.
+//! An HTTP/2 client cannot do this, because it treats any 2xx status as success and does not know
+//! the key. Validation runs before the access log is written, so that the log shows the status that
+//! the client receives.
 
 use data_encoding::BASE64;
 use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Request, Response};
@@ -13,7 +16,8 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 
-/// Marks a WebSocket accepted by an application's handler. Unlike a tunnel, it does not close itself during shutdown.
+/// Marks a WebSocket accepted by an application's handler. Unlike a tunnel, it does not close
+/// itself during shutdown.
 #[derive(Clone, Copy)]
 pub(super) struct NeedsShutdownReset;
 
@@ -24,7 +28,8 @@ pub struct WebSocketHandshake {
 }
 
 impl WebSocketHandshake {
-    /// Creates the validator for an upgrade request. Returns `None` if the client validates the response itself.
+    /// Creates the validator for an upgrade request. Returns `None` if the client validates the
+    /// response itself.
     pub fn from_request(ctx: &Exchange, req: &Request) -> Option<Self> {
         if req.version() < Version::HTTP_2 {
             return None;

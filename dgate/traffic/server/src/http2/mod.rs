@@ -1,6 +1,8 @@
-//! Serves HTTP/2 client connections. All streams except WebSockets run in the connection's task (`scheduler.rs`).
+//! Serves HTTP/2 client connections. All streams except WebSockets run in the connection's task
+//! (`scheduler.rs`).
 //!
-//! This uses `h2` directly, because hyper's server cannot send `100 Continue` and does not expose whether a client is reading the response.
+//! This uses `h2` directly, because hyper's server cannot send `100 Continue` and does not expose
+//! whether a client is reading the response.
 //!
 //! A stream is closed if the client does not read its response within `idle_timeout`, because it
 //! would otherwise hold an upstream connection and a `max_inflight` slot.
@@ -58,16 +60,20 @@ const LOG_TARGET: &str = "dgate::server::http2";
 /// its streams together, as browsers do.
 const MIN_PENDING_RESETS: usize = 128;
 const MAX_PENDING_RESETS: usize = 1024;
-/// The maximum amount of data that h2 queues per stream, within the client's windows. It holds one upstream read.
+/// The maximum amount of data that h2 queues per stream, within the client's windows. It holds one
+/// upstream read.
 const SEND_BUFFER: usize = 128 * 1024;
-/// Maximum size of a received frame. Some clients, such as httpx, copy the rest of an upload for each frame.
+/// Maximum size of a received frame. Some clients, such as httpx, copy the rest of an upload for
+/// each frame.
 const MAX_FRAME_SIZE: u32 = 1024 * 1024;
-/// With [`MAX_FRAME_SIZE`], h2 accepts a head in at most 7 frames, and browsers send heads in frames of 16 KiB. A higher limit
-/// for heads therefore needs the default frame size.
+/// With [`MAX_FRAME_SIZE`], h2 accepts a head in at most 7 frames, and browsers send heads in
+/// frames of 16 KiB. A higher limit for heads therefore needs the default frame size.
 const HEAD_WITH_LARGE_FRAMES: usize = 7 * 16 * 1024;
-/// Maximum size of a write. The stream then waits for the client, which shows whether the client reads.
+/// Maximum size of a write. The stream then waits for the client, which shows whether the client
+/// reads.
 const MAX_WRITE_SIZE: usize = 16 * 1024;
-/// The maximum number of rejected uploads that are drained after their responses. The limit keeps streams available for a client that abandons such uploads.
+/// The maximum number of rejected uploads that are drained after their responses. The limit keeps
+/// streams available for a client that abandons such uploads.
 const MAX_REJECTED_UPLOADS: usize = 16;
 
 /// An HTTP/2 connection.
@@ -86,7 +92,8 @@ pub(super) struct Http2<S, H> {
     websockets: Option<Arc<()>>,
     /// Enforces [`MAX_REJECTED_UPLOADS`]. Created for the first upload.
     rejected_uploads: Option<Arc<Semaphore>>,
-    /// The maximum number of streams that WebSockets or rejected uploads may hold, leaving the rest for other requests.
+    /// The maximum number of streams that WebSockets or rejected uploads may hold, leaving the rest
+    /// for other requests.
     max_long_lived_streams: u32,
 }
 
@@ -106,7 +113,8 @@ where
         let max_head = max_header_list(limits);
         let streams = service.handler.max_http2_streams();
         let max_pending_resets = (streams as usize).clamp(MIN_PENDING_RESETS, MAX_PENDING_RESETS);
-        // Two settings keep h2's defaults. All clients expect a 4 KiB header table. Small unread frames may use memory up to half the connection window before h2 treats them as a flood.
+        // Two settings keep h2's defaults. All clients expect a 4 KiB header table. Small unread
+        // frames may use memory up to half the connection window before h2 treats them as a flood.
         let mut builder = Builder::new();
         builder
             .max_concurrent_streams(streams)
@@ -165,7 +173,8 @@ where
     /// Ready when the connection has ended.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         let has_woken_streams = self.scheduler.resume();
-        // Read the client's frames before starting a round. If nothing was woken, a timer has requested a socket check.
+        // Read the client's frames before starting a round. If nothing was woken, a timer has
+        // requested a socket check.
         if !self.scheduler.is_in_round()
             && (self.scheduler.take_connection_wakeup() || !has_woken_streams)
             && self.poll_frames()?.is_ready()
@@ -184,7 +193,8 @@ where
         Poll::Pending
     }
 
-    /// Runs the woken streams. While the socket is full, each stream reads only its next frame from the upstream.
+    /// Runs the woken streams. While the socket is full, each stream reads only its next frame from
+    /// the upstream.
     fn run_streams(&mut self) {
         let state = &self.service.info.state;
         let mut run = || self.scheduler.run_round(|| state.take_write_request());
@@ -237,7 +247,8 @@ where
             return self.begin_websocket(request, reply);
         }
         let info = &self.service.info;
-        // Create the guard before the handler runs, so that the stream is marked finished even if the handler panics.
+        // Create the guard before the handler runs, so that the stream is marked finished even if
+        // the handler panics.
         let in_flight = InFlight::begin(info, false);
         let mut expects_continue = false;
         let mut length = None;
@@ -320,9 +331,11 @@ impl Drop for Stream {
 }
 
 impl Stream {
-    /// Runs the handler and sends its response. `take_over` receives the response head first, and returns whether it has taken over the stream.
+    /// Runs the handler and sends its response. `take_over` receives the response head first, and
+    /// returns whether it has taken over the stream.
     ///
-    /// The arguments are borrowed, because the future would otherwise reserve space for each of them three times.
+    /// The arguments are borrowed, because the future would otherwise reserve space for each of
+    /// them three times.
     async fn run<B>(
         &mut self,
         mut call: Pin<&mut impl Future<Output = Response<B>>>,
@@ -331,7 +344,8 @@ impl Stream {
     where
         B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
     {
-        // `Response` is a large type, so the head is sent immediately and the body is moved only once.
+        // `Response` is a large type, so the head is sent immediately and the body is moved only
+        // once.
         let mut body = None;
         let begun = Instant::now();
         let head_sent = poll_fn(|cx| {

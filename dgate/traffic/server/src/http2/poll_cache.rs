@@ -1,6 +1,8 @@
 //! Avoids redundant socket polls by h2.
 //!
-//! h2 reads all available requests but returns them one at a time, reading and flushing the socket again before each. A [`PollCachingStream`] caches the results of those calls until the connection is polled again.
+//! h2 reads all available requests but returns them one at a time, reading and flushing the socket
+//! again before each. A [`PollCachingStream`] caches the results of those calls until the
+//! connection is polled again.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,9 +1,13 @@
 //! Runs the streams of an HTTP/2 connection within the connection's task.
 //!
-//! A tokio task for each stream would cost over 1,000 instructions more per request. Each stream still has a waker of its
-//! own, so only woken streams are polled, and a panic ends only its stream.
+//! A tokio task for each stream would cost over 1,000 instructions more per request. Each stream
+//! still has a waker of its own, so only woken streams are polled, and a panic ends only its
+//! stream.
 //!
-//! Streams run in rounds. Each round polls the streams that were woken before it started, in wake order. The task yields after a fixed number of streams, when its cooperative budget is exhausted, and between rounds. A busy stream therefore cannot starve other streams or connections.
+//! Streams run in rounds. Each round polls the streams that were woken before it started, in wake
+//! order. The task yields after a fixed number of streams, when its cooperative budget is
+//! exhausted, and between rounds. A busy stream therefore cannot starve other streams or
+//! connections.
 
 use dgate_core::BoxFuture;
 use dgate_core::error::catch_panic;
@@ -16,10 +20,12 @@ use std::task::{Context, Wake, Waker};
 use tokio::runtime::Handle;
 use tokio::task::coop::has_budget_remaining;
 
-/// The number of streams to poll before yielding. The runtime polls for I/O only every few dozen task polls, and a CPU-bound hook consumes no cooperative budget.
+/// The number of streams to poll before yielding. The runtime polls for I/O only every few dozen
+/// task polls, and a CPU-bound hook consumes no cooperative budget.
 const STREAMS_PER_POLL: usize = 16;
 
-/// The states of a [`StreamWaker`]. A slot without a stream is never `ASLEEP`, so a late wake-up does nothing.
+/// The states of a [`StreamWaker`]. A slot without a stream is never `ASLEEP`, so a late wake-up
+/// does nothing.
 const ASLEEP: u8 = 0;
 const RUNNING: u8 = 1;
 const WOKEN: u8 = 2;
@@ -31,7 +37,8 @@ pub(super) struct Scheduler {
     /// The slots that remain to be polled in this round.
     round: VecDeque<usize>,
     wakeups: Arc<Wakeups>,
-    /// Delays graceful shutdown for streams that outlive the connection, because their modules may have background work.
+    /// Delays graceful shutdown for streams that outlive the connection, because their modules may
+    /// have background work.
     background_token: Option<Arc<()>>,
 }
 
@@ -71,7 +78,8 @@ impl Scheduler {
         }
     }
 
-    /// Returns the waker for h2. Every queued frame wakes it, so it avoids rescheduling a task that is already running.
+    /// Returns the waker for h2. Every queued frame wakes it, so it avoids rescheduling a task that
+    /// is already running.
     pub(super) fn connection_waker(&self) -> Waker {
         self.wakeups.clone().into()
     }
@@ -157,7 +165,8 @@ impl Scheduler {
         }
     }
 
-    /// Lets the task sleep until something is woken. If work is left, the task runs again after the other tasks.
+    /// Lets the task sleep until something is woken. If work is left, the task runs again after the
+    /// other tasks.
     pub(super) fn suspend(&mut self, task: &Waker) {
         let mut woken = self.wakeups.0.lock();
         if self.round.is_empty() && woken.slots.is_empty() && !woken.connection {
@@ -170,7 +179,8 @@ impl Scheduler {
 }
 
 impl Drop for Scheduler {
-    /// Spawns the remaining streams as tasks, because their requests may still have to reach an upstream.
+    /// Spawns the remaining streams as tasks, because their requests may still have to reach an
+    /// upstream.
     fn drop(&mut self) {
         self.resume();
         let Ok(runtime) = Handle::try_current() else {

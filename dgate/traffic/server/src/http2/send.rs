@@ -1,8 +1,9 @@
 //! Sends a response body over HTTP/2, and bounds the memory that a slow client holds.
 //!
-//! Flow control is not enough, because browsers grant windows of megabytes. A stream therefore stops reading its body
-//! until h2 has written the queued data to the socket. The kernel's send buffer keeps the link busy in the meantime, so
-//! throughput does not depend on the round-trip time.
+//! Flow control is not enough, because browsers grant windows of megabytes. A stream therefore
+//! stops reading its body until h2 has written the queued data to the socket. The kernel's send
+//! buffer keeps the link busy in the meantime, so throughput does not depend on the round-trip
+//! time.
 
 use super::{LOG_TARGET, MAX_WRITE_SIZE};
 use crate::info::ConnInfo;
@@ -23,7 +24,8 @@ use tokio::time::{Instant, Sleep, sleep};
 const MAX_QUEUED: usize = 64 * 1024;
 /// Replaces [`MAX_QUEUED`] while the socket is full.
 const MAX_QUEUED_WHILE_BLOCKED: usize = 8 * 1024;
-/// A frame of this size is written before other streams read their bodies, because it may fill the socket.
+/// A frame of this size is written before other streams read their bodies, because it may fill the
+/// socket.
 const LARGE_FRAME: usize = 32 * 1024;
 
 /// Sends the data and the trailers of `body`.
@@ -101,7 +103,8 @@ fn poll_reset(stream: &mut SendStream<Bytes>, cx: &mut Context<'_>) -> Poll<h2::
     })
 }
 
-/// Data that closes a channel when dropped. This is the only way to learn that h2 has written a frame.
+/// Data that closes a channel when dropped. This is the only way to learn that h2 has written a
+/// frame.
 struct TrackedData {
     data: Bytes,
     _sender: oneshot::Sender<()>,
@@ -166,7 +169,8 @@ async fn send_data(
             Poll::Ready(Ok::<_, h2::Error>(capacity))
         })
         .await?;
-        // h2 would buffer excess data, and lose it if the connection closed first. Holding it here keeps the stream open.
+        // h2 would buffer excess data, and lose it if the connection closed first. Holding it here
+        // keeps the stream open.
         let room = capacity.min(MAX_WRITE_SIZE);
         if data.len() <= room {
             return stream.send_data(data, is_last);
@@ -213,7 +217,8 @@ impl SendTimeout {
             .get_or_insert_with(|| Box::pin(sleep(idle_timeout / 2)));
         loop {
             ready!(sleep.as_mut().poll(cx));
-            // On a slow connection, this stream may be waiting only because the client is reading other streams.
+            // On a slow connection, this stream may be waiting only because the client is reading
+            // other streams.
             let progress = state.progress();
             if progress != self.progress && state.is_blocked() {
                 *since = Instant::now();

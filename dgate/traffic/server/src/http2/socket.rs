@@ -1,6 +1,9 @@
-//! An HTTP/2 stream that behaves like a TCP connection: END_STREAM closes one direction, and a reset fails both.
+//! An HTTP/2 stream that behaves like a TCP connection: END_STREAM closes one direction, and a
+//! reset fails both.
 //!
-//! The [`Socket`] writes directly to the stream. The [`Receiver`] buffers incoming data in the stream's task, because h2 treats many small unread frames as a flood and closes the connection. Flow control bounds that buffer, since capacity is released only when the socket is read.
+//! The [`Socket`] writes directly to the stream. The [`Receiver`] buffers incoming data in the
+//! stream's task, because h2 treats many small unread frames as a flood and closes the connection.
+//! Flow control bounds that buffer, since capacity is released only when the socket is read.
 
 use super::MAX_WRITE_SIZE;
 use crate::upload::window::UploadMeter;
@@ -18,7 +21,8 @@ use tokio::io::ReadBuf;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// How long to wait for one side to finish after the other has closed. Browsers report a failure if the stream is reset before they end it.
+/// How long to wait for one side to finish after the other has closed. Browsers report a failure if
+/// the stream is reset before they end it.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Received data that has not been read from the socket yet.

@@ -1,6 +1,8 @@
-//! Creates hyper's `OnUpgrade` for an HTTP/2 stream, so that tunnels and application handlers can treat the stream as an upgraded connection.
+//! Creates hyper's `OnUpgrade` for an HTTP/2 stream, so that tunnels and application handlers can
+//! treat the stream as an upgraded connection.
 //!
-//! `OnUpgrade` has no public constructor. hyper is therefore given a [`SimulatedConnection`], which simulates an HTTP/1.1 upgrade in memory and then delegates to the stream.
+//! `OnUpgrade` has no public constructor. hyper is therefore given a [`SimulatedConnection`], which
+//! simulates an HTTP/1.1 upgrade in memory and then delegates to the stream.
 
 use super::socket::Socket;
 use http::{Request, Response, StatusCode};

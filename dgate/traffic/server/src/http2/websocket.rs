@@ -1,4 +1,5 @@
-//! WebSocket over HTTP/2 (RFC 8441). The request is converted to an HTTP/1.1 handshake for the handler, and the handler's 101 response is converted to 200.
+//! WebSocket over HTTP/2 (RFC 8441). The request is converted to an HTTP/1.1 handshake for the
+//! handler, and the handler's 101 response is converted to 200.
 
 use super::handshake::NeedsShutdownReset;
 use super::upgrade::PendingUpgrade;
@@ -106,7 +107,8 @@ where
 
     /// Returns a guard that counts a WebSocket until dropped.
     ///
-    /// WebSockets hold their streams for hours. Before they exhaust the stream limit, GOAWAY makes the client open another connection for new requests. Existing WebSockets stay open.
+    /// WebSockets hold their streams for hours. Before they exhaust the stream limit, GOAWAY makes
+    /// the client open another connection for new requests. Existing WebSockets stay open.
     fn count_websocket(&mut self) -> Arc<()> {
         let websockets = self.websockets.get_or_insert_default();
         // The connection's own reference stands for the new socket.
@@ -119,7 +121,8 @@ where
     }
 }
 
-/// Converts the request head to an HTTP/1.1 handshake, keeping its version. Returns whether the client sent a key, as a proxy does when forwarding its own client's handshake.
+/// Converts the request head to an HTTP/1.1 handshake, keeping its version. Returns whether the
+/// client sent a key, as a proxy does when forwarding its own client's handshake.
 fn to_http1_handshake(head: &mut request::Parts) -> bool {
     head.method = Method::GET;
     head.extensions.remove::<Protocol>();
@@ -156,7 +159,8 @@ fn accepting_head(head: &mut response::Parts, has_key: bool) -> Option<Response<
     Some(accepted)
 }
 
-/// Completes when application-handled WebSockets must be closed, so that their connections do not block shutdown.
+/// Completes when application-handled WebSockets must be closed, so that their connections do not
+/// block shutdown.
 async fn shutdown(info: &ConnInfo) {
     match info.drain.get() {
         Some(drain) => drain.draining().await,

@@ -1,6 +1,8 @@
 //! The body of an HTTP/3 request.
 //!
-//! An HTTP/3 head does not indicate whether a body follows, because QUIC signals the end of the stream, possibly in a later packet. [`BodyReader`] therefore reads one frame ahead. It also validates the body against `Content-Length`, which h3 does not do.
+//! An HTTP/3 head does not indicate whether a body follows, because QUIC signals the end of the
+//! stream, possibly in a later packet. [`BodyReader`] therefore reads one frame ahead. It also
+//! validates the body against `Content-Length`, which h3 does not do.
 
 use super::fields::check_trailers;
 use super::frames::Violation;
@@ -121,7 +123,8 @@ impl BodyReader {
     ) -> Poll<Result<Option<Frame<Bytes>>, ReadError>> {
         ready!(self.poll_peek(cx))?;
         let frame = self.peeked.take();
-        // Check for excess data now, so that an overlong body can fail before the upstream receives its full declared length.
+        // Check for excess data now, so that an overlong body can fail before the upstream receives
+        // its full declared length.
         if self.remaining == Some(0) {
             let _ = self.poll_peek(cx)?;
         }
@@ -136,7 +139,8 @@ impl BodyReader {
 
 /// The request body that is passed to the handler.
 pub(super) struct Http3Body {
-    /// The content, and the channel that passes its unread part to [`BodyDiscarder`]. `None` after the end.
+    /// The content, and the channel that passes its unread part to [`BodyDiscarder`]. `None` after
+    /// the end.
     unread: Option<(BodyReader, oneshot::Sender<BodyReader>)>,
 }
 
@@ -150,7 +154,8 @@ impl Http3Body {
 }
 
 impl DiscardableBody for BodyReader {
-    /// Only the time is limited, because Chromium displays no response if its upload is interrupted.
+    /// Only the time is limited, because Chromium displays no response if its upload is
+    /// interrupted.
     const MAX_BYTES: usize = usize::MAX;
 
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {

@@ -1,6 +1,8 @@
 //! Serves an established HTTP/3 connection, spawning a task for each request.
 //!
-//! Graceful shutdown takes two steps, as in HTTP/2. The first GOAWAY tells the client to stop sending requests. Shortly afterwards, a second GOAWAY identifies the last accepted request, so that the client can retry any later ones.
+//! Graceful shutdown takes two steps, as in HTTP/2. The first GOAWAY tells the client to stop
+//! sending requests. Shortly afterwards, a second GOAWAY identifies the last accepted request, so
+//! that the client can retry any later ones.
 
 use super::request::{self, Shared};
 use super::transport::{Stream, Transport, code};
@@ -30,9 +32,11 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_secs(1);
 /// The interval while the connection is busy or is already queued for eviction.
 const LONG_TICK: Duration = Duration::from_secs(4);
-/// How long a closing connection waits for an unresponsive client to acknowledge the last responses.
+/// How long a closing connection waits for an unresponsive client to acknowledge the last
+/// responses.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
-/// h3 panics on a head with more lines than a `HeaderMap` holds. Each line counts at least 32 bytes.
+/// h3 panics on a head with more lines than a `HeaderMap` holds. Each line counts at least 32
+/// bytes.
 const LARGEST_HEAD: usize = 24_576 * 32;
 
 /// Serves a connection until it closes. Graceful shutdown waits for `guard`.
@@ -227,7 +231,8 @@ impl<H: Handler> Connection<H> {
         }
     }
 
-    /// Returns whether only acknowledgements are outstanding and the client is unresponsive, so that shutdown need not wait.
+    /// Returns whether only acknowledgements are outstanding and the client is unresponsive, so
+    /// that shutdown need not wait.
     fn is_client_gone(&mut self) -> bool {
         let packets = self.shared.quic.stats().udp_rx.datagrams;
         let running = self.shared.info.state.streams() > self.shared.unacknowledged.load(Relaxed);
@@ -269,7 +274,8 @@ impl<H: Handler> Connection<H> {
     /// Sends the first GOAWAY.
     async fn send_first_goaway(&mut self) -> ControlFlow<()> {
         self.stage = Stage::Draining;
-        // Before the first request, h3's GOAWAY would reject every request, including one that is probably in transit.
+        // Before the first request, h3's GOAWAY would reject every request, including one that is
+        // probably in transit.
         match self.shared.info.state.requests() {
             0 => Continue(()),
             _ => self.go_away(usize::MAX).await,

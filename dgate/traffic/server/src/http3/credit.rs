@@ -1,6 +1,9 @@
 //! Sends MAX_STREAMS promptly when a connection is close to its stream limit.
 //!
-//! quinn sends MAX_STREAMS only after more than an eighth of the limit has been freed. That never happens while the other seven eighths stay open, as event streams do. Raising quinn's limit does not help, because streams queued in the gateway would fill the receive window that active streams need.
+//! quinn sends MAX_STREAMS only after more than an eighth of the limit has been freed. That never
+//! happens while the other seven eighths stay open, as event streams do. Raising quinn's limit does
+//! not help, because streams queued in the gateway would fill the receive window that active
+//! streams need.
 
 use crate::info::ConnInfo;
 use dgate_core::internal::backoff::ExponentialBackoff;
@@ -35,7 +38,8 @@ impl StreamCredit {
         }
     }
 
-    /// Records the start of a request, and its end when the guard is dropped. The connection's stream count must include the request at both points.
+    /// Records the start of a request, and its end when the guard is dropped. The connection's
+    /// stream count must include the request at both points.
     pub(super) fn begin_request(&self) -> CreditGuard<'_> {
         self.notify_if_near_limit();
         CreditGuard(self)
@@ -43,7 +47,8 @@ impl StreamCredit {
 
     /// Announces freed streams while the connection is near its limit.
     ///
-    /// quinn frees a reset or stopped stream only after the client replies, and provides no notification, so the announcement is repeated. No packet is sent unless a stream was freed.
+    /// quinn frees a reset or stopped stream only after the client replies, and provides no
+    /// notification, so the announcement is repeated. No packet is sent unless a stream was freed.
     pub(super) async fn run(&self, quic: &Connection) -> Infallible {
         loop {
             self.changed.notified().await;
@@ -65,12 +70,14 @@ impl StreamCredit {
         }
     }
 
-    /// The threshold is half the limit, to allow for streams that quinn still counts after their requests have ended.
+    /// The threshold is half the limit, to allow for streams that quinn still counts after their
+    /// requests have ended.
     fn is_near_limit(&self) -> bool {
         self.info.state.streams() > self.limit / 2
     }
 
-    /// Briefly sets the limit to 0, which makes quinn send MAX_STREAMS for any freed stream. quinn never revokes credit that it has granted.
+    /// Briefly sets the limit to 0, which makes quinn send MAX_STREAMS for any freed stream. quinn
+    /// never revokes credit that it has granted.
     fn announce(&self, quic: &Connection) {
         quic.set_max_concurrent_bi_streams(VarInt::from_u32(0));
         quic.set_max_concurrent_bi_streams(self.limit.into());

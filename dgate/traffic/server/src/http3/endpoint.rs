@@ -1,6 +1,8 @@
-//! The QUIC endpoint for one listen address. It runs on one worker, and distributes new connections round-robin to all workers.
+//! The QUIC endpoint for one listen address. It runs on one worker, and distributes new connections
+//! round-robin to all workers.
 //!
-//! Packets are routed by connection ID, so clients can migrate to another address. One socket per worker would prevent migration, because the kernel selects the socket by the client's address.
+//! Packets are routed by connection ID, so clients can migrate to another address. One socket per
+//! worker would prevent migration, because the kernel selects the socket by the client's address.
 
 use super::handshake::{EndpointContext, NewConnection};
 use super::socket::Port;
@@ -18,9 +20,11 @@ use tokio::time::timeout;
 
 const LOG_TARGET: &str = "dgate::server::http3::endpoint";
 
-/// The maximum number of concurrent handshakes with unvalidated addresses. Further clients receive a Retry, which costs a round trip.
+/// The maximum number of concurrent handshakes with unvalidated addresses. Further clients receive
+/// a Retry, which costs a round trip.
 const MAX_UNVALIDATED: usize = 64;
-/// The maximum number of clients waiting for a worker or a connection slot. Further clients get no response and retransmit.
+/// The maximum number of clients waiting for a worker or a connection slot. Further clients get no
+/// response and retransmit.
 const MAX_WAITING: usize = 1024;
 /// The packet buffer limit for one waiting client.
 const WAITING_BYTES_PER_CLIENT: u64 = 32 << 10;
@@ -37,12 +41,14 @@ pub(super) struct Endpoint {
     pub(super) port: Port,
     pub(super) default: DefaultCertificate,
     pub(super) reset_secret: Option<ResetSecret>,
-    /// The queues of all workers, starting with this endpoint's worker. [`MAX_WAITING`] bounds their length.
+    /// The queues of all workers, starting with this endpoint's worker. [`MAX_WAITING`] bounds
+    /// their length.
     pub(super) workers: Vec<UnboundedSender<NewConnection>>,
 }
 
 impl Endpoint {
-    /// Serves until shutdown completes. `hold` keeps the workers running so that they can send the last packets.
+    /// Serves until shutdown completes. `hold` keeps the workers running so that they can send the
+    /// last packets.
     pub(super) async fn run(self, limiter: Arc<ConnectionLimiter>, hold: Guard) {
         let listen = self.port.address;
         if let Err(error) = self.serve(limiter, hold).await {
@@ -93,7 +99,8 @@ impl Endpoint {
             };
             let mut unvalidated_permit = None;
             if !incoming.remote_address_validated() {
-                // A spoofed address must not evict an idle connection or be logged as exceeding a limit.
+                // A spoofed address must not evict an idle connection or be logged as exceeding a
+                // limit.
                 let has_room = context
                     .limiter
                     .has_capacity_for(incoming.remote_address().ip());
@@ -136,7 +143,8 @@ impl Endpoint {
     }
 }
 
-/// Sends a Retry to validate the client's address. This is stateless, and the response is smaller than the client's packet.
+/// Sends a Retry to validate the client's address. This is stateless, and the response is smaller
+/// than the client's packet.
 fn retry(incoming: Incoming) {
     metrics::counter!(RETRIES).increment(1);
     // This fails only if the address is already validated.

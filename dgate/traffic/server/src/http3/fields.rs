@@ -1,6 +1,7 @@
 //! Rejects malformed heads and trailers that h3 would accept (RFC 9114 §4.1.2, §4.2 and §4.3).
 //!
-//! [`check_encoded`] runs before h3, because decoding hides some errors. The other checks run after decoding. Error messages are logged, so they never quote the request.
+//! [`check_encoded`] runs before h3, because decoding hides some errors. The other checks run after
+//! decoding. Error messages are logged, so they never quote the request.
 
 use super::qpack::{FieldLines, FieldString};
 use dgate_core::internal::trailers::CONNECTION_FIELDS;
@@ -8,7 +9,8 @@ use http::header::{CONTENT_LENGTH, TE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, Method, Request};
 
-/// The allowed request pseudo-headers. `:protocol` is excluded, because the gateway does not enable extended CONNECT for HTTP/3 (RFC 9220 §3).
+/// The allowed request pseudo-headers. `:protocol` is excluded, because the gateway does not enable
+/// extended CONNECT for HTTP/3 (RFC 9220 §3).
 const PSEUDO_HEADERS: [&str; 4] = [":method", ":scheme", ":authority", ":path"];
 
 /// What a HEADERS frame contains.
@@ -96,7 +98,8 @@ fn check_name(name: &HeaderName) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Validates the request target. h3 has already checked that there is an authority, and either both or neither of `:scheme` and `:path`.
+/// Validates the request target. h3 has already checked that there is an authority, and either both
+/// or neither of `:scheme` and `:path`.
 fn check_target(request: &Request<()>) -> Result<(), &'static str> {
     let uri = request.uri();
     if !uri.authority().is_some_and(is_valid_authority) {
@@ -121,7 +124,8 @@ fn check_target(request: &Request<()>) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Rejects credentials, an empty host and a non-numeric port, all of which the `http` crate accepts.
+/// Rejects credentials, an empty host and a non-numeric port, all of which the `http` crate
+/// accepts.
 fn is_valid_authority(authority: &Authority) -> bool {
     let host = authority.host();
     let Some(rest) = authority.as_str().strip_prefix(host) else {

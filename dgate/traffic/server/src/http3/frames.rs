@@ -1,6 +1,10 @@
 //! Checks the frames of a stream before h3 reads them.
 //!
-//! h3 buffers every non-DATA frame until it is complete, regardless of its length. It also mistakes an empty DATA frame for the end of the body, and panics if a stream ends inside a DATA frame. [`CheckedStream`] therefore forwards only non-empty DATA frames and complete frames of a limited size, and skips the rest without buffering. It also validates the pseudo-headers in each HEADERS frame.
+//! h3 buffers every non-DATA frame until it is complete, regardless of its length. It also mistakes
+//! an empty DATA frame for the end of the body, and panics if a stream ends inside a DATA frame.
+//! [`CheckedStream`] therefore forwards only non-empty DATA frames and complete frames of a limited
+//! size, and skips the rest without buffering. It also validates the pseudo-headers in each HEADERS
+//! frame.
 
 use super::fields::{self, Section};
 use bytes::{Buf, Bytes};
@@ -13,7 +17,8 @@ const DATA: u64 = 0;
 const HEADERS: u64 = 1;
 /// The type of the control stream.
 const CONTROL: u64 = 0;
-/// The maximum total size of known frames on the control stream. Clients send one SETTINGS frame and possibly GOAWAY.
+/// The maximum total size of known frames on the control stream. Clients send one SETTINGS frame
+/// and possibly GOAWAY.
 const CONTROL_BYTES: usize = 16 * 1024;
 /// Maximum number of empty and unknown frames in a row on a request stream.
 const MAX_IGNORED_FRAMES: u32 = 1024;
@@ -222,7 +227,8 @@ impl FrameParser {
         let Some((length, _)) = parse_varint(after_kind) else {
             return Ok(false);
         };
-        // This includes the reserved HTTP/2 frame types, which are errors in HTTP/3 (RFC 9114 §7.2.8).
+        // This includes the reserved HTTP/2 frame types, which are errors in HTTP/3 (RFC 9114
+        // §7.2.8).
         let known = matches!(kind, 0..=9 | 0xd);
         if known && self.is_request != matches!(kind, DATA | HEADERS) {
             return Err(Violation::Unexpected);
@@ -245,7 +251,8 @@ impl FrameParser {
         let size = length.saturating_add(self.buffered.len() as u64);
         let rest = (self.limit as u64).checked_sub(size);
         let rest = rest.ok_or(Violation::TooLarge)?;
-        // The limit is cumulative, because h3 waits forever on a truncated control frame and buffers all later frames.
+        // The limit is cumulative, because h3 waits forever on a truncated control frame and
+        // buffers all later frames.
         if !self.is_request {
             self.limit = rest as usize;
         }
@@ -262,7 +269,8 @@ impl FrameParser {
     }
 }
 
-/// Parses a variable-length integer (RFC 9000 §16), and returns it with the remaining bytes. Returns `None` if it is incomplete.
+/// Parses a variable-length integer (RFC 9000 §16), and returns it with the remaining bytes.
+/// Returns `None` if it is incomplete.
 fn parse_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (first, rest) = bytes.split_first()?;
     let (more, rest) = rest.split_at_checked((1 << (first >> 6)) - 1)?;

@@ -1,6 +1,8 @@
-//! Establishes a QUIC connection on its worker: applies the connection limits and transport settings, and performs the handshake.
+//! Establishes a QUIC connection on its worker: applies the connection limits and transport
+//! settings, and performs the handshake.
 //!
-//! UDP source addresses can be spoofed, so a client gets a connection slot only after a Retry or the handshake has validated its address.
+//! UDP source addresses can be spoofed, so a client gets a connection slot only after a Retry or
+//! the handshake has validated its address.
 
 use super::connection;
 use super::session::TlsSelector;
@@ -30,9 +32,11 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The bounds of the timeout for unresponsive clients, matching those for TCP.
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The maximum keep-alive interval. Browsers and many NATs drop a connection after 30 s of inactivity, even during a request.
+/// The maximum keep-alive interval. Browsers and many NATs drop a connection after 30 s of
+/// inactivity, even during a request.
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum amount of unacknowledged response data, matching the largest TCP send buffer on Linux.
+/// The maximum amount of unacknowledged response data, matching the largest TCP send buffer on
+/// Linux.
 const SEND_WINDOW: u64 = 4 << 20;
 /// HTTP/3 needs three unidirectional streams, and clients open some of unknown types.
 const MAX_UNIDIRECTIONAL_STREAMS: u32 = 16;
@@ -74,7 +78,8 @@ impl EndpointContext {
         }
     }
 
-    /// Waits for a connection slot. Returns `None` on timeout, or if the client is at the per-IP limit.
+    /// Waits for a connection slot. Returns `None` on timeout, or if the client is at the per-IP
+    /// limit.
     async fn acquire_permit(&self, peer: SocketAddr) -> Option<Permit> {
         if let Some((limit, reason)) = self.limiter.reached_limit() {
             reason.report(Details {
@@ -190,7 +195,9 @@ async fn handshake(incoming: Incoming, config: ServerConfig) -> Result<Connectio
     }
 }
 
-/// Returns a new connection's transport settings. QUIC's idle timeout detects only unreachable clients, because other clients acknowledge the PINGs. `connection.rs` closes connections that have no requests.
+/// Returns a new connection's transport settings. QUIC's idle timeout detects only unreachable
+/// clients, because other clients acknowledge the PINGs. `connection.rs` closes connections that
+/// have no requests.
 fn transport(limits: &ConnLimits, streams: u32) -> TransportConfig {
     let idle_timeout = limits.idle_timeout.unwrap_or(MAX_IDLE_TIMEOUT);
     let idle_timeout = idle_timeout.clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);

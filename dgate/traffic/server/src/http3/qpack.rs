@@ -1,8 +1,12 @@
-//! A minimal QPACK decoder that yields a HEADERS frame's field lines in order (RFC 9204 §4.5), for validation in `fields.rs`.
+//! A minimal QPACK decoder that yields a HEADERS frame's field lines in order (RFC 9204 §4.5), for
+//! validation in `fields.rs`.
 //!
-//! h3 also decodes the frame, but discards duplicate pseudo-headers and their positions. The gateway disables the dynamic table, so each line is a literal or a static table reference.
+//! h3 also decodes the frame, but discards duplicate pseudo-headers and their positions. The
+//! gateway disables the dynamic table, so each line is a literal or a static table reference.
 
-/// The printable characters in Huffman code order (RFC 7541, appendix B), grouped by code length in bits. The code is canonical, so codes of one length are consecutive and the next length continues from them.
+/// The printable characters in Huffman code order (RFC 7541, appendix B), grouped by code length in
+/// bits. The code is canonical, so codes of one length are consecutive and the next length
+/// continues from them.
 const HUFFMAN_CODES: [(u32, &[u8]); 11] = [
     (5, b"012aceiost"),
     (6, b" %-./3456789=A_bdfghlmnpru"),
@@ -16,7 +20,8 @@ const HUFFMAN_CODES: [(u32, &[u8]); 11] = [
     (15, b"<`{"),
     (19, b"\\\xc3\xd0"),
 ];
-/// The longer codes, as pairs of length and count. They encode control characters and non-ASCII bytes.
+/// The longer codes, as pairs of length and count. They encode control characters and non-ASCII
+/// bytes.
 const OTHER_CODES: [(u32, usize); 10] = [
     (20, 8),
     (21, 13),
@@ -44,7 +49,8 @@ pub(super) struct FieldLine<'a> {
 pub(super) struct FieldLines<'a>(&'a [u8]);
 
 impl<'a> FieldLines<'a> {
-    /// Skips the section prefix (Required Insert Count and Base). Returns `None` if the prefix is invalid.
+    /// Skips the section prefix (Required Insert Count and Base). Returns `None` if the prefix is
+    /// invalid.
     pub(super) fn new(section: &'a [u8]) -> Option<Self> {
         let mut lines = Self(section);
         lines.integer(8)?;
@@ -70,7 +76,8 @@ impl<'a> FieldLines<'a> {
         None
     }
 
-    /// Reads a string whose length starts in the lowest `bits` of the next byte. The next higher bit is the Huffman flag.
+    /// Reads a string whose length starts in the lowest `bits` of the next byte. The next higher
+    /// bit is the Huffman flag.
     fn string(&mut self, bits: u32) -> Option<FieldString<'a>> {
         let is_huffman = self.0.first()? & (1 << bits) != 0;
         let length = self.integer(bits)?;
@@ -167,7 +174,8 @@ impl Iterator for FieldString<'_> {
             self.bit_count += 8;
         }
         let (character, length) = self.peek_code()?;
-        // Trailing padding is only a prefix of a code, so the subtraction fails and ends the string.
+        // Trailing padding is only a prefix of a code, so the subtraction fails and ends the
+        // string.
         self.bit_count = self.bit_count.checked_sub(length)?;
         self.bits <<= length;
         Some(character)

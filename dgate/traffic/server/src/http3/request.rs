@@ -1,7 +1,7 @@
 //! One HTTP/3 request: reads and checks its head, runs the handler, and sends the response.
 //!
-//! A stream is reset unless its response is complete. It also ends when the client leaves the response unread for
-//! `idle_timeout`, as with HTTP/2.
+//! A stream is reset unless its response is complete. It also ends when the client leaves the
+//! response unread for `idle_timeout`, as with HTTP/2.
 
 use super::body::{BodyReader, Http3Body, ReadError};
 use super::credit::StreamCredit;
@@ -35,16 +35,20 @@ use tokio::time::{Instant, Sleep, sleep};
 
 const LOG_TARGET: &str = "dgate::server::http3::request";
 
-/// The flood threshold: how far the number of requests cancelled before they start may exceed the number of started requests.
+/// The flood threshold: how far the number of requests cancelled before they start may exceed the
+/// number of started requests.
 const MAX_CANCELLED: usize = 1024;
-/// After this many failed streams, the client must reconnect. For each stream that has no head or that the gateway resets, h3 and quinn retain some memory until the connection closes.
+/// After this many failed streams, the client must reconnect. For each stream that has no head or
+/// that the gateway resets, h3 and quinn retain some memory until the connection closes.
 const MAX_FAILED_STREAMS: usize = 2048;
-/// How long to wait for the end of the stream if a request normally has no body. After that, a body is assumed.
+/// How long to wait for the end of the stream if a request normally has no body. After that, a body
+/// is assumed.
 const STREAM_END_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum size of a DATA frame. Each frame is copied and buffered until the client reads it.
 const MAX_WRITE_SIZE: usize = 32 * 1024;
 
-/// Ready when the client cancels the request, has acknowledged the whole response, or the connection has ended.
+/// Ready when the client cancels the request, has acknowledged the whole response, or the
+/// connection has ended.
 pub(super) trait Stopped: Future<Output = Result<Option<VarInt>, StoppedError>> {}
 
 impl<F: Future<Output = Result<Option<VarInt>, StoppedError>>> Stopped for F {}
@@ -234,7 +238,8 @@ impl<H> Shared<H> {
         })
     }
 
-    /// Counts a stream that never reached the handler, and closes the connection if there are too many.
+    /// Counts a stream that never reached the handler, and closes the connection if there are too
+    /// many.
     #[cold]
     fn reject(&self, rejection: Rejection) {
         if self.quic.close_reason().is_some() {
@@ -266,7 +271,8 @@ impl<H> Shared<H> {
     }
 }
 
-/// Returns whether the request is unlikely to have a body. Other requests must start immediately, because their clients may wait for the response before sending the body.
+/// Returns whether the request is unlikely to have a body. Other requests must start immediately,
+/// because their clients may wait for the response before sending the body.
 fn is_usually_empty(request: &Request<()>, length: Option<u64>) -> bool {
     match length {
         Some(length) => length == 0,
@@ -277,7 +283,8 @@ fn is_usually_empty(request: &Request<()>, length: Option<u64>) -> bool {
     }
 }
 
-/// Like [`tokio::time::timeout`], but creates no timer if `work` is ready immediately. Returns `None` on timeout.
+/// Like [`tokio::time::timeout`], but creates no timer if `work` is ready immediately. Returns
+/// `None` on timeout.
 fn lazy_timeout<F: Future>(
     limit: Option<Duration>,
     mut work: Pin<&mut F>,
@@ -425,7 +432,8 @@ async fn send_interim(
 
 /// Sends a frame as fast as the client reads it.
 ///
-/// quinn wakes the task when the client grants more credit, and when other streams make progress on a slow connection. If only the timer wakes the task, the client has therefore stopped reading.
+/// quinn wakes the task when the client grants more credit, and when other streams make progress on
+/// a slow connection. If only the timer wakes the task, the client has therefore stopped reading.
 fn write<F: Future<Output = Result<(), StreamError>>>(
     mut frame: Pin<&mut F>,
     idle_timeout: Option<Duration>,

@@ -1,8 +1,13 @@
-//! Stateless resets (RFC 9000 §10.3): after a crash, the next process tells clients that their connections are gone.
+//! Stateless resets (RFC 9000 §10.3): after a crash, the next process tells clients that their
+//! connections are gone.
 //!
-//! This requires two keys to survive the restart: one authenticates connection IDs, and the other derives their reset tokens.
+//! This requires two keys to survive the restart: one authenticates connection IDs, and the other
+//! derives their reset tokens.
 //!
-//! An endpoint reveals the token for an unknown connection ID to any sender, so concurrently running endpoints must never share keys (§21.11). Cluster nodes and restored backups do share their secrets, so the keys are also derived from the kernel's boot ID, the host name and the listen address.
+//! An endpoint reveals the token for an unknown connection ID to any sender, so concurrently
+//! running endpoints must never share keys (§21.11). Cluster nodes and restored backups do share
+//! their secrets, so the keys are also derived from the kernel's boot ID, the host name and the
+//! listen address.
 
 use crate::tls::ResetSecret;
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
@@ -16,17 +21,20 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "dgate::server::http3::reset";
 
-/// The boot ID distinguishes machines, including clones of one image. The host name distinguishes containers on one machine.
+/// The boot ID distinguishes machines, including clones of one image. The host name distinguishes
+/// containers on one machine.
 const HOST_FILES: [&str; 2] = [
     "/proc/sys/kernel/random/boot_id",
     "/proc/sys/kernel/hostname",
 ];
-/// The length of a connection ID's random part. With quinn's default of 3 bytes, an ID could recur after its token was revealed.
+/// The length of a connection ID's random part. With quinn's default of 3 bytes, an ID could recur
+/// after its token was revealed.
 const NONCE_BYTES: usize = 8;
 /// The length of the HMAC tag that identifies a connection ID as issued by this endpoint.
 const TAG_BYTES: usize = 4;
 
-/// Returns the configuration for the endpoint at `address`. The keys are random if there is no secret or the host cannot be identified.
+/// Returns the configuration for the endpoint at `address`. The keys are random if there is no
+/// secret or the host cannot be identified.
 pub(super) fn endpoint_config(
     secret: Option<&ResetSecret>,
     address: SocketAddr,
@@ -44,7 +52,9 @@ pub(super) fn endpoint_config(
     let ids = ConnectionIds(derive(&root, "connection ids"));
     let mut config = EndpointConfig::new(Arc::new(derive(&root, "reset tokens")));
     config.cid_generator(move || Box::new(ids.clone()));
-    // quinn's default of 50 resets per second would leave most clients waiting. Removing the limit is safe, because only a packet with a valid connection ID triggers a reset, and the reset is smaller than that packet.
+    // quinn's default of 50 resets per second would leave most clients waiting. Removing the limit
+    // is safe, because only a packet with a valid connection ID triggers a reset, and the reset is
+    // smaller than that packet.
     config.min_reset_interval(Duration::ZERO);
     Ok(config)
 }

@@ -1,6 +1,8 @@
-//! Selects a QUIC connection's TLS configuration by server name. Each domain uses the same certificate, client authentication and ticket keys as over TCP.
+//! Selects a QUIC connection's TLS configuration by server name. Each domain uses the same
+//! certificate, client authentication and ticket keys as over TCP.
 //!
-//! quinn requires the configuration before it reads the ClientHello. A [`Session`] therefore buffers the ClientHello, which may span several packets, and then starts the real session.
+//! quinn requires the configuration before it reads the ClientHello. A [`Session`] therefore
+//! buffers the ClientHello, which may span several packets, and then starts the real session.
 
 use crate::Host;
 use crate::tls::DefaultCertificate;
@@ -95,7 +97,8 @@ impl<H: Host> crypto::ServerConfig for TlsSelector<H> {
     }
 }
 
-/// Extracts the server name from a ClientHello. rustls parses only TLS records, which QUIC does not use, so the message is wrapped in one.
+/// Extracts the server name from a ClientHello. rustls parses only TLS records, which QUIC does not
+/// use, so the message is wrapped in one.
 fn server_name(hello: &[u8]) -> Result<Option<Arc<str>>, TransportError> {
     let invalid = |error: &dyn ToString| alert(AlertDescription::DecodeError, error.to_string());
     let length = u16::try_from(hello.len()).map_err(|error| invalid(&error))?;

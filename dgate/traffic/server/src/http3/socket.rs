@@ -1,6 +1,9 @@
 //! The UDP socket for HTTP/3, including port handover during a zero-downtime upgrade.
 //!
-//! A draining process still needs the port for its connections, and two sockets on one port would receive each other's packets. The new process therefore starts without HTTP/3, and binds the port once it is free. A gateway sets `SO_REUSEPORT` after binding, which lets the new process recognize it. If any other process owns the port, startup fails.
+//! A draining process still needs the port for its connections, and two sockets on one port would
+//! receive each other's packets. The new process therefore starts without HTTP/3, and binds the
+//! port once it is free. A gateway sets `SO_REUSEPORT` after binding, which lets the new process
+//! recognize it. If any other process owns the port, startup fails.
 
 use crate::Inherited;
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
@@ -38,7 +41,8 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Binds the address, or takes its inherited socket. `only_v6` leaves the IPv4 clients of `[::]` to another port.
+    /// Binds the address, or takes its inherited socket. `only_v6` leaves the IPv4 clients of
+    /// `[::]` to another port.
     pub(crate) fn claim(
         address: SocketAddr,
         only_v6: bool,
@@ -63,7 +67,8 @@ impl Port {
         })
     }
 
-    /// Waits for the previous process to release the port, and registers the socket with the current runtime.
+    /// Waits for the previous process to release the port, and registers the socket with the
+    /// current runtime.
     pub(super) async fn open(self) -> io::Result<Udp> {
         if let Some(socket) = self.socket {
             return Udp::new(socket, self.address);
@@ -111,7 +116,8 @@ fn with_hint(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), detail)
 }
 
-/// Enlarges the kernel buffers. Linux silently applies its limit, and macOS rejects a size above its own.
+/// Enlarges the kernel buffers. Linux silently applies its limit, and macOS rejects a size above
+/// its own.
 fn enlarge_buffers(socket: &SockRef<'_>, address: SocketAddr) {
     let mut sizes = (0..5).map(|halved| BUFFER_SIZE >> halved);
     if socket
@@ -141,7 +147,8 @@ fn enlarge_buffers(socket: &SockRef<'_>, address: SocketAddr) {
 
 /// A socket that one worker reads and all workers write.
 ///
-/// quinn's default socket also registers for write readiness. The kernel signals that after each packet, which would wake the reading worker whenever another worker sends a response.
+/// quinn's default socket also registers for write readiness. The kernel signals that after each
+/// packet, which would wake the reading worker whenever another worker sends a response.
 #[derive(Debug)]
 pub(super) struct Udp {
     socket: AsyncFd<UdpSocket>,
@@ -156,7 +163,8 @@ impl Udp {
         enlarge_buffers(&SockRef::from(&socket), address);
         Ok(Self {
             state: UdpSocketState::new((&socket).into())?,
-            // SAFETY: a `UdpSocket` owns its descriptor, and nothing replaces the socket in the `AsyncFd`.
+            // SAFETY: a `UdpSocket` owns its descriptor, and nothing replaces the socket in the
+            // `AsyncFd`.
             socket: unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?,
             full: AtomicBool::new(false),
         })
@@ -187,14 +195,16 @@ impl AsyncUdpSocket for Udp {
             let mut readable = ready!(self.socket.poll_read_ready(cx))?;
             match self.state.recv(self.socket.get_ref().into(), buffers, meta) {
                 Ok(packets) => {
-                    // A partial batch means that the queue is empty, so skip the system call that would return `WouldBlock`.
+                    // A partial batch means that the queue is empty, so skip the system call that
+                    // would return `WouldBlock`.
                     if packets < buffers.len() {
                         readable.clear_ready();
                     }
                     return Poll::Ready(Ok(packets));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => readable.clear_ready(),
-                // An error would make quinn close the endpoint and all its connections. Retry when the next packet arrives.
+                // An error would make quinn close the endpoint and all its connections. Retry when
+                // the next packet arrives.
                 Err(error) => {
                     tracing::debug!(target: LOG_TARGET, %error, "cannot receive a UDP packet");
                     readable.clear_ready();

@@ -1,6 +1,8 @@
 //! Implements h3's QUIC transport traits for quinn.
 //!
-//! Control streams use h3-quinn. Request streams use custom types, because h3-quinn's streams hide client cancellation and finish cleanly when dropped. Everything that h3 reads passes through [`CheckedStream`].
+//! Control streams use h3-quinn. Request streams use custom types, because h3-quinn's streams hide
+//! client cancellation and finish cleanly when dropped. Everything that h3 reads passes through
+//! [`CheckedStream`].
 
 use super::frames::{CheckedStream, Violation};
 use bytes::{Buf, Bytes};
@@ -38,7 +40,8 @@ fn id(id: quinn::StreamId) -> StreamId {
     StreamId::try_from(u64::from(id)).expect("both libraries have ids of 62 bits")
 }
 
-/// Wraps an error so that h3 propagates it unchanged. The connection's task detects a closed connection separately.
+/// Wraps an error so that h3 propagates it unchanged. The connection's task detects a closed
+/// connection separately.
 fn stream_error(error: impl std::error::Error + Send + Sync + 'static) -> StreamErrorIncoming {
     StreamErrorIncoming::Unknown(Box::new(error))
 }
@@ -225,7 +228,8 @@ impl quic::RecvStream for Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        // Any other code, including quinn's default of 0, makes clients discard the response (RFC 9114 §4.1).
+        // Any other code, including quinn's default of 0, makes clients discard the response (RFC
+        // 9114 §4.1).
         if !self.ended {
             let _ = self.stream.stop(code(Code::H3_NO_ERROR));
         }
@@ -271,7 +275,8 @@ impl quic::SendStream<Bytes> for Outgoing {
 }
 
 impl Drop for Outgoing {
-    /// Resets the stream if nothing was sent or a frame is incomplete. Otherwise, quinn finishes it cleanly, which h3's 431 response relies on.
+    /// Resets the stream if nothing was sent or a frame is incomplete. Otherwise, quinn finishes it
+    /// cleanly, which h3's 431 response relies on.
     fn drop(&mut self) {
         if !self.begun || !self.unsent.is_empty() {
             let _ = self.stream.reset(code(Code::H3_REQUEST_INCOMPLETE));

@@ -1,4 +1,5 @@
-//! Peeks at a ClientHello to extract the server name, leaving the bytes in the socket for the TLS handshake.
+//! Peeks at a ClientHello to extract the server name, leaving the bytes in the socket for the TLS
+//! handshake.
 
 use crate::peek::has_more_than;
 use dgate_core::BoxError;
@@ -20,7 +21,8 @@ pub(super) struct Hello {
     pub(super) protocol: Option<Vec<u8>>,
 }
 
-/// Peeks at the ClientHello. Returns `None` unless the connection starts with a valid one for TLS 1.2 or later.
+/// Peeks at the ClientHello. Returns `None` unless the connection starts with a valid one for TLS
+/// 1.2 or later.
 ///
 /// # Errors
 /// Fails if the ClientHello is too large or truncated.
@@ -39,7 +41,8 @@ pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> 
             let accepted = match acceptor.accept() {
                 Ok(Some(accepted)) => accepted,
                 Ok(None) => continue,
-                // This is not fatal: an HTTPS listener responds with an alert, and a stream's upstream may accept the message.
+                // This is not fatal: an HTTPS listener responds with an alert, and a stream's
+                // upstream may accept the message.
                 Err(_) => return Ok(None),
             };
             let hello = accepted.client_hello();

@@ -1,4 +1,5 @@
-//! Dispatches a TCP connection to a stream (a TCP proxy route) by port. `named` adds routing by server name.
+//! Dispatches a TCP connection to a stream (a TCP proxy route) by port. `named` adds routing by
+//! server name.
 
 #[cfg(feature = "tls")]
 mod hello;

@@ -21,7 +21,8 @@ enum FirstBytes {
     Failed,
 }
 
-/// Serves a connection on a TLS listener, falling back to HTTPS if no stream matches its server name.
+/// Serves a connection on a TLS listener, falling back to HTTPS if no stream matches its server
+/// name.
 pub(crate) fn accept_tls<H: Host>(
     tls: &Tls,
     accepted: Accepted,
@@ -97,7 +98,8 @@ async fn read_hello(accepted: &Accepted, deadline: Instant) -> FirstBytes {
     }
 }
 
-/// Returns whether this is an ACME TLS-ALPN challenge for a certificate that this gateway has ordered.
+/// Returns whether this is an ACME TLS-ALPN challenge for a certificate that this gateway has
+/// ordered.
 fn is_own_challenge(host: &impl Host, hello: &Hello) -> bool {
     match (&hello.server_name, &hello.protocol) {
         (Some(name), Some(protocol)) => host.challenge(name, protocol).is_some(),

@@ -1,4 +1,5 @@
-//! Tests of the HTTP/1.1 fast path. It must be indistinguishable from hyper, so most tests compare the two.
+//! Tests of the HTTP/1.1 fast path. It must be indistinguishable from hyper, so most tests compare
+//! the two.
 
 use super::*;
 use http_body::Frame;
@@ -130,7 +131,8 @@ async fn the_head_of_a_response_agrees_with_its_body() {
             "/200/content-length=9/known",
             format!("200 OK\r\ncontent-length: 5\r\n\r\n12345{last}"),
         ),
-        // The connection closes, so the client cannot mistake the next response for the missing bytes.
+        // The connection closes, so the client cannot mistake the next response for the missing
+        // bytes.
         (
             "/200/content-length=9/streamed",
             "200 OK\r\ncontent-length: 9\r\n\r\n12345".to_owned(),

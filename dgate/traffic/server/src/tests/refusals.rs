@@ -108,7 +108,8 @@ async fn clients_can_read_responses_during_an_upload() {
     .await;
     c.send(vec![b'x'; 100 * 1024]).await;
     server.in_flight(1).await;
-    // If the connection were closed immediately, these writes would cause a reset, and the response would be lost.
+    // If the connection were closed immediately, these writes would cause a reset, and the response
+    // would be lost.
     for _ in 0..9 {
         c.send(vec![b'x'; 100 * 1024]).await;
     }

@@ -16,7 +16,8 @@ async fn responds_with_408_to_incomplete_heads() {
     let mut c = server.connect().await;
     assert!(c.get("/a").await.contains(" 200 "));
     c.send("GET / HTTP/1.1\r\n").await;
-    // Waits for readability instead of reading the response, because an aborted read would lose its beginning.
+    // Waits for readability instead of reading the response, because an aborted read would lose its
+    // beginning.
     while timeout(Duration::from_millis(20), c.0.readable())
         .await
         .is_err()
@@ -112,7 +113,8 @@ async fn requests_keep_a_connection_open() {
     assert!(c.response().await.ends_with("/b 5 1"));
 }
 
-/// Simulates TLS over a socket with a full send buffer: writes succeed, but flushes block while `full` is set.
+/// Simulates TLS over a socket with a full send buffer: writes succeed, but flushes block while
+/// `full` is set.
 struct BlockedStream {
     io: tokio::io::DuplexStream,
     full: Arc<AtomicBool>,

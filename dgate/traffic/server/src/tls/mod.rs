@@ -1,4 +1,6 @@
-//! TLS for listeners, using rustls with aws-lc-rs. It supports TLS 1.2 and 1.3, and HTTP/2 through ALPN. Each handshake uses the matching domain's certificate from the current snapshot, or the default certificate.
+//! TLS for listeners, using rustls with aws-lc-rs. It supports TLS 1.2 and 1.3, and HTTP/2 through
+//! ALPN. Each handshake uses the matching domain's certificate from the current snapshot, or the
+//! default certificate.
 
 mod subject;
 
@@ -25,12 +27,12 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// The same as nginx's `client_header_timeout`, which also applies to handshakes. At 1 KB/s, the certificate chain
-/// alone takes 5 s.
+/// The same as nginx's `client_header_timeout`, which also applies to handshakes. At 1 KB/s, the
+/// certificate chain alone takes 5 s.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The fatal alert `unrecognized_name` (RFC 6066 §3) as an unencrypted record. If there is no certificate for a name,
-/// rustls sends `access_denied`, which does not explain the problem.
+/// The fatal alert `unrecognized_name` (RFC 6066 §3) as an unencrypted record. If there is no
+/// certificate for a name, rustls sends `access_denied`, which does not explain the problem.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 
 /// The fatal alert `protocol_version` (RFC 8446 §6.2) as an unencrypted record.
@@ -47,8 +49,8 @@ impl TlsKeys {
     /// Reads a certificate chain and its private key from PEM files.
     ///
     /// # Errors
-    /// A file cannot be read, has invalid content, or the key does not match the certificate. The message names the
-    /// file.
+    /// A file cannot be read, has invalid content, or the key does not match the certificate. The
+    /// message names the file.
     pub fn read(cert_file: &Path, key_file: &Path) -> Result<Self, BoxError> {
         let with_path =
             |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
@@ -212,7 +214,8 @@ pub(super) fn accept<H: Host>(
     });
 }
 
-/// Terminates TLS for a TCP stream, using `default_name` if the client omits SNI. Returns `None` if the connection was an ACME challenge.
+/// Terminates TLS for a TCP stream, using `default_name` if the client omits SNI. Returns `None` if
+/// the connection was an ACME challenge.
 ///
 /// # Errors
 /// The handshake fails, or takes too long.
@@ -247,7 +250,9 @@ enum ApplicationProtocol {
     AnyProtocol,
 }
 
-/// Selects the ALPN protocol for a TCP stream. Clients such as `psql` require their protocol to be confirmed, and the upstream's protocols are unknown. HTTP/1.1 is preferred because every HTTP server supports it, followed by `h2` because gRPC clients list another protocol first.
+/// Selects the ALPN protocol for a TCP stream. Clients such as `psql` require their protocol to be
+/// confirmed, and the upstream's protocols are unknown. HTTP/1.1 is preferred because every HTTP
+/// server supports it, followed by `h2` because gRPC clients list another protocol first.
 fn select_stream_alpn<'a>(offered: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
     let rank = |protocol: &&[u8]| match *protocol {
         b"http/1.1" => 0,
@@ -257,13 +262,15 @@ fn select_stream_alpn<'a>(offered: impl Iterator<Item = &'a [u8]>) -> Option<Vec
     offered.min_by_key(rank).map(<[u8]>::to_vec)
 }
 
-/// Returns whether the client offers a TLS 1.3 cipher suite (`0x13xx`), because rustls does not expose the offered versions.
+/// Returns whether the client offers a TLS 1.3 cipher suite (`0x13xx`), because rustls does not
+/// expose the offered versions.
 fn offers_tls13_suite(hello: &ClientHello<'_>) -> bool {
     let mut suites = hello.cipher_suites().iter();
     suites.any(|suite| u16::from(*suite) >> 8 == 0x13)
 }
 
-/// Performs the handshake, and stores the client's server name in `requested_name`. Returns `None` if the connection was an ACME challenge.
+/// Performs the handshake, and stores the client's server name in `requested_name`. Returns `None`
+/// if the connection was an ACME challenge.
 async fn handshake(
     stream: BatchedStream,
     port: u16,

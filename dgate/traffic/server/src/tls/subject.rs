@@ -49,7 +49,8 @@ fn short_name(oid: &Oid<'_>) -> String {
     known.map_or(dotted, |(_, name)| (*name).to_owned())
 }
 
-/// Escapes a value (RFC 4514 §2.4). Control characters are escaped too, so that the result is one line.
+/// Escapes a value (RFC 4514 §2.4). Control characters are escaped too, so that the result is one
+/// line.
 fn escaped(value: &str) -> String {
     let last = value.chars().count().saturating_sub(1);
     let mut text = String::with_capacity(value.len());

@@ -1,6 +1,9 @@
-//! Discards the unread part of an HTTP/2 or HTTP/3 request body, with the same timeouts as HTTP/1.1.
+//! Discards the unread part of an HTTP/2 or HTTP/3 request body, with the same timeouts as
+//! HTTP/1.1.
 //!
-//! Both protocols can stop an upload immediately, but clients handle that badly. curl 7.88 loses the response. Chromium reads an HTTP/3 response only after sending the whole request, and displays nothing if the upload is stopped.
+//! Both protocols can stop an upload immediately, but clients handle that badly. curl 7.88 loses
+//! the response. Chromium reads an HTTP/3 response only after sending the whole request, and
+//! displays nothing if the upload is stopped.
 
 use crate::unread_body::{LINGER, LINGER_READ_TIMEOUT};
 use std::future::poll_fn;
@@ -14,22 +17,26 @@ pub(crate) trait DiscardableBody: Send + 'static {
     /// The maximum number of bytes to discard.
     const MAX_BYTES: usize;
 
-    /// Drops the next frame, and returns the size of its data. `None` if the body has ended or failed.
+    /// Drops the next frame, and returns the size of its data. `None` if the body has ended or
+    /// failed.
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>>;
 }
 
-/// Drains a request body after the handler drops it, which may outlast the response. The default value does nothing.
+/// Drains a request body after the handler drops it, which may outlast the response. The default
+/// value does nothing.
 #[derive(Default)]
 pub(crate) struct BodyDiscarder(Option<Pin<Box<dyn Future<Output = ()> + Send>>>);
 
 impl BodyDiscarder {
-    /// Returns the discarder, and the sender through which a dropped body passes on its unread part.
+    /// Returns the discarder, and the sender through which a dropped body passes on its unread
+    /// part.
     pub(crate) fn new<R: DiscardableBody>() -> (Self, oneshot::Sender<R>) {
         let (sender, receiver) = oneshot::channel();
         (Self(Some(Box::pin(discard(receiver)))), sender)
     }
 
-    /// Discards while the response is sent, because a client may read only after it has sent everything.
+    /// Discards while the response is sent, because a client may read only after it has sent
+    /// everything.
     pub(crate) fn during<F: Future>(
         &mut self,
         mut respond: Pin<&mut F>,
@@ -65,7 +72,8 @@ async fn discard<R: DiscardableBody>(receiver: oneshot::Receiver<R>) {
             return;
         };
         budget = budget.saturating_sub(size);
-        // h2 consumes no cooperative budget, so a fast client could otherwise monopolize the worker.
+        // h2 consumes no cooperative budget, so a fast client could otherwise monopolize the
+        // worker.
         tokio::task::coop::consume_budget().await;
     }
 }

@@ -1,7 +1,8 @@
 //! Passes a request body from the connection to its reader, which may be another task.
 //!
-//! The connection reads a long body only when the reader waits, so a stalled upload holds no buffer. If the reader is
-//! dropped early, the connection discards the rest, for the reason given in `unread_body.rs`.
+//! The connection reads a long body only when the reader waits, so a stalled upload holds no
+//! buffer. If the reader is dropped early, the connection discards the rest, for the reason given
+//! in `unread_body.rs`.
 
 use crate::state::{BodyProgress, ConnState};
 use crate::unread_body::MAX_SHORT_BODY;
@@ -54,8 +55,8 @@ impl BodyFeed {
         self.slot.lock().reader_dropped
     }
 
-    /// Reads once if more is needed. When this is ready, the caller must poll the handler and the response
-    /// again: a reader in the connection's own task is not woken.
+    /// Reads once if more is needed. When this is ready, the caller must poll the handler and the
+    /// response again: a reader in the connection's own task is not woken.
     pub(crate) fn poll<S: Transport>(
         &mut self,
         wire: &mut Wire<S>,
@@ -68,8 +69,9 @@ impl BodyFeed {
         if slot.reader_dropped {
             state.set_body_progress(BodyProgress::Abandoned);
         }
-        // A short body is read ahead, so that a handler which keeps it unread does not block the next request.
-        // Before the end of the response, that is one read at most, because joining the parts copies them.
+        // A short body is read ahead, so that a handler which keeps it unread does not block the
+        // next request. Before the end of the response, that is one read at most, because joining
+        // the parts copies them.
         let has_room = slot.data.is_empty() || state.is_idle();
         let may_read_ahead = has_room
             && !self.expects_continue

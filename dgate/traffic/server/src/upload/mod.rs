@@ -1,6 +1,8 @@
 //! A single request body type for all HTTP versions.
 //!
-//! hyper wakes the connection whenever a body frame is consumed, so that it can read the next one. The consumer is usually the connection's own task, which would then be polled again needlessly, along with the handler. [`Upload`] therefore suppresses the wake-up after the last frame.
+//! hyper wakes the connection whenever a body frame is consumed, so that it can read the next one.
+//! The consumer is usually the connection's own task, which would then be polled again needlessly,
+//! along with the handler. [`Upload`] therefore suppresses the wake-up after the last frame.
 
 pub(super) mod discard;
 pub(super) mod feed;
@@ -24,7 +26,8 @@ use tokio::sync::oneshot;
 use window::UploadMeter;
 
 thread_local! {
-    /// `Some` while a body is being polled on this thread. The flag records whether hyper woke the connection.
+    /// `Some` while a body is being polled on this thread. The flag records whether hyper woke the
+    /// connection.
     static DEFERRED_WAKE: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
@@ -234,7 +237,8 @@ impl Http2Body {
     }
 }
 
-/// Classifies a failed request body as a client error, so that upstreams, modules and plugins all cause status 400.
+/// Classifies a failed request body as a client error, so that upstreams, modules and plugins all
+/// cause status 400.
 #[cold]
 fn incomplete(cause: impl Into<BoxError>) -> BoxError {
     let error = Error::new(ErrorKind::BadRequest);

@@ -1,8 +1,11 @@
 //! Auto-tunes the HTTP/2 flow-control windows for uploads over fast, high-latency links.
 //!
-//! A client can send one window per round trip. An upload's [`UploadMeter`] measures how fast the handler reads, and [`WindowTuner`] compares that with the round-trip time of a PING. The windows do not grow if the client or the upstream is the bottleneck.
+//! A client can send one window per round trip. An upload's [`UploadMeter`] measures how fast the
+//! handler reads, and [`WindowTuner`] compares that with the round-trip time of a PING. The windows
+//! do not grow if the client or the upstream is the bottleneck.
 //!
-//! h2 uses one window size for all streams on a connection. The size never shrinks, because h2 would then withhold a WINDOW_UPDATE that a stream is waiting for.
+//! h2 uses one window size for all streams on a connection. The size never shrinks, because h2
+//! would then withhold a WINDOW_UPDATE that a stream is waiting for.
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -18,7 +21,8 @@ use tokio::time::Instant;
 /// Receive window sizes, which bound the data buffered when an upstream stops reading.
 pub(crate) struct WindowSize {
     pub(crate) stream: u32,
-    /// A multiple of `stream`, so that one stalled upload does not block the others, which may belong to different clients behind a load balancer.
+    /// A multiple of `stream`, so that one stalled upload does not block the others, which may
+    /// belong to different clients behind a load balancer.
     pub(crate) connection: u32,
 }
 
@@ -39,9 +43,11 @@ pub(crate) static WINDOW_SIZES: [WindowSize; 3] = [
 ];
 /// With a shorter round trip, the first size is enough for 100 MB/s.
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
-/// The upload size that triggers a round-trip measurement. A client can send this much before it receives SETTINGS.
+/// The upload size that triggers a round-trip measurement. A client can send this much before it
+/// receives SETTINGS.
 const LARGE_UPLOAD: usize = 48 * 1024;
-/// The window before the client receives SETTINGS. The resulting stall is excluded from measurements, because it does not reflect the client's bandwidth.
+/// The window before the client receives SETTINGS. The resulting stall is excluded from
+/// measurements, because it does not reflect the client's bandwidth.
 const DEFAULT_WINDOW: usize = 65_535;
 
 /// Tunes one connection's windows. Created for the first upload.
@@ -78,7 +84,8 @@ impl WindowTuner {
         }
     }
 
-    /// Enlarges the windows if they limit an upload. Returns whether the connection has a new frame to send.
+    /// Enlarges the windows if they limit an upload. Returns whether the connection has a new frame
+    /// to send.
     pub(crate) fn adjust<S>(
         &mut self,
         conn: &mut Connection<S, Bytes>,
@@ -110,7 +117,8 @@ impl WindowTuner {
             return false;
         };
         let size = &WINDOW_SIZES[step];
-        // This fails until the client has acknowledged the last settings, which wakes the connection again.
+        // This fails until the client has acknowledged the last settings, which wakes the
+        // connection again.
         if conn.set_initial_window_size(size.stream).is_err() {
             return false;
         }
@@ -123,7 +131,8 @@ impl WindowTuner {
 }
 
 impl Measurements {
-    /// Returns the index of a larger window size if it would help. h2 replenishes a window in thirds, so a client cannot use all of it.
+    /// Returns the index of a larger window size if it would help. h2 replenishes a window in
+    /// thirds, so a client cannot use all of it.
     fn next_step(&self, round_trip: Duration) -> Option<usize> {
         let fastest = self.fastest?;
         let last = WINDOW_SIZES.len() - 1;
@@ -131,7 +140,8 @@ impl Measurements {
         if !is_window_limited || self.step >= last {
             return None;
         }
-        // At this speed, the next size would be used up too, and another step would cost another round trip.
+        // At this speed, the next size would be used up too, and another step would cost another
+        // round trip.
         let steps = if fastest <= round_trip / 4 { 2 } else { 1 };
         Some(last.min(self.step + steps))
     }

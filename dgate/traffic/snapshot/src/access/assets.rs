@@ -1,6 +1,8 @@
 //! Finds protected static assets that are also served at an unprotected path.
 //!
-//! This happens in two ways. An HTML file is also served without its extension. And a `_redirects` rule with status 200 serves its target without routing again, so `/open/* /private/:splat 200` bypasses the authentication on a route for `/private/**`.
+//! This happens in two ways. An HTML file is also served without its extension. And a `_redirects`
+//! rule with status 200 serves its target without routing again, so `/open/* /private/:splat 200`
+//! bypasses the authentication on a route for `/private/**`.
 
 use super::hosts;
 use super::route_version::{Overlap, RouteVersion};
@@ -47,7 +49,8 @@ pub(super) fn find_route_bypass(
     None
 }
 
-/// Finds a request for which a route serves an asset without running the handler that `run_worker_first` requires.
+/// Finds a request for which a route serves an asset without running the handler that
+/// `run_worker_first` requires.
 pub(super) fn find_handler_bypass(
     route: &RouteVersion<'_>,
     module: &Destination,
@@ -86,7 +89,9 @@ fn find_get(
     })
 }
 
-/// Returns a warning for each pair of a `_redirects` rule and a route whose access check the rule skips. Unlike the bypass search, this also reports routes that merely have weaker authentication.
+/// Returns a warning for each pair of a `_redirects` rule and a route whose access check the rule
+/// skips. Unlike the bypass search, this also reports routes that merely have weaker
+/// authentication.
 pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Vec<Warning> {
     if !module.has_asset_rewrites() {
         return Vec::new();
@@ -135,7 +140,8 @@ fn uses_module(route: &CompiledRoute, module: &str) -> bool {
         .any(|found| found.is_module() && found.name() == module)
 }
 
-/// Returns the hosts and ports of the routes that use `module`. The empty host and port 0 represent all others.
+/// Returns the hosts and ports of the routes that use `module`. The empty host and port 0 represent
+/// all others.
 fn hosts_and_ports(table: &Table, module: &str) -> Vec<(String, u16)> {
     let mut all_hosts = BTreeSet::from([String::new()]);
     let mut ports = BTreeSet::from([0]);

@@ -1,4 +1,5 @@
-//! Finds authentication bypasses between two routes: requests with which a public route reaches content that a protected route serves.
+//! Finds authentication bypasses between two routes: requests with which a public route reaches
+//! content that a protected route serves.
 //!
 //! | Cause | Protected route | Public route |
 //! | --- | --- | --- |
@@ -26,7 +27,8 @@ use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Decides whether to report a bypass, given the names of the public route and of the bypassed route or module.
+/// Decides whether to report a bypass, given the names of the public route and of the bypassed
+/// route or module.
 pub(super) type Filter<'f> = &'f dyn Fn(&str, &str) -> bool;
 
 /// A request that bypasses authentication, with the cause and a suggested fix.
@@ -121,7 +123,8 @@ pub(super) fn find_in_region(
     }
 }
 
-/// Returns whether [`find_for_route`] or [`find_in_region`] would report that `public` bypasses the named route or module.
+/// Returns whether [`find_for_route`] or [`find_in_region`] would report that `public` bypasses the
+/// named route or module.
 pub(super) fn exists(public: &RouteVersion<'_>, bypassed: &str) -> bool {
     if is_suppressed(&public.spec.tags, bypassed) {
         return false;
@@ -133,7 +136,9 @@ pub(super) fn exists(public: &RouteVersion<'_>, bypassed: &str) -> bool {
             .any(|module| module.name() == bypassed && find_module_bypass(public, module).is_some())
 }
 
-/// Returns the routes to the same destination that may match the same requests as `route` or forward the same paths. The result contains public routes if `route` is protected, and vice versa.
+/// Returns the routes to the same destination that may match the same requests as `route` or
+/// forward the same paths. The result contains public routes if `route` is protected, and vice
+/// versa.
 fn neighbours<'a>(
     route: &RouteVersion<'a>,
     region: Region<'_>,
@@ -156,7 +161,8 @@ fn neighbours<'a>(
     let rewrites = destinations.flat_map(|destination| route.rewrites_to(destination));
     let mut sent: Vec<_> = rewrites.map(|rewrite| rewrite.sent).collect();
     if is_protected {
-        // A public route matters only if it forwards all of these paths, so routes for subpaths can be skipped.
+        // A public route matters only if it forwards all of these paths, so routes for subpaths can
+        // be skipped.
         sent.iter_mut().for_each(|path| path.rest = None);
     }
     if route.route.changes_paths() {
@@ -266,7 +272,8 @@ impl RoutePair<'_, '_> {
         probe.matches_route(self.public.version.table, self.protected.route)
     }
 
-    /// Returns whether the public route forwards an unauthenticated request to the protected route's content.
+    /// Returns whether the public route forwards an unauthenticated request to the protected
+    /// route's content.
     fn exposes(&self, probe: &Probe) -> bool {
         self.public.admits(probe)
             && !self.public.is_rejected_by(self.destination, probe)
@@ -327,7 +334,8 @@ impl RoutePair<'_, '_> {
         })
     }
 
-    /// Returns whether the public route matches with a more specific path than the protected one, which counts as a deliberate exception.
+    /// Returns whether the public route matches with a more specific path than the protected one,
+    /// which counts as a deliberate exception.
     fn has_narrower_path(&self, probe: &Probe, protected_path: &Pattern) -> bool {
         let Ok(requested) = Pattern::parse(&probe.path) else {
             return false;
@@ -425,7 +433,9 @@ impl RoutePair<'_, '_> {
 
     /// Finds a bypass between two paths of which at least one contains a regular expression.
     ///
-    /// A sample of the public path that already matches the protected route is a deliberate exception, like `/api/health` in `/api/**`. Only variations of the other samples count as bypasses.
+    /// A sample of the public path that already matches the protected route is a deliberate
+    /// exception, like `/api/health` in `/api/**`. Only variations of the other samples count as
+    /// bypasses.
     fn overlapping(&self, public: &PathSamples, protected: &PathSamples) -> Option<AuthBypass> {
         // A deny route such as `~/\.` overlaps with nearly every route.
         if protected.has_regex && self.protected.is_deny_route() {
@@ -478,7 +488,8 @@ impl RoutePair<'_, '_> {
                     continue;
                 }
                 for sent in common_examples(&protected.sent, &protected.sent) {
-                    // If both routes forward the same request to the same path, the other checks cover the case.
+                    // If both routes forward the same request to the same path, the other checks
+                    // cover the case.
                     let request = public.request_for(&sent);
                     if request == protected.request_for(&sent) {
                         continue;
@@ -543,7 +554,8 @@ impl RoutePair<'_, '_> {
     }
 }
 
-/// Finds a request for which a public route directly serves an asset that `run_worker_first` reserves for the module.
+/// Finds a request for which a public route directly serves an asset that `run_worker_first`
+/// reserves for the module.
 #[cfg(feature = "js")]
 fn find_module_bypass(route: &RouteVersion<'_>, module: &Destination) -> Option<AuthBypass> {
     let (probe, alias) = assets::find_handler_bypass(route, module)?;

@@ -1,6 +1,9 @@
-//! Finds what a configuration change exposes: new authentication bypasses, routes that lose their protection, and requests that move from a protected route to a public one.
+//! Finds what a configuration change exposes: new authentication bypasses, routes that lose their
+//! protection, and requests that move from a protected route to a public one.
 //!
-//! Only the affected routes and their neighbours in the router are examined. A route is affected if it was recompiled, if the domain for one of its hosts changed, or if its access level depends on a changed domain or consumer.
+//! Only the affected routes and their neighbours in the router are examined. A route is affected if
+//! it was recompiled, if the domain for one of its hosts changed, or if its access level depends on
+//! a changed domain or consumer.
 
 use super::bypasses;
 use super::findings::{ExposureFindings, Findings, is_suppressed, relative_name};
@@ -19,7 +22,8 @@ use dgate_model::resource::TrailingSlash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Scanning the whole table is faster once a change affects more than this many routes, and more than one route in this many.
+/// Scanning the whole table is faster once a change affects more than this many routes, and more
+/// than one route in this many.
 const FULL_SCAN_THRESHOLD: usize = 16;
 
 /// A namespace before and after a change.
@@ -32,7 +36,9 @@ struct Change<'a> {
 }
 
 impl Snapshot {
-    /// Returns what unauthenticated clients can reach in this snapshot but could not reach in `old`. A rollout's candidate counts as soon as the rollout starts, so completing it exposes nothing new.
+    /// Returns what unauthenticated clients can reach in this snapshot but could not reach in
+    /// `old`. A rollout's candidate counts as soon as the rollout starts, so completing it exposes
+    /// nothing new.
     // Public only for `dgate-admin` and `dgate-control`.
     #[doc(hidden)]
     #[doc(alias = "exposures_since")]
@@ -266,7 +272,8 @@ fn may_take_from(public: &RouteVersion<'_>, protected: &RouteVersion<'_>) -> boo
         || public.paths().iter().any(is_not_wider)
 }
 
-/// Returns whether an anonymous consumer's groups or routes may have changed. Comparing pointers is enough, because snapshots share unchanged consumers.
+/// Returns whether an anonymous consumer's groups or routes may have changed. Comparing pointers is
+/// enough, because snapshots share unchanged consumers.
 fn anonymous_consumers_differ(old: NamespaceVersion<'_>, new: NamespaceVersion<'_>) -> bool {
     new.table
         .index
@@ -282,7 +289,8 @@ fn anonymous_consumers_differ(old: NamespaceVersion<'_>, new: NamespaceVersion<'
         })
 }
 
-/// Approximates the intersection of two regions by taking the more specific hosts and the more specific paths.
+/// Approximates the intersection of two regions by taking the more specific hosts and the more
+/// specific paths.
 fn narrower<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
     let depth = |region: Region<'_>| region.paths.iter().map(|path| path.segments.len()).min();
     Region {
@@ -299,7 +307,8 @@ fn narrower<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
     }
 }
 
-/// Returns whether a public route in the new version reaches the destination of a protected route in the old version.
+/// Returns whether a public route in the new version reaches the destination of a protected route
+/// in the old version.
 fn is_successor(protected: &RouteVersion<'_>, public: &RouteVersion<'_>) -> bool {
     protected.level.is_protected()
         && !public.level.is_protected()
@@ -334,7 +343,8 @@ fn report_lost_protection(before: AccessLevel, route: &RouteVersion<'_>, finding
     findings.add(finding);
 }
 
-/// Reports a request that used to match a protected route and now matches a public one. If `host` is set, only that host is tested.
+/// Reports a request that used to match a protected route and now matches a public one. If `host`
+/// is set, only that host is tested.
 fn find_moved_request(
     protected: &RouteVersion<'_>,
     public: &RouteVersion<'_>,
@@ -365,7 +375,8 @@ fn find_moved_request(
         owner.is_some_and(|owner| std::ptr::eq(owner, protected.route))
             && old.snapshot.site_in(old.namespace(), &probe.host).is_some()
     };
-    // Clients outside the route's `clients` list may already have fallen through to the same destination.
+    // Clients outside the route's `clients` list may already have fallen through to the same
+    // destination.
     let was_public = |probe: &Probe| {
         let route = old
             .route_for_unauthenticated(probe)
@@ -422,7 +433,8 @@ fn find_moved_request(
     findings.add(public.exposure_finding(bypassed, Some(&probe), problem, &remedy));
 }
 
-/// Reports new bypasses of `require_auth`. Scans all routes only if a service with that setting has changed.
+/// Reports new bypasses of `require_auth`. Scans all routes only if a service with that setting has
+/// changed.
 fn find_new_aliases(
     old: &Snapshot,
     new: &Snapshot,
@@ -453,7 +465,8 @@ fn find_new_aliases(
     findings.add_difference(now, &before);
 }
 
-/// Reports new bypasses through streams. Scans all routes only if a public stream is new or has changed.
+/// Reports new bypasses through streams. Scans all routes only if a public stream is new or has
+/// changed.
 fn find_for_streams(
     old: &Snapshot,
     new: &Snapshot,

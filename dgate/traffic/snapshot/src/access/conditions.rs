@@ -1,4 +1,5 @@
-//! Generates headers and query strings that satisfy route conditions, for the access audit's sample requests.
+//! Generates headers and query strings that satisfy route conditions, for the access audit's sample
+//! requests.
 
 use super::regex_samples::samples;
 use dgate_core::matcher::regex_text;
@@ -44,13 +45,15 @@ impl ConditionSample {
         (!self.query.is_empty()).then(|| self.query.join("&"))
     }
 
-    /// Adds values for the route's conditions. A header or parameter may be repeated, because one matching value is enough.
+    /// Adds values for the route's conditions. A header or parameter may be repeated, because one
+    /// matching value is enough.
     fn add(&mut self, route: &Route, index: usize) {
         for (name, condition) in &route.headers {
             if let Ok(name) = HeaderName::try_from(name.as_str())
                 && let Ok(value) = HeaderValue::try_from(value_for(condition, index))
             {
-                // If the header map is full, the sample fails the condition, which the audit reports.
+                // If the header map is full, the sample fails the condition, which the audit
+                // reports.
                 let _ = self.headers.try_append(name, value);
             }
         }
@@ -71,7 +74,8 @@ impl ConditionSample {
     }
 }
 
-/// Returns a value that satisfies `condition`. For a regular expression, this is sample number `index`, or the last sample if there are fewer.
+/// Returns a value that satisfies `condition`. For a regular expression, this is sample number
+/// `index`, or the last sample if there are fewer.
 fn value_for(condition: &str, index: usize) -> String {
     let Some(regex) = regex_text(condition) else {
         return condition.to_owned();

@@ -1,11 +1,13 @@
-//! Reports what the access audit cannot check, so that the absence of a warning is not mistaken for safety.
+//! Reports what the access audit cannot check, so that the absence of a warning is not mistaken for
+//! safety.
 
 use super::findings::is_suppressed;
 use super::route_version::RouteVersion;
 use crate::destination::Destination;
 
 impl RouteVersion<'_> {
-    /// Describes each path for which the audit cannot generate a sample request or reverse the rewrite.
+    /// Describes each path for which the audit cannot generate a sample request or reverse the
+    /// rewrite.
     pub(super) fn skipped_parts(&self) -> Vec<String> {
         let mut parts = Vec::new();
         if !(self.is_sampled() || self.spec.upstream_path.is_some()) || !self.relies_on_audit() {
@@ -47,7 +49,8 @@ impl RouteVersion<'_> {
         parts
     }
 
-    /// Returns whether protected and public routes share one of this route's destinations without `require_auth` to separate them.
+    /// Returns whether protected and public routes share one of this route's destinations without
+    /// `require_auth` to separate them.
     fn relies_on_audit(&self) -> bool {
         let index = &self.version.table.index;
         let is_at_risk = |destination: &Destination| {

@@ -1,4 +1,5 @@
-//! Collects the access audit's findings: one warning for each pair of a public route or stream and the protection that it bypasses, unless an `opens:` tag suppresses the warning.
+//! Collects the access audit's findings: one warning for each pair of a public route or stream and
+//! the protection that it bypasses, unless an `opens:` tag suppresses the warning.
 
 use dgate_model::problem::{AccessFinding, Warning};
 use dgate_model::resource::{Key, Kind};
@@ -20,7 +21,8 @@ pub struct ExposureFindings {
     pub all: Vec<AccessFinding>,
     /// `false` if the audit stopped at the maximum number of findings.
     pub is_complete: bool,
-    /// Warnings without a confirmed bypass: a route that was not analyzed, or that cannot satisfy `require_auth`.
+    /// Warnings without a confirmed bypass: a route that was not analyzed, or that cannot satisfy
+    /// `require_auth`.
     pub notes: Vec<Warning>,
 }
 
@@ -59,7 +61,8 @@ impl Findings {
             return;
         }
         let detail = match kubernetes_source(finding.tags) {
-            // These objects can set neither `clients` nor tags, and the controller reverts manual changes.
+            // These objects can set neither `clients` nor tags, and the controller reverts manual
+            // changes.
             Some((kind, name)) if key.kind == Kind::Stream => format!(
                 "{problem}: the stream comes from {kind} `{name}`. If this is not intended, delete that object, or limit who \
                  reaches the port with `loadBalancerSourceRanges` of the gateway's Service or with a NetworkPolicy. The gateway \
@@ -124,7 +127,8 @@ pub(super) fn is_suppressed(tags: &[String], bypassed: &str) -> bool {
     suppressed.any(|name| name == "*" || name == bypassed)
 }
 
-/// Returns a resource's name for a warning in `namespace`, qualified if the resource is in another namespace.
+/// Returns a resource's name for a warning in `namespace`, qualified if the resource is in another
+/// namespace.
 pub(super) fn relative_name(namespace: &str, route: &Key) -> String {
     if route.namespace == namespace {
         route.name.clone()

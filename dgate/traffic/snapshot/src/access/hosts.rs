@@ -1,4 +1,5 @@
-//! Host analysis for the access audit: generates sample hosts for domain patterns, and determines whether all of a route's hosts require a client certificate.
+//! Host analysis for the access audit: generates sample hosts for domain patterns, and determines
+//! whether all of a route's hosts require a client certificate.
 
 use super::regex_samples::samples;
 use crate::domain::DomainPattern;
@@ -44,7 +45,8 @@ pub(super) fn example(pattern: &DomainPattern) -> Option<String> {
     }
 }
 
-/// Returns a host that matches both a prefix and a suffix pattern, such as `api.*` and `*.example.com`. Neither pattern matches the other's own sample.
+/// Returns a host that matches both a prefix and a suffix pattern, such as `api.*` and
+/// `*.example.com`. Neither pattern matches the other's own sample.
 pub(super) fn joint_example(start: &DomainPattern, end: &DomainPattern) -> Option<String> {
     let start = start.as_str().strip_suffix('*')?;
     let end = end.as_str().strip_prefix('*')?;
@@ -71,7 +73,8 @@ impl Snapshot {
         self.domains.hosts.get(namespace)
     }
 
-    /// Returns the namespace's domain patterns that may be reachable without a client certificate on at least one port.
+    /// Returns the namespace's domain patterns that may be reachable without a client certificate
+    /// on at least one port.
     pub(super) fn public_patterns(&self, namespace: &str) -> impl Iterator<Item = &DomainPattern> {
         let on_all_ports = self.hosts_of(namespace).into_iter();
         let ports = self.domains.by_port.values();
@@ -104,7 +107,9 @@ impl Snapshot {
             .filter(|site| **site.namespace() == *namespace)
     }
 
-    /// Returns whether every host in the namespace that matches `hosts` requires a client certificate on each of `ports`. An empty list means all hosts or ports. Returns `false` if uncertain.
+    /// Returns whether every host in the namespace that matches `hosts` requires a client
+    /// certificate on each of `ports`. An empty list means all hosts or ports. Returns `false` if
+    /// uncertain.
     pub(super) fn all_require_certificate(
         &self,
         namespace: &str,
@@ -135,7 +140,8 @@ impl Snapshot {
         })
     }
 
-    /// Whether the domains of a port require a certificate for all hosts of a pattern in the namespace `default`.
+    /// Whether the domains of a port require a certificate for all hosts of a pattern in the
+    /// namespace `default`.
     fn port_requires_certificate(&self, port: u16, pattern: &str) -> bool {
         let Some(domains) = self.domains.by_port.get(&port) else {
             return false;
@@ -190,11 +196,13 @@ impl Snapshot {
 
 /// Returns whether `domain` is guaranteed to match every host that the wildcard `pattern` matches.
 fn covers(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
-    // The literal part of the domain has no `*`, so it can only match within the literal part of the pattern.
+    // The literal part of the domain has no `*`, so it can only match within the literal part of
+    // the pattern.
     matches!(domain.kind, Kind::Wildcard { .. }) && domain.matches(pattern.as_str())
 }
 
-/// Returns whether `domain` may match some hosts of `pattern`, even if it does not match the pattern's [`example`].
+/// Returns whether `domain` may match some hosts of `pattern`, even if it does not match the
+/// pattern's [`example`].
 fn may_overlap(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
     let is_suffix = |kind: &Kind| matches!(kind, Kind::Wildcard { after: false, .. });
     match (&pattern.kind, &domain.kind) {

@@ -1,7 +1,10 @@
 //! The access audit, which determines who can reach each route and stream and finds authentication
 //! bypasses. It is a pure function of snapshots and never runs on the request path.
 //!
-//! The audit models an unauthenticated client with no credential, certificate or allowlisted IP address. A route is *protected* if it rejects every such client, which `order/checks.rs` determines for plugins. A *bypass* (`side_door` in the Admin API) is a public route that reaches a protected route's destination.
+//! The audit models an unauthenticated client with no credential, certificate or allowlisted IP
+//! address. A route is *protected* if it rejects every such client, which `order/checks.rs`
+//! determines for plugins. A *bypass* (`side_door` in the Admin API) is a public route that reaches
+//! a protected route's destination.
 //!
 //! Sample requests are derived from patterns and confirmed by the real router, so every reported
 //! URL is reachable. The search compares only routes that are close together in the router, not all

@@ -1,9 +1,11 @@
-//! Generates sample paths from route patterns and compares patterns, for the access audit. Samples are heuristic, so callers confirm each one with the router.
+//! Generates sample paths from route patterns and compares patterns, for the access audit. Samples
+//! are heuristic, so callers confirm each one with the router.
 
 use dgate_pattern::route::{Pattern, Rest, Segment};
 use std::cmp::Ordering;
 
-/// Parameter values for sample paths. The second is a fallback in case another route matches the first.
+/// Parameter values for sample paths. The second is a fallback in case another route matches the
+/// first.
 pub(super) const FILLERS: [&str; 2] = ["x", "any-name"];
 
 /// The number of segments that replace a catch-all in a deeply nested sample.
@@ -67,7 +69,8 @@ fn rank(segment: &Segment) -> u8 {
     }
 }
 
-/// Compares two patterns that match the same path by router precedence. The more specific pattern sorts first.
+/// Compares two patterns that match the same path by router precedence. The more specific pattern
+/// sorts first.
 pub(super) fn compare(one: &Pattern, other: &Pattern) -> Ordering {
     for pair in one.segments.iter().zip(&other.segments) {
         let order = match pair {
@@ -83,7 +86,8 @@ pub(super) fn compare(one: &Pattern, other: &Pattern) -> Ordering {
     longer_first.then(one.rest.is_some().cmp(&other.rest.is_some()))
 }
 
-/// Returns whether `wide` matches every path that `narrow` matches, ignoring the case of an empty catch-all.
+/// Returns whether `wide` matches every path that `narrow` matches, ignoring the case of an empty
+/// catch-all.
 pub(super) fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
     let lengths = wide.segments.len().cmp(&narrow.segments.len());
     let has_room = match (wide.rest, lengths) {
@@ -97,7 +101,8 @@ pub(super) fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
             .all(|(own, other)| own == other || matches!(own, Segment::Parameter | Segment::Star))
 }
 
-/// Returns the prefix pattern that the user probably intended: `/api/**` for `/api` or `/api/*`. A last segment with a dot is assumed to be a file, and yields `None`.
+/// Returns the prefix pattern that the user probably intended: `/api/**` for `/api` or `/api/*`. A
+/// last segment with a dot is assumed to be a file, and yields `None`.
 pub(super) fn intended_prefix(pattern: &Pattern) -> Option<String> {
     let text = pattern.as_str();
     match pattern.segments.last().filter(|_| pattern.rest.is_none())? {
@@ -109,7 +114,8 @@ pub(super) fn intended_prefix(pattern: &Pattern) -> Option<String> {
     }
 }
 
-/// Returns whether `path` names a script. Servers also run a script for its subpaths, which they pass as `PATH_INFO`.
+/// Returns whether `path` names a script. Servers also run a script for its subpaths, which they
+/// pass as `PATH_INFO`.
 pub(super) fn is_script(path: &str) -> bool {
     const EXTENSIONS: [&str; 11] = [
         "ashx", "asmx", "asp", "aspx", "cfm", "cgi", "fcgi", "jsp", "php", "phtml", "pl",

@@ -1,4 +1,5 @@
-//! Generates strings that a regular expression probably matches. Assertions are ignored, so callers confirm each sample.
+//! Generates strings that a regular expression probably matches. Assertions are ignored, so callers
+//! confirm each sample.
 
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
@@ -77,7 +78,8 @@ fn concatenate(parts: &[Hir]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Returns every member of a small class such as `[12]`, or one member of a large class. Letters that differ only in case count once.
+/// Returns every member of a small class such as `[12]`, or one member of a large class. Letters
+/// that differ only in case count once.
 fn members(class: &Class) -> impl Iterator<Item = u8> {
     const SMALL: usize = 4;
     let contains = |byte: u8| match class {

@@ -1,4 +1,5 @@
-//! Builds the access report, which lists who can use each route and stream, for the Admin API and request explanations.
+//! Builds the access report, which lists who can use each route and stream, for the Admin API and
+//! request explanations.
 
 use super::require_auth::protected_client_paths;
 use super::streams;
@@ -30,7 +31,8 @@ struct RouteAccess<'a> {
 // Public only for `dgate-admin` and `dgate-program`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Returns the keys of all routes and streams, including routes defined in code and in rollout candidates.
+    /// Returns the keys of all routes and streams, including routes defined in code and in rollout
+    /// candidates.
     pub fn access_keys(&self) -> BTreeSet<Key> {
         let mut keys = BTreeSet::new();
         for NamespaceVersion { table, .. } in self.all_versions() {
@@ -48,7 +50,8 @@ impl Snapshot {
         keys
     }
 
-    /// Describes who can use a route or stream. `can_read` returns whether the caller may read a namespace. This runs the [bypass search](Self::side_doors) unless its result is cached.
+    /// Describes who can use a route or stream. `can_read` returns whether the caller may read a
+    /// namespace. This runs the [bypass search](Self::side_doors) unless its result is cached.
     pub fn access_of(&self, key: &Key, can_read: &dyn Fn(&str) -> bool) -> Option<AccessItem> {
         let item = match key.kind {
             Kind::Stream => self.stream_item(key)?,

@@ -1,4 +1,5 @@
-//! Audits the `require_auth` service setting. Reports bypasses through another service with the same address, changes that narrow the setting, and routes that cannot satisfy it.
+//! Audits the `require_auth` service setting. Reports bypasses through another service with the
+//! same address, changes that narrow the setting, and routes that cannot satisfy it.
 
 use super::findings::{Finding, Findings, relative_name};
 use super::rewrites::Rewrite;
@@ -21,7 +22,8 @@ pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
         && pairs.all(|((old_key, old), (new_key, new))| old_key == new_key && old.is_same(new))
 }
 
-/// Finds the routes that reach the protected paths of a service through another service with the same address.
+/// Finds the routes that reach the protected paths of a service through another service with the
+/// same address.
 pub(super) fn find_aliases<'a>(
     snapshot: &Snapshot,
     routes: impl Iterator<Item = RouteVersion<'a>>,
@@ -79,7 +81,8 @@ fn report_alias(
     });
 }
 
-/// Reports requests that become public because `require_auth`, or one of its prefixes, was removed from a service.
+/// Reports requests that become public because `require_auth`, or one of its prefixes, was removed
+/// from a service.
 pub(super) fn find_narrowed(
     old: NamespaceVersion<'_>,
     new: NamespaceVersion<'_>,
@@ -128,7 +131,8 @@ pub(super) fn find_narrowed(
     }
 }
 
-/// Finds a request that the route now admits, but that the old version of `service` would have rejected.
+/// Finds a request that the route now admits, but that the old version of `service` would have
+/// rejected.
 fn find_newly_public_request(
     old: NamespaceVersion<'_>,
     route: &RouteVersion<'_>,
@@ -180,7 +184,8 @@ fn may_use_indirectly(route: &RouteVersion<'_>, service: &str) -> bool {
         || fallback.is_some_and(|fallback| fallback.service.as_deref() == Some(service))
 }
 
-/// Finds a request that the route forwards to `destination` with a path that `service` protects with `require_auth`.
+/// Finds a request that the route forwards to `destination` with a path that `service` protects
+/// with `require_auth`.
 fn find_covered_request(
     route: &RouteVersion<'_>,
     destination: &Destination,
@@ -196,7 +201,8 @@ fn find_covered_request(
     })
 }
 
-/// Returns request paths that may map to the service's protected prefixes. Uppercase variants are included because they do not match the routes that protect those prefixes.
+/// Returns request paths that may map to the service's protected prefixes. Uppercase variants are
+/// included because they do not match the routes that protect those prefixes.
 fn sample_requests(
     route: &RouteVersion<'_>,
     destination: &Destination,
@@ -224,7 +230,9 @@ fn sample_requests(
     requests
 }
 
-/// Warns if no client can satisfy `require_auth` on a route. That is normal for a public route that only partly overlaps a protected prefix, so such a route is reported only if its previous version, `before`, could authenticate clients.
+/// Warns if no client can satisfy `require_auth` on a route. That is normal for a public route that
+/// only partly overlaps a protected prefix, so such a route is reported only if its previous
+/// version, `before`, could authenticate clients.
 pub(super) fn find_locked_out(
     route: &RouteVersion<'_>,
     before: Option<&RouteVersion<'_>>,
@@ -256,7 +264,8 @@ pub(super) fn find_locked_out(
     }
 }
 
-/// Warns if `require_auth` lists a prefix as the client sends it, although `strip_path` changes the path before the check.
+/// Warns if `require_auth` lists a prefix as the client sends it, although `strip_path` changes the
+/// path before the check.
 pub(super) fn find_stripped_prefixes(route: &RouteVersion<'_>, findings: &mut Findings) {
     if !route.spec.strip_path || route.level.is_protected() {
         return;

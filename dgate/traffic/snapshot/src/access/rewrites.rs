@@ -1,4 +1,5 @@
-//! Models `strip_path` and `upstream_path` for the access audit. Maps a route pattern to the paths that the upstream receives, and an upstream path back to a request path.
+//! Models `strip_path` and `upstream_path` for the access audit. Maps a route pattern to the paths
+//! that the upstream receives, and an upstream path back to a request path.
 
 use super::paths::{FILLERS, fill};
 use crate::route_index::WHOLE_PATH;
@@ -58,7 +59,8 @@ impl<'a> Rewrite<'a> {
         })
     }
 
-    /// Reverses the rewrite: returns a request path that is forwarded as `sent`, which must match [`Self::sent`].
+    /// Reverses the rewrite: returns a request path that is forwarded as `sent`, which must match
+    /// [`Self::sent`].
     pub(super) fn request_for(&self, sent: &str) -> Option<String> {
         if let Some(Prefixes { removed, added }) = self.prefixes {
             let rest = sent.strip_prefix(self.base_path)?.strip_prefix(added)?;
@@ -106,7 +108,8 @@ impl Prefixes<'_> {
     }
 }
 
-/// Parses `upstream_path` as a pattern. `/v2/{params.rest}` becomes `/v2/{*rest}` if `rest` is the route's catch-all parameter.
+/// Parses `upstream_path` as a pattern. `/v2/{params.rest}` becomes `/v2/{*rest}` if `rest` is the
+/// route's catch-all parameter.
 fn from_template(template: &str, received: &Pattern) -> Option<Pattern> {
     let mut text = template.replace("{params.", "{");
     if received.rest == Some(Rest::Named)
@@ -120,7 +123,8 @@ fn from_template(template: &str, received: &Pattern) -> Option<Pattern> {
     has_only_known.then_some(sent)
 }
 
-/// Extracts the pattern's parameter values from `path`. Returns `None` if a parameter covers only part of a segment.
+/// Extracts the pattern's parameter values from `path`. Returns `None` if a parameter covers only
+/// part of a segment.
 fn parameters_of<'a>(pattern: &'a Pattern, path: &'a str) -> Option<HashMap<&'a str, &'a str>> {
     let mut values = HashMap::new();
     let mut names = pattern.parameters();

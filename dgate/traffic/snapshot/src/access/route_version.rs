@@ -1,4 +1,5 @@
-//! The access audit's view of a route: its access level, its neighbours in the router, and the requests that may match both it and another route.
+//! The access audit's view of a route: its access level, its neighbours in the router, and the
+//! requests that may match both it and another route.
 
 use super::conditions::{self, ConditionSample};
 use super::findings::Finding;
@@ -126,7 +127,8 @@ impl<'a> RouteVersion<'a> {
         self.route.info.paths.iter().any(|text| has_regex(text))
     }
 
-    /// Returns whether a matching request needs generated values for regular expressions or conditions.
+    /// Returns whether a matching request needs generated values for regular expressions or
+    /// conditions.
     pub(super) fn is_sampled(&self) -> bool {
         self.has_regex_path() || self.has_regex_host() || conditions::count(self.spec) > 0
     }
@@ -168,7 +170,8 @@ impl<'a> RouteVersion<'a> {
         self.samples.get_or_init(parse).as_slice()
     }
 
-    /// Returns the pairs of paths from both routes in which at least one contains a regular expression.
+    /// Returns the pairs of paths from both routes in which at least one contains a regular
+    /// expression.
     pub(super) fn regex_pairs<'s>(
         &'s self,
         other: &'s RouteVersion<'_>,
@@ -213,7 +216,8 @@ impl<'a> RouteVersion<'a> {
         !path.has_regex && Rewrite::new(self.spec, &path.pattern, "").is_some()
     }
 
-    /// Returns the upstream path for a request, without the base path, or `None` if it depends on more than the request path.
+    /// Returns the upstream path for a request, without the base path, or `None` if it depends on
+    /// more than the request path.
     pub(super) fn forwarded_path(&self, probe: &Probe) -> Option<String> {
         let Some(template) = &self.spec.upstream_path else {
             let stripped = self.route.below_prefix(&probe.path);
@@ -229,7 +233,8 @@ impl<'a> RouteVersion<'a> {
         (!path.contains('{')).then_some(path)
     }
 
-    /// Returns whether the destination's `require_auth` setting rejects this unauthenticated request.
+    /// Returns whether the destination's `require_auth` setting rejects this unauthenticated
+    /// request.
     pub(super) fn is_rejected_by(&self, destination: &Destination, probe: &Probe) -> bool {
         destination.require_auth.is_some()
             && destination.requires_auth_for(&self.forwarded_path(probe).unwrap_or_default())
@@ -240,7 +245,8 @@ impl<'a> RouteVersion<'a> {
         self.version.verified_level(self.route) != AccessLevel::Nobody
     }
 
-    /// Returns whether the route exists only to reject requests. Such a route has no upstream, and protects the destination of the route that would otherwise match.
+    /// Returns whether the route exists only to reject requests. Such a route has no upstream, and
+    /// protects the destination of the route that would otherwise match.
     pub(super) fn is_deny_route(&self) -> bool {
         let mut checks = self.route.order.checks().iter();
         self.level == AccessLevel::Nobody
@@ -262,7 +268,8 @@ impl<'a> RouteVersion<'a> {
             .or_else(|| all.find(|own| others.iter().any(|other| own.shares_server(other))))
     }
 
-    /// Returns whether both routes forward the request to the same content. The result depends on the request if their endpoint URLs have different paths.
+    /// Returns whether both routes forward the request to the same content. The result depends on
+    /// the request if their endpoint URLs have different paths.
     pub(super) fn serves_same_content(&self, other: &RouteVersion<'_>, probe: &Probe) -> bool {
         if self.destination_shared_with(other.route).is_some() {
             return true;
@@ -333,7 +340,8 @@ impl<'a> RouteVersion<'a> {
                 .all(|check| check.is_module() && is_listed(check))
     }
 
-    /// Returns whether an unauthenticated request is routed here and is not rejected by `require_auth`.
+    /// Returns whether an unauthenticated request is routed here and is not rejected by
+    /// `require_auth`.
     pub(super) fn admits(&self, probe: &Probe) -> bool {
         let found = self.version.route_for_unauthenticated(probe);
         let mut destinations = self.route.destinations.iter();
@@ -341,7 +349,8 @@ impl<'a> RouteVersion<'a> {
             && !destinations.all(|own| self.is_rejected_by(own, probe))
     }
 
-    /// Returns whether two versions of a route are equivalent for the audit, so that the new one exposes nothing new.
+    /// Returns whether two versions of a route are equivalent for the audit, so that the new one
+    /// exposes nothing new.
     pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         let own = self.spec;
         let new = other.spec;
@@ -379,7 +388,8 @@ impl<'a> RouteVersion<'a> {
             && own.priority == new.priority
     }
 
-    /// Returns the rank of the route's best pattern for `host`. More specific patterns sort first, and a route without hosts sorts last.
+    /// Returns the rank of the route's best pattern for `host`. More specific patterns sort first,
+    /// and a route without hosts sorts last.
     pub(super) fn rank_of_host(&self, host: &str) -> impl Ord + use<> {
         let matching = self.hosts().iter().filter(|pattern| pattern.matches(host));
         let best = matching.map(DomainPattern::rank).min();
@@ -402,7 +412,8 @@ impl<'a> RouteVersion<'a> {
             .collect()
     }
 
-    /// Returns sample hosts, ports, methods and conditions that match both routes. This route's namespace is publicly reachable on each host.
+    /// Returns sample hosts, ports, methods and conditions that match both routes. This route's
+    /// namespace is publicly reachable on each host.
     pub(super) fn overlap(&self, other: &RouteVersion<'_>) -> Overlap {
         Overlap {
             hosts: self.common_hosts(other),

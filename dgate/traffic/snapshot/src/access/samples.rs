@@ -1,4 +1,5 @@
-//! Generates sample paths for the access audit that match one pattern or two patterns at the same time. Supports regular expressions.
+//! Generates sample paths for the access audit that match one pattern or two patterns at the same
+//! time. Supports regular expressions.
 
 use super::paths::{FILLERS, common_examples, fill};
 use super::regex_samples::{anchored_literal, samples};
@@ -22,7 +23,8 @@ const ENCODED: &AsciiSet = &CONTROLS
     .add(b'?')
     .add(b'`');
 
-/// The parsed patterns of a route with regular expressions, cached in the route because compiling them is slow.
+/// The parsed patterns of a route with regular expressions, cached in the route because compiling
+/// them is slow.
 #[derive(Default)]
 pub(crate) struct ParsedPatterns {
     pub(super) hosts: OnceLock<Vec<DomainPattern>>,
@@ -99,7 +101,8 @@ impl PathSamples {
         all.flat_map(|sample| self.vary(sample, other)).collect()
     }
 
-    /// Combines `sample` with another pattern's samples. For example, `/x.css` and `/admin` produce `/admin/x.css`.
+    /// Combines `sample` with another pattern's samples. For example, `/x.css` and `/admin` produce
+    /// `/admin/x.css`.
     pub(super) fn vary(&self, sample: &str, other: &Self) -> Vec<String> {
         if !self.is_near(&other.region) {
             return Vec::new();
@@ -124,7 +127,8 @@ fn append_suffixes<'a>(start: &'a str, path: &'a str) -> impl Iterator<Item = St
         .map(move |(at, _)| format!("{start}{}", &path[at..]))
 }
 
-/// Generates paths for a `~regex` pattern. The expression may be unanchored, so a sample may need a leading slash and may allow further segments.
+/// Generates paths for a `~regex` pattern. The expression may be unanchored, so a sample may need a
+/// leading slash and may allow further segments.
 fn from_whole_regex(regex: &str) -> Vec<String> {
     let filler = FILLERS[0];
     let mut paths = Vec::new();

@@ -1,4 +1,5 @@
-//! The access audit for TCP streams. Plugins do not run on streams, so a public stream bypasses global plugins, namespace plugins and the protection of every route with the same endpoint.
+//! The access audit for TCP streams. Plugins do not run on streams, so a public stream bypasses
+//! global plugins, namespace plugins and the protection of every route with the same endpoint.
 
 use super::findings::{Finding, Findings, relative_name};
 use super::hosts::{self, OTHER_HOSTS};
@@ -33,7 +34,8 @@ impl Snapshot {
             return false;
         }
         let spec = &stream.spec;
-        // A wildcard may match a host in another namespace, to which domains with `ports` do not apply.
+        // A wildcard may match a host in another namespace, to which domains with `ports` do not
+        // apply.
         let may_get_foreign_name = spec.hosts.iter().any(|host| host.contains(['*', '/']))
             && self.domains.hosts.keys().any(|name| &**name != "default");
         let ports: &[u16] = if may_get_foreign_name {
@@ -67,7 +69,8 @@ impl Snapshot {
         if spec.hosts.is_empty() {
             return reaches_stream(None).then(|| format!("tcp://{}:{port}", OTHER_HOSTS[0]));
         }
-        // A stream without `ports` may be reachable on other listeners too, so ignore port-specific domains.
+        // A stream without `ports` may be reachable on other listeners too, so ignore port-specific
+        // domains.
         let rules_port = if spec.ports.is_empty() { 0 } else { port };
         let needs_certificate = |host: &str| {
             stream.terminates_tls

@@ -1,4 +1,5 @@
-//! The access audit's view of one namespace version, which is either live or a rollout's candidate. Computes the access level of routes, and routes sample requests.
+//! The access audit's view of one namespace version, which is either live or a rollout's candidate.
+//! Computes the access level of routes, and routes sample requests.
 
 use super::conditions::ConditionSample;
 use crate::destination::Destination;
@@ -47,7 +48,8 @@ impl Probe {
             && conditions.accepts_query_string(query.as_deref())
     }
 
-    /// Returns the route selected for an unauthenticated client. The client is assumed to be in the `clients` list of `listed_by`.
+    /// Returns the route selected for an unauthenticated client. The client is assumed to be in the
+    /// `clients` list of `listed_by`.
     pub(super) fn route_in<'t>(
         &self,
         table: &'t Table,
@@ -61,7 +63,8 @@ impl Probe {
         })
     }
 
-    /// Returns whether the request matches `route`, ignoring `clients` and routes with higher precedence.
+    /// Returns whether the request matches `route`, ignoring `clients` and routes with higher
+    /// precedence.
     pub(super) fn matches_route(&self, table: &Table, route: &CompiledRoute) -> bool {
         let found = self.search(table, &|conditions, other| {
             std::ptr::eq(route, &**other) && conditions.is_none_or(|all| self.meets(all))
@@ -69,7 +72,8 @@ impl Probe {
         found.is_some()
     }
 
-    /// Returns whether the request matches a route to `destination` other than `except`, ignoring precedence.
+    /// Returns whether the request matches a route to `destination` other than `except`, ignoring
+    /// precedence.
     pub(super) fn matches_route_to(
         &self,
         table: &Table,
@@ -221,7 +225,8 @@ impl<'a> NamespaceVersion<'a> {
         }
     }
 
-    /// Returns whether `host` resolves to this namespace and requires no client certificate, ignoring port-specific domains.
+    /// Returns whether `host` resolves to this namespace and requires no client certificate,
+    /// ignoring port-specific domains.
     pub(super) fn is_publicly_reachable_on(&self, host: &str) -> bool {
         let site = self.snapshot.site_in(self.namespace(), host);
         site.is_some_and(|site| !site.requires_certificate())
@@ -259,7 +264,8 @@ impl<'a> NamespaceVersion<'a> {
         )
     }
 
-    /// Formats a request for a warning. Header values are omitted, because a route condition may contain a secret key.
+    /// Formats a request for a warning. Header values are omitted, because a route condition may
+    /// contain a secret key.
     pub(super) fn describe_request(&self, probe: &Probe) -> String {
         let mut text = format!("`{} {}`", probe.method, self.url_of(probe));
         for name in probe.conditions.headers.keys() {

@@ -1,6 +1,8 @@
-//! Verifies client certificates. A domain accepts certificates signed by its CAs, and also the CA certificates themselves.
+//! Verifies client certificates. A domain accepts certificates signed by its CAs, and also the CA
+//! certificates themselves.
 //!
-//! `openssl req -x509` marks its certificates as CAs, which webpki rejects for clients. OpenSSL and nginx accept them, and a single self-signed client certificate is a common setup.
+//! `openssl req -x509` marks its certificates as CAs, which webpki rejects for clients. OpenSSL and
+//! nginx accept them, and a single self-signed client certificate is a common setup.
 
 use dgate_core::log_limit::LogRateLimit;
 use dgate_core::pem;
@@ -33,13 +35,15 @@ impl RootsVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // Clients send the closest issuer first and may append the root, so a longer chain is truncated instead of rejected.
+        // Clients send the closest issuer first and may append the root, so a longer chain is
+        // truncated instead of rejected.
         let allowed = self
             .max_depth
             .and_then(|depth| chain.get(..usize::from(depth)));
         let chain = allowed.unwrap_or(chain);
         match self.chains.verify_client_cert(cert, chain, now) {
-            // webpki checks the validity period before the CA flag, and reports it with different errors.
+            // webpki checks the validity period before the CA flag, and reports it with different
+            // errors.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
                 if pem::is_root(cert, &self.roots) =>
             {
@@ -102,7 +106,8 @@ impl ClientCertVerifier for RootsVerifier {
     }
 }
 
-/// Logs a rejected certificate's subject so that its owner can be notified. The handshake error cannot carry the subject, because its variant determines the TLS alert.
+/// Logs a rejected certificate's subject so that its owner can be notified. The handshake error
+/// cannot carry the subject, because its variant determines the TLS alert.
 #[cold]
 fn report(cert: &CertificateDer<'_>, error: &Error) {
     static RATE: LogRateLimit = LogRateLimit::new(5);

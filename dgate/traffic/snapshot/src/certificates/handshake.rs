@@ -1,7 +1,7 @@
 //! Selects the TLS configuration and certificate for each ClientHello.
 //!
-//! Each domain has its own configurations, which exist as long as its certificate. A session can therefore be resumed
-//! only for the same domain, and not after the certificate was replaced.
+//! Each domain has its own configurations, which exist as long as its certificate. A session can
+//! therefore be resumed only for the same domain, and not after the certificate was replaced.
 
 use super::clients::RootsVerifier;
 use crate::Snapshot;
@@ -82,7 +82,8 @@ impl Snapshot {
         self.handshake_with(name, 0, None, default)
     }
 
-    /// Returns a domain's configured certificate for `name` on any listener, even if it has expired.
+    /// Returns a domain's configured certificate for `name` on any listener, even if it has
+    /// expired.
     // Public only for `dgate-acme`.
     #[doc(hidden)]
     pub fn own_certificate(&self, name: &str) -> Option<&Served> {
@@ -90,7 +91,8 @@ impl Snapshot {
         ports.find_map(|port| self.find_certificate(name, port, |served| served.is_for(name)))
     }
 
-    /// Returns the best certificate for which `accepts` is true. On a tie, a domain with `ports` wins.
+    /// Returns the best certificate for which `accepts` is true. On a tie, a domain with `ports`
+    /// wins.
     fn find_certificate(
         &self,
         name: &str,
@@ -124,7 +126,9 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether a client certificate chain is trusted after a handshake that used `auth`. This needs a separate check because, with `mtls.allow_invalid`, the handshake accepts every certificate.
+    /// Returns whether a client certificate chain is trusted after a handshake that used `auth`.
+    /// This needs a separate check because, with `mtls.allow_invalid`, the handshake accepts every
+    /// certificate.
     // Public only for `dgate-gateway`.
     #[doc(hidden)]
     pub fn trusts_client(
@@ -153,7 +157,8 @@ impl Snapshot {
                 .is_ok()
     }
 
-    /// Like [`Self::handshake`], but also considers the domains for `port` and an automatic (ACME) certificate.
+    /// Like [`Self::handshake`], but also considers the domains for `port` and an automatic (ACME)
+    /// certificate.
     // Public only for `dgate-gateway`.
     #[doc(hidden)]
     pub fn handshake_with(

@@ -1,7 +1,9 @@
-//! The TLS data of a snapshot: for each name, the certificate and whether the client must present one.
+//! The TLS data of a snapshot: for each name, the certificate and whether the client must present
+//! one.
 //!
-//! The certificate comes from the best matching domain that has one, so a certificate for `*.example.com` also serves
-//! the domains below it. Client certificates are requested only by the domain that will get the requests.
+//! The certificate comes from the best matching domain that has one, so a certificate for
+//! `*.example.com` also serves the domains below it. Client certificates are requested only by the
+//! domain that will get the requests.
 
 #[cfg(feature = "tls")]
 mod clients;

@@ -1,4 +1,5 @@
-//! Port-specific domains. A domain with `ports` overrides a host's certificate or `mtls` settings on those listeners, but never changes the host's namespace.
+//! Port-specific domains. A domain with `ports` overrides a host's certificate or `mtls` settings
+//! on those listeners, but never changes the host's namespace.
 
 use super::Access;
 use crate::domain::{DomainPattern, DomainTable, Rank};
@@ -8,7 +9,8 @@ use std::sync::Arc;
 
 /// The domains that list one port.
 pub(crate) struct PortDomains {
-    /// The patterns of all these domains, which take precedence over a stream's less specific pattern.
+    /// The patterns of all these domains, which take precedence over a stream's less specific
+    /// pattern.
     pub(crate) names: DomainTable<Rank>,
     /// The domains without `certificate_only`.
     pub(crate) rules: DomainTable<Arc<PortRule>>,
@@ -31,7 +33,8 @@ impl PortRule {
         self.client_auth.as_ref().is_some_and(|auth| auth.required)
     }
 
-    /// Returns whether this rule's `mtls` overrides the site's. A required certificate takes precedence, followed by the higher priority.
+    /// Returns whether this rule's `mtls` overrides the site's. A required certificate takes
+    /// precedence, followed by the higher priority.
     fn overrides(&self, site: &Site) -> bool {
         let Some(own) = &self.client_auth else {
             return false;
@@ -65,7 +68,8 @@ impl Snapshot {
         (&**site.namespace() == "default").then_some(&domains.rules)
     }
 
-    /// Returns the rule that overrides the site's `mtls` for `host`. A more specific rule without `mtls` does not remove the requirement.
+    /// Returns the rule that overrides the site's `mtls` for `host`. A more specific rule without
+    /// `mtls` does not remove the requirement.
     pub(crate) fn overriding_rule(
         &self,
         site: &Site,

@@ -15,9 +15,11 @@ pub struct Session {
     /// The listener's port.
     port: u16,
     chain: Vec<CertificateDer<'static>>,
-    /// The time of the handshake. Verification uses it so that certificate expiry does not close the connection.
+    /// The time of the handshake. Verification uses it so that certificate expiry does not close
+    /// the connection.
     time: UnixTime,
-    /// The settings that last accepted this session. Signatures are not verified again until they change.
+    /// The settings that last accepted this session. Signatures are not verified again until they
+    /// change.
     accepted_by: Option<Arc<ClientAuth>>,
 }
 

@@ -5,7 +5,9 @@
 //!                            └─ undo its transforms ─▶ chosen service's plugins ─▶ chosen service
 //! ```
 //!
-//! The chosen service's plugins run after all handlers, so no module sees an API key that they add. All routes in a namespace share one [`ChoosableServices`], and a stack is assembled for each call.
+//! The chosen service's plugins run after all handlers, so no module sees an API key that they add.
+//! All routes in a namespace share one [`ChoosableServices`], and a stack is assembled for each
+//! call.
 
 mod undo;
 
@@ -29,7 +31,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tower_layer::Layer;
 
-/// Maximum nesting depth of service selections. A chosen service's module plugins can select another service.
+/// Maximum nesting depth of service selections. A chosen service's module plugins can select
+/// another service.
 const MAX_DEPTH: u8 = 4;
 
 /// A request extension with the current nesting depth.
@@ -73,7 +76,8 @@ impl ChoosableService {
     }
 }
 
-/// Returns the service lookup for a route's handlers. `prefixes` contains the prefixes that `strip_path` removes.
+/// Returns the service lookup for a route's handlers. `prefixes` contains the prefixes that
+/// `strip_path` removes.
 pub(crate) fn finder(
     services: Arc<ChoosableServices>,
     route: Arc<Stored>,

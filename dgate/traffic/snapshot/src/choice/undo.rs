@@ -1,6 +1,8 @@
-//! Reverts the headers and query parameters that a route's own service plugins set, such as an API key, when a module selects a different service.
+//! Reverts the headers and query parameters that a route's own service plugins set, such as an API
+//! key, when a module selects a different service.
 //!
-//! Those plugins run before the modules, when the service has not been selected yet. Removals are not reverted, because a later plugin or module may rely on them.
+//! Those plugins run before the modules, when the service has not been selected yet. Removals are
+//! not reverted, because a later plugin or module may rely on them.
 
 use crate::on_request::on_request;
 use dgate_core::authenticate::retain_values;
@@ -61,7 +63,8 @@ pub(crate) fn record_changes() -> LoginWatch {
     LoginWatch::new(before, after)
 }
 
-/// The request state before a module's handler ran. Stored as a request extension, which the handler's `ctx.next` calls inherit.
+/// The request state before a module's handler ran. Stored as a request extension, which the
+/// handler's `ctx.next` calls inherit.
 #[derive(Clone)]
 struct BeforeHandler {
     head: Head,

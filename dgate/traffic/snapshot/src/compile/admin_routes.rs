@@ -1,4 +1,6 @@
-//! Finds routes and streams that expose the Admin API without authentication. This check is separate from compilation, because the Admin API's address differs between nodes and may be known only after startup.
+//! Finds routes and streams that expose the Admin API without authentication. This check is
+//! separate from compilation, because the Admin API's address differs between nodes and may be
+//! known only after startup.
 
 use super::super::destination::Destination;
 use super::super::order::Check;
@@ -8,7 +10,8 @@ use dgate_core::Target;
 use dgate_model::resource::{Key, Kind, Route, Spec, Stored};
 use std::net::SocketAddr;
 
-/// Paths that are safe to expose, because `admin.status_listen` also serves them without authentication.
+/// Paths that are safe to expose, because `admin.status_listen` also serves them without
+/// authentication.
 const STATUS_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// A stream to the Admin API, or a route to it on which no plugin requires a credential.
@@ -32,7 +35,8 @@ impl Snapshot {
         services.any(|service| service.is_at(address))
     }
 
-    /// Returns the unauthenticated routes to the Admin API at `admin`, in the live version and all rollout candidates.
+    /// Returns the unauthenticated routes to the Admin API at `admin`, in the live version and all
+    /// rollout candidates.
     pub fn admin_routes(&self, admin: SocketAddr) -> Vec<AdminRoute> {
         let mut routes = self.artifacts.admin_routes(admin);
         for candidate in self.candidate_artifacts.values() {
@@ -47,7 +51,8 @@ impl Snapshot {
 }
 
 impl AdminRoute {
-    /// Returns whether `other` is a version of the same route that is no more exposed than this one.
+    /// Returns whether `other` is a version of the same route that is no more exposed than this
+    /// one.
     pub fn covers(&self, other: &Self) -> bool {
         self.warning.key == other.warning.key && (other.may_authenticate || !self.may_authenticate)
     }
@@ -139,7 +144,8 @@ impl Artifacts {
     }
 }
 
-/// Returns the path patterns that a route appends to an endpoint's base path. `prefixes` contains the prefix that `strip_path` removes from each path.
+/// Returns the path patterns that a route appends to an endpoint's base path. `prefixes` contains
+/// the prefix that `strip_path` removes from each path.
 fn upstream_paths(route: &Route, prefixes: &[Box<str>]) -> Vec<String> {
     if let Some(path) = &route.upstream_path {
         return vec![path.clone()];

@@ -1,6 +1,9 @@
-//! Compiles the routes that an embedding application defines in code. They belong to the `default` namespace.
+//! Compiles the routes that an embedding application defines in code. They belong to the `default`
+//! namespace.
 //!
-//! The application chooses whether global plugins and that namespace's plugins run on each route. If it does not choose, the route skips them for backward compatibility, and each skipped list produces a warning.
+//! The application chooses whether global plugins and that namespace's plugins run on each route.
+//! If it does not choose, the route skips them for backward compatibility, and each skipped list
+//! produces a warning.
 
 use super::super::extractors::RouteExtractors;
 use super::super::order::{PluginOrder, note_credentials};
@@ -98,7 +101,8 @@ impl Compiler {
 }
 
 impl Matching {
-    /// Returns warnings about patterns that probably do not match what was intended, such as `/users/:id`.
+    /// Returns warnings about patterns that probably do not match what was intended, such as
+    /// `/users/:id`.
     pub fn pattern_warnings(&self) -> Vec<String> {
         let hosts = Vec::from_iter(self.hosts.iter().map(|host| host.as_str().to_owned()));
         let paths = Vec::from_iter(self.paths.iter().map(|path| path.as_str().to_owned()));
@@ -138,7 +142,8 @@ impl AppRoute {
         &self.without_plugins.info.name
     }
 
-    /// Returns a route that responds with 503, for use while a plugin's dependency is missing. The route fails closed, because that plugin may provide authentication.
+    /// Returns a route that responds with 503, for use while a plugin's dependency is missing. The
+    /// route fails closed, because that plugin may provide authentication.
     fn unavailable(&self) -> Arc<CompiledRoute> {
         without_plugins(&self.matching, Pipeline::of(NotReady))
     }
@@ -211,7 +216,8 @@ impl Compilation<'_> {
         all
     }
 
-    /// Warns if a cache or an authenticating handler among the plugins may run at the wrong place in the route's stack.
+    /// Warns if a cache or an authenticating handler among the plugins may run at the wrong place
+    /// in the route's stack.
     fn warn_of_ambiguous_stack(&self, route: &AppRoute) {
         for plugin in &self.artifacts.app.plugins {
             let handler = DeferredHandler {
@@ -257,7 +263,8 @@ impl Compilation<'_> {
         self.add_app_notice(owner, detail);
     }
 
-    /// Reports an unavailable route. This is only a warning, because a global plugin's secrets, services and consumers may be created after startup.
+    /// Reports an unavailable route. This is only a warning, because a global plugin's secrets,
+    /// services and consumers may be created after startup.
     fn warn_of_unavailable(&mut self, route: &AppRoute) {
         let detail = format!(
             "application route `{}` responds with 503, because a plugin names a secret, a service or a consumer that does not exist: create it in namespace `{NAMESPACE}`",

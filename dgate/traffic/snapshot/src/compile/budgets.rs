@@ -18,7 +18,8 @@ const MAX_USAGE_CHECKS: usize = 50;
 /// The result of checking the limits in the consumers' metadata.
 #[derive(Clone, Default)]
 pub(super) struct ConsumerLimits {
-    /// The `(namespace, field)` pairs of the metadata that quotas read. The namespace is `None` for a global plugin.
+    /// The `(namespace, field)` pairs of the metadata that quotas read. The namespace is `None` for
+    /// a global plugin.
     fields: BTreeSet<(Option<String>, String)>,
     pub(super) warnings: SharedMap<Key, Vec<Warning>>,
 }

@@ -1,6 +1,10 @@
-//! Decides whether a route's cached responses survive a configuration change. Cached responses belong to a [`CacheScope`], which a new version of the route inherits if nothing that affects responses has changed.
+//! Decides whether a route's cached responses survive a configuration change. Cached responses
+//! belong to a [`CacheScope`], which a new version of the route inherits if nothing that affects
+//! responses has changed.
 //!
-//! A rollout's candidate never inherits the live scope, because cache hits would hide the candidate's errors and its responses would reach all clients. The candidate keeps its own scope during and after the rollout.
+//! A rollout's candidate never inherits the live scope, because cache hits would hide the
+//! candidate's errors and its responses would reach all clients. The candidate keeps its own scope
+//! during and after the rollout.
 
 use super::lineage::is_equal_without;
 use super::{Artifacts, Compilation, secrets};
@@ -23,12 +27,15 @@ pub(super) struct CachedRoute {
     sources: ResponseSources,
 }
 
-/// Everything that can affect a route's responses. The cache handles consumer changes itself, because they do not recompile routes.
+/// Everything that can affect a route's responses. The cache handles consumer changes itself,
+/// because they do not recompile routes.
 struct ResponseSources {
-    /// Detects a recreated namespace, because a cluster node may compile the deletion and the recreation in one step.
+    /// Detects a recreated namespace, because a cluster node may compile the deletion and the
+    /// recreation in one step.
     namespace_created_at: OffsetDateTime,
     route: Arc<Stored>,
-    /// The plugins and modules in execution order. They are compared by pointer, which is stable until they or their secrets change.
+    /// The plugins and modules in execution order. They are compared by pointer, which is stable
+    /// until they or their secrets change.
     hooks: Vec<Arc<dyn Hooks>>,
     /// Whether a hook can read the path parameters.
     reads_paths: bool,
@@ -162,7 +169,8 @@ impl Compilation<'_> {
         entry.map_or(CacheRole::Unknown, |entry| entry.cache_role())
     }
 
-    /// Returns the lineage IDs of the route's services. Fallback services are excluded, because their responses are never cached.
+    /// Returns the lineage IDs of the route's services. Fallback services are excluded, because
+    /// their responses are never cached.
     fn service_lineages(&self, info: &RouteInfo) -> Vec<u64> {
         let mut names = Vec::from_iter(info.service.as_deref());
         if info.internals.referenced_services.is_some() {

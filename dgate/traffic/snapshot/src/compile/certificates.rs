@@ -1,4 +1,5 @@
-//! Compiles each domain's certificate and client authentication settings. Unchanged settings are reused, which preserves their TLS sessions.
+//! Compiles each domain's certificate and client authentication settings. Unchanged settings are
+//! reused, which preserves their TLS sessions.
 
 use super::super::certificates::Access;
 use super::super::{Site, Table};
@@ -90,7 +91,8 @@ impl Compilation<'_> {
                     ..previous.clone()
                 });
             }
-            // Reuse the client authentication, so that existing connections stay valid after a certificate renewal.
+            // Reuse the client authentication, so that existing connections stay valid after a
+            // certificate renewal.
             if old.mtls == spec.mtls
                 && let Some(access) = &previous.security.access
             {

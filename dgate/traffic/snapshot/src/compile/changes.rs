@@ -29,7 +29,8 @@ impl<'a> Changes<'a> {
     /// The changes since the state from which `base` was compiled.
     pub(super) fn since(base: &'a Artifacts, state: &'a State) -> Self {
         let mut keys = BTreeSet::new();
-        // Namespaces are grouped by whether all or only some of their services and routes are affected.
+        // Namespaces are grouped by whether all or only some of their services and routes are
+        // affected.
         let mut fully_affected = BTreeSet::new();
         let mut partly_affected = BTreeSet::new();
         // The old versions of services and secrets.
@@ -166,7 +167,8 @@ impl Artifacts {
                 .all(is_same)
     }
 
-    /// Returns the artifacts that remain valid after the changes. Consumers are omitted, because they are updated separately.
+    /// Returns the artifacts that remain valid after the changes. Consumers are omitted, because
+    /// they are updated separately.
     pub(super) fn without(&self, changes: &Changes<'_>) -> Self {
         let modules_without_hooks = self
             .modules_without_hooks

@@ -1,4 +1,6 @@
-//! Warns about plugins that do not work together. Each route's [problems](PluginProblem) are cached until the route is recompiled. When several routes in a namespace share a problem with the same plugin, they produce a single warning.
+//! Warns about plugins that do not work together. Each route's [problems](PluginProblem) are cached
+//! until the route is recompiled. When several routes in a namespace share a problem with the same
+//! plugin, they produce a single warning.
 
 use super::super::order::{
     ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_values,
@@ -35,7 +37,8 @@ struct InstanceProblem<'a> {
 }
 
 impl Snapshot {
-    /// Returns the plugin warnings that a written resource contributes to, but that are attached to another resource.
+    /// Returns the plugin warnings that a written resource contributes to, but that are attached to
+    /// another resource.
     // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn warnings_caused_by(
@@ -57,7 +60,8 @@ impl Snapshot {
 }
 
 impl Compilation<'_> {
-    /// Checks the changed routes and adds all warnings to the notices. Every service's plugins must already exist.
+    /// Checks the changed routes and adds all warnings to the notices. Every service's plugins must
+    /// already exist.
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
         for key in changes.keys_of_kind(Kind::Route) {
@@ -137,7 +141,8 @@ impl Compilation<'_> {
             .collect()
     }
 
-    /// Finds the services to which `plugin` forwards requests even though they list an access check that the route lacks.
+    /// Finds the services to which `plugin` forwards requests even though they list an access check
+    /// that the route lacks.
     fn skipped_checks(
         &self,
         route: &CompiledRoute,
@@ -185,7 +190,8 @@ impl Compilation<'_> {
         for (key, route) in self.artifacts.plugin_problems.iter() {
             let namespace = key.namespace.as_str();
             for problem in &route.problems {
-                // This is checked here because changing such a service does not recompile the route.
+                // This is checked here because changing such a service does not recompile the
+                // route.
                 if let Some(usage) = problem.missing_usage
                     && route.has_modules
                     && self
@@ -252,7 +258,8 @@ impl Compilation<'_> {
 }
 
 impl InstanceProblem<'_> {
-    /// Returns the warning and its JSON pointer. A global plugin's warning is attached to the first affected route, so that the namespace's users can see it.
+    /// Returns the warning and its JSON pointer. A global plugin's warning is attached to the first
+    /// affected route, so that the namespace's users can see it.
     fn warning(&self, first_route: &Key, route_count: usize) -> (Warning, String) {
         let PluginProblem {
             listing,

@@ -23,7 +23,8 @@ fn consumer_of(stored: &Stored) -> Option<Consumer> {
 }
 
 impl Compilation<'_> {
-    /// Updates the index of each namespace with the consumers that have changed since the last compilation.
+    /// Updates the index of each namespace with the consumers that have changed since the last
+    /// compilation.
     pub(super) fn consumers(&mut self) {
         // Rollouts cannot change consumers.
         if let Some(live) = self.live {
@@ -73,7 +74,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// Reports each duplicate credential on the consumer whose name sorts last, regardless of which one changed. Returns an empty index.
+    /// Reports each duplicate credential on the consumer whose name sorts last, regardless of which
+    /// one changed. Returns an empty index.
     fn report_duplicates(&mut self, namespace: &str) -> Consumers {
         let all = self.state.of_kind_in(Kind::Consumer, namespace);
         let all = Consumers::new(all.filter_map(|(_, stored)| consumer_of(stored)).collect());

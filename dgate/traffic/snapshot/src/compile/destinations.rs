@@ -1,4 +1,5 @@
-//! Determines a route's [destinations](Destination): the services, modules and plugins that can produce its responses. The access audit compares routes by their destinations.
+//! Determines a route's [destinations](Destination): the services, modules and plugins that can
+//! produce its responses. The access audit compares routes by their destinations.
 
 use super::super::destination::Destination;
 use super::super::order::ChainMember;
@@ -10,14 +11,16 @@ use dgate_model::resource::Route;
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// Returns the route's destinations. `plugins` must be in execution order, and `modules` must correspond to the route's `modules` list.
+    /// Returns the route's destinations. `plugins` must be in execution order, and `modules` must
+    /// correspond to the route's `modules` list.
     pub(super) fn destinations(
         &self,
         route: &Route,
         plugins: &[ChainMember<'_>],
         modules: &[Arc<dyn Hooks>],
     ) -> Box<[Destination]> {
-        // A route that rejects every request keeps its destination, because that is what it protects.
+        // A route that rejects every request keeps its destination, because that is what it
+        // protects.
         let responder = plugins.iter().find(|plugin| plugin.role.always_responds);
         if let Some(responder) = responder.filter(|plugin| !plugin.role.always_refuses) {
             return Box::new([Destination::from_plugin(responder)]);
@@ -70,7 +73,8 @@ impl Compilation<'_> {
         Some(service.destination(name))
     }
 
-    /// Returns the modules that serve assets, plus the last request handler if the route has no service. Earlier handlers are assumed to forward requests.
+    /// Returns the modules that serve assets, plus the last request handler if the route has no
+    /// service. Earlier handlers are assumed to forward requests.
     fn module_destinations(
         &self,
         route: &Route,
@@ -85,7 +89,8 @@ impl Compilation<'_> {
             .iter()
             .map(|name| Some(name.as_str()))
             .zip(modules);
-        // A later native handler such as `files` responds instead of the module, whereas a cache only forwards requests.
+        // A later native handler such as `files` responds instead of the module, whereas a cache
+        // only forwards requests.
         let is_candidate = |hooks: &Arc<dyn Hooks>| {
             !self
                 .compiler

@@ -1,4 +1,5 @@
-//! Compiles the domain table. The table refers to namespaces by name and contains no routes, so snapshots share it until a domain changes.
+//! Compiles the domain table. The table refers to namespaces by name and contains no routes, so
+//! snapshots share it until a domain changes.
 
 use super::super::access::NamespaceHosts;
 #[cfg(feature = "tls")]
@@ -67,8 +68,9 @@ impl Snapshot {
     }
 }
 
-/// If every domain of a namespace requires a client certificate, hosts that reach the namespace without a domain need a
-/// certificate for the first domain. Otherwise, another `Host` header would bypass the requirement.
+/// If every domain of a namespace requires a client certificate, hosts that reach the namespace
+/// without a domain need a certificate for the first domain. Otherwise, another `Host` header would
+/// bypass the requirement.
 fn fallback_security(domains: Vec<HostSecurity>) -> HostSecurity {
     if !domains.iter().all(HostSecurity::requires_certificate) {
         return HostSecurity::default();
@@ -231,7 +233,8 @@ impl Compilation<'_> {
         }
         self.check_authorities(&authorities);
         let fallback = fallback_security(default_security);
-        // Certificate-only names are routed like hosts without a domain. They are listed so that a stream with a wildcard does not capture them.
+        // Certificate-only names are routed like hosts without a domain. They are listed so that a
+        // stream with a wildcard does not capture them.
         for (pattern, ..) in &all {
             certified.remove(pattern.as_str());
         }
@@ -306,7 +309,9 @@ impl Compilation<'_> {
         }
     }
 
-    /// Rejects a domain with `ports` that is overridden by a domain with a different CA. A handshake uses only one CA, so the other CA's clients would gain access to the domain's routes.
+    /// Rejects a domain with `ports` that is overridden by a domain with a different CA. A
+    /// handshake uses only one CA, so the other CA's clients would gain access to the domain's
+    /// routes.
     fn check_authorities(&mut self, all: &[HostAuthority<'_>]) {
         let (general, with_ports): (Vec<_>, Vec<_>) = all
             .iter()

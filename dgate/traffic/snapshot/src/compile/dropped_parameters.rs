@@ -1,13 +1,15 @@
 //! Decides whether a cache key can omit the query parameters that a later plugin removes.
 //!
-//! Omitting them is unsafe if their values can still affect the response, for example by being copied into a header.
+//! Omitting them is unsafe if their values can still affect the response, for example by being
+//! copied into a header.
 
 use super::super::order::ChainMember;
 use dgate_core::Registry;
 use dgate_core::plugin::{CacheRole, Effect, Fact};
 use dgate_model::config::PluginUse;
 
-/// Returns whether removed parameters can be omitted from the cache key. `members` contains the route's plugins in execution order, and `lists` their configurations.
+/// Returns whether removed parameters can be omitted from the cache key. `members` contains the
+/// route's plugins in execution order, and `lists` their configurations.
 pub(super) fn can_omit_from_cache_key(
     registry: &Registry,
     members: &[ChainMember<'_>],

@@ -1,4 +1,5 @@
-//! Validates the `env` bindings of modules and routes, and applies a route's `env` overrides to its modules.
+//! Validates the `env` bindings of modules and routes, and applies a route's `env` overrides to its
+//! modules.
 
 use super::super::order::PluginOrder;
 use super::{Compilation, Problem, ProblemKind};
@@ -8,10 +9,12 @@ use dgate_model::resource::{self, Env, EnvValue, Key, Kind, MissingResource};
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// Reports invalid bindings and references to missing resources. `pointer` is the JSON pointer to `env`.
+    /// Reports invalid bindings and references to missing resources. `pointer` is the JSON pointer
+    /// to `env`.
     pub(super) fn check_env(&mut self, key: &Key, pointer: &str, env: &Env) {
         for (name, value) in env {
-            // A route is recompiled only when a listed module changes, so the binding would become stale.
+            // A route is recompiled only when a listed module changes, so the binding would become
+            // stale.
             if key.kind == Kind::Route && matches!(value, EnvValue::Module(_)) {
                 let detail = "a route cannot bind a module: move this value to `env` of the module that uses it";
                 self.invalid(key, join(pointer, name), detail);
@@ -59,7 +62,8 @@ impl Compilation<'_> {
     }
 }
 
-/// Returns the hooks of a route's modules, outermost first, with the route's `env` overrides applied.
+/// Returns the hooks of a route's modules, outermost first, with the route's `env` overrides
+/// applied.
 #[cfg(feature = "js")]
 pub fn module_hooks(
     route: &resource::Route,

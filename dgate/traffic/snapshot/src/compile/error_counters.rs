@@ -1,4 +1,5 @@
-//! Selects the error counters that a route exports with an initial value of 0. Exporting every error kind for every route would create too many time series.
+//! Selects the error counters that a route exports with an initial value of 0. Exporting every
+//! error kind for every route would create too many time series.
 
 use dgate_core::ErrorKind::{self, *};
 use dgate_model::resource::Service;

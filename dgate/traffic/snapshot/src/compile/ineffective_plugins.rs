@@ -1,4 +1,6 @@
-//! Warns about plugin settings that a route field or the plugin order makes ineffective. A plugin cannot detect this itself, because it does not know its route. Only the route's own plugins are checked, because inherited plugins may still be effective on other routes.
+//! Warns about plugin settings that a route field or the plugin order makes ineffective. A plugin
+//! cannot detect this itself, because it does not know its route. Only the route's own plugins are
+//! checked, because inherited plugins may still be effective on other routes.
 
 use super::super::order::{ChainMember, PluginProblem};
 use dgate_core::plugin::{Behavior, Effect, Fact};
@@ -96,7 +98,8 @@ fn sets_host(member: &ChainMember<'_>) -> bool {
     })
 }
 
-/// Returns whether the endpoint's host replaces the `Host` header, with no module that could read it first.
+/// Returns whether the endpoint's host replaces the `Host` header, with no module that could read
+/// it first.
 fn discards_host(state: &State, route: &Route) -> bool {
     let Some(name) = &route.service else {
         return false;

@@ -27,7 +27,8 @@ pub struct Job {
 #[derive(Default)]
 pub(super) struct CallableServices {
     services: Arc<NamespaceServices>,
-    /// These problems fail the call instead of the compilation, because the affected service might never be called by a job.
+    /// These problems fail the call instead of the compilation, because the affected service might
+    /// never be called by a job.
     problems: Vec<Problem>,
 }
 
@@ -87,7 +88,8 @@ impl Snapshot {
 }
 
 impl CallableServices {
-    /// Returns the synthetic route that a service's plugins see. Its name cannot collide with a real route.
+    /// Returns the synthetic route that a service's plugins see. Its name cannot collide with a
+    /// real route.
     fn route_info(self: &Arc<Self>, module: &Key) -> RouteInfo {
         let mut info = RouteInfo::default();
         info.namespace = module.namespace.as_str().into();

@@ -1,4 +1,6 @@
-//! Warns about values that are valid but probably unintended, and about settings that have no effect on their own. These are not errors, because stored resources and files with such values must keep working.
+//! Warns about values that are valid but probably unintended, and about settings that have no
+//! effect on their own. These are not errors, because stored resources and files with such values
+//! must keep working.
 
 use super::super::router::port_list;
 use super::{Compilation, Compiler, Warning};
@@ -189,7 +191,8 @@ pub(super) fn check_patterns(
     }
 }
 
-/// Warns about ports without a listener. This is not an error, because cluster nodes may have different listeners.
+/// Warns about ports without a listener. This is not an error, because cluster nodes may have
+/// different listeners.
 fn check_route_ports(compiler: &Compiler, route: &Route) -> Option<String> {
     let open = compiler.http_ports.as_ref()?;
     let mut closed = route.ports.clone();
@@ -257,7 +260,8 @@ fn foreign_parameter(segment: &str) -> Option<&str> {
     is_name.then_some(name)
 }
 
-/// Checks the top-level lists in each plugin's configuration. Nested lists may be arbitrary data, such as a response body.
+/// Checks the top-level lists in each plugin's configuration. Nested lists may be arbitrary data,
+/// such as a response body.
 fn check_plugins(plugins: &[PluginUse], warnings: &mut Vec<String>) {
     for usage in plugins {
         let fields = usage.config.as_object().into_iter().flatten();
@@ -281,7 +285,8 @@ fn check_item(text: &str) -> Option<String> {
     ))
 }
 
-/// Detects invisible characters in a list item, and items that YAML merged because one was indented too far.
+/// Detects invisible characters in a list item, and items that YAML merged because one was indented
+/// too far.
 fn item_problem(text: &str) -> Option<String> {
     let is_prose = text.split(" - ").any(|part| part.trim().contains(' '));
     if text.contains(" - ") && !is_prose {

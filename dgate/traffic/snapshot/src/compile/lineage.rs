@@ -1,4 +1,5 @@
-//! Tracks which versions of a service produce the same responses, so that cached responses survive changes such as a new timeout. `cache_scopes.rs` does the same for routes.
+//! Tracks which versions of a service produce the same responses, so that cached responses survive
+//! changes such as a new timeout. `cache_scopes.rs` does the same for routes.
 
 use dgate_core::Target;
 use dgate_model::resource::{Endpoint, Service};
@@ -35,12 +36,14 @@ impl Lineage {
         }
     }
 
-    /// Returns this lineage if the change from `old` to `new` cannot affect responses, and a new lineage otherwise.
+    /// Returns this lineage if the change from `old` to `new` cannot affect responses, and a new
+    /// lineage otherwise.
     pub(super) fn after_change(&self, old: &Service, new: &Service) -> Self {
         if !sends_the_same_requests(old, new) {
             return Self::new();
         }
-        // Compare the primaries separately, because swapping a primary and a backup may switch releases.
+        // Compare the primaries separately, because swapping a primary and a backup may switch
+        // releases.
         if keeps_urls(old, new, |_| true) && keeps_urls(old, new, |endpoint| !endpoint.is_backup())
         {
             return self.clone();
@@ -49,7 +52,8 @@ impl Lineage {
     }
 }
 
-/// Returns whether the endpoints selected by `is_included` are unchanged, except for additions with the same base paths.
+/// Returns whether the endpoints selected by `is_included` are unchanged, except for additions with
+/// the same base paths.
 fn keeps_urls(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) -> bool {
     let old_urls = serving_urls(old, is_included);
     let new_urls = serving_urls(new, is_included);
@@ -61,13 +65,15 @@ fn keeps_urls(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) 
 }
 
 fn sends_the_same_requests(old: &Service, new: &Service) -> bool {
-    // The sticky cookie is stripped from upstream requests, and the key in `tls` is not serialized, so both are compared explicitly.
+    // The sticky cookie is stripped from upstream requests, and the key in `tls` is not serialized,
+    // so both are compared explicitly.
     old.load_balancer.sticky == new.load_balancer.sticky
         && old.tls == new.tls
         && is_equal_without(&IGNORED_FIELDS, old, new)
 }
 
-/// Returns the URLs that receive traffic. Endpoints with weight 0 are excluded, because changing weights can switch releases. If every weight is 0, all endpoints receive traffic.
+/// Returns the URLs that receive traffic. Endpoints with weight 0 are excluded, because changing
+/// weights can switch releases. If every weight is 0, all endpoints receive traffic.
 fn serving_urls(service: &Service, is_included: fn(&Endpoint) -> bool) -> BTreeSet<&str> {
     let all_serve = service.urls.iter().all(|endpoint| endpoint.weight() == 0);
     let serving = service
@@ -85,7 +91,8 @@ fn base_paths(urls: &BTreeSet<&str>) -> BTreeSet<String> {
         .collect()
 }
 
-/// Compares two values except for the `ignored` fields. Using serialization ensures that newly added fields are compared by default.
+/// Compares two values except for the `ignored` fields. Using serialization ensures that newly
+/// added fields are compared by default.
 pub(super) fn is_equal_without<T: Serialize>(ignored: &[&str], old: &T, new: &T) -> bool {
     let [Ok(Json::Object(mut old)), Ok(Json::Object(mut new))] =
         [old, new].map(serde_json::to_value)

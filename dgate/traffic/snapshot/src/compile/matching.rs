@@ -1,4 +1,5 @@
-//! Parses a route's matching rules and converts them into router entries. Both configured routes and routes defined in code use this.
+//! Parses a route's matching rules and converts them into router entries. Both configured routes
+//! and routes defined in code use this.
 
 use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
@@ -39,7 +40,8 @@ impl Matching {
         }
     }
 
-    /// Generates a name for a route defined in code from its methods, hosts, path, ports and clients.
+    /// Generates a name for a route defined in code from its methods, hosts, path, ports and
+    /// clients.
     pub fn name(&self) -> String {
         let methods = (!self.methods.is_all()).then(|| self.methods.allow_header() + " ");
         let hosts: Vec<_> = self.hosts.iter().map(DomainPattern::as_str).collect();

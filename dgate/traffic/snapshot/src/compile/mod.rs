@@ -1,4 +1,6 @@
-//! Compiles the configuration state into a snapshot, and validates everything that involves more than one resource. Unchanged parts of the previous snapshot are reused, including their connections and plugin state. [`changes`] determines what to recompile.
+//! Compiles the configuration state into a snapshot, and validates everything that involves more
+//! than one resource. Unchanged parts of the previous snapshot are reused, including their
+//! connections and plugin state. [`changes`] determines what to recompile.
 
 mod admin_routes;
 mod app_routes;
@@ -114,7 +116,8 @@ pub struct Compiler {
     upstream_layers: Vec<PipelineLayer>,
     /// Incremented when the global settings change. Routes from an older generation are not reused.
     generation: u64,
-    /// Whether the process is known to have no HTTPS listener. This field and the following ones affect only warnings.
+    /// Whether the process is known to have no HTTPS listener. This field and the following ones
+    /// affect only warnings.
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub lacks_tls: bool,
@@ -122,7 +125,8 @@ pub struct Compiler {
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_stream_listeners: bool,
-    /// The HTTP and HTTPS listener ports, or `None` if they are unknown until the listeners are bound.
+    /// The HTTP and HTTPS listener ports, or `None` if they are unknown until the listeners are
+    /// bound.
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub http_ports: Option<Vec<u16>>,
@@ -130,7 +134,8 @@ pub struct Compiler {
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_proxy_in_front: bool,
-    /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support any pattern.
+    /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
+    /// any pattern.
     // Public only for `dgate-program`.
     #[doc(hidden)]
     pub has_acme: bool,
@@ -140,7 +145,8 @@ pub struct Compiler {
     pub has_program_layers: bool,
 }
 
-/// The outputs of a compilation, stored with their inputs so that the next compilation can reuse unchanged ones.
+/// The outputs of a compilation, stored with their inputs so that the next compilation can reuse
+/// unchanged ones.
 #[derive(Clone, Default)]
 pub(super) struct Artifacts {
     generation: u64,
@@ -164,7 +170,8 @@ pub(super) struct Artifacts {
     /// The candidate's routes, if `is_mixed` is set. Only their cached responses are reused.
     candidate_routes: SharedMap<String, Routes>,
     plugins: PluginArtifacts,
-    /// The candidate's plugins, if `is_mixed` is set. Unchanged resources reuse its `module/NAME` instances.
+    /// The candidate's plugins, if `is_mixed` is set. Unchanged resources reuse its `module/NAME`
+    /// instances.
     candidate_plugins: PluginArtifacts,
     app: app_routes::AppRouteArtifacts,
     /// Warnings about probably unintended values, by resource.
@@ -290,7 +297,8 @@ impl Compiler {
         })
     }
 
-    /// Runs `work` on a new compilation of the changes since `old`, or since a candidate's previous version.
+    /// Runs `work` on a new compilation of the changes since `old`, or since a candidate's previous
+    /// version.
     fn with_compilation<T>(
         &self,
         state: &State,
@@ -367,8 +375,8 @@ struct Compilation<'a> {
     problems: Vec<Problem>,
     /// The owner and list index of each plugin that could not be created.
     failed: HashSet<(Option<Key>, usize)>,
-    /// The plugins with an OpenAPI document that are known to be up to date. A document is too large
-    /// to compare again for each route.
+    /// The plugins with an OpenAPI document that are known to be up to date. A document is too
+    /// large to compare again for each route.
     current_documents: HashSet<(Option<Key>, usize)>,
     /// Whether a module's top-level code exceeded its CPU limit, after which no more modules are
     /// loaded.
@@ -385,7 +393,8 @@ impl<'a> Compilation<'a> {
             .filter_map(move |key| Some((key, state.get(key)?)))
     }
 
-    /// Returns whether the state contains only part of `namespace`. A candidate for another namespace includes only the secrets from `default`.
+    /// Returns whether the state contains only part of `namespace`. A candidate for another
+    /// namespace includes only the secrets from `default`.
     fn is_incomplete(&self, namespace: &str) -> bool {
         namespace == "default"
             && self.live.is_some()
@@ -483,8 +492,8 @@ impl<'a> Compilation<'a> {
         }
     }
 
-    /// The namespace of a resource. If it does not exist, this reports a problem and returns an empty namespace, so
-    /// that other errors are found too.
+    /// The namespace of a resource. If it does not exist, this reports a problem and returns an
+    /// empty namespace, so that other errors are found too.
     fn namespace_of(&mut self, key: &Key) -> Arc<Stored> {
         if let Some(found) = self.state.get(&Key::namespace(&key.namespace)) {
             return found.clone();

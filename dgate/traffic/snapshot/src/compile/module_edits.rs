@@ -1,4 +1,6 @@
-//! Detects module edits that weaken `module/NAME` plugin entries: removing the `authenticate` export, which would make routes public, and editing a module listed in a namespace's `plugins`, which only administrators may change.
+//! Detects module edits that weaken `module/NAME` plugin entries: removing the `authenticate`
+//! export, which would make routes public, and editing a module listed in a namespace's `plugins`,
+//! which only administrators may change.
 
 use super::secrets::are_same_versions;
 use super::{Artifacts, Compiler, Snapshot};
@@ -10,7 +12,8 @@ use std::sync::Arc;
 // Public only for `dgate-control`.
 #[doc(hidden)]
 impl Compiler {
-    /// Reports modules that stop exporting `authenticate` between `current` and `next`, including in rollout candidates. `compiled` is the snapshot for `current`, or `None` at startup.
+    /// Reports modules that stop exporting `authenticate` between `current` and `next`, including
+    /// in rollout candidates. `compiled` is the snapshot for `current`, or `None` at startup.
     pub fn lost_authentication(
         &self,
         current: &State,
@@ -36,7 +39,9 @@ impl Compiler {
 // Public only for `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Returns the modules listed in a namespace's `plugins` that have changed since `before`, in the live version or a new rollout. A module also counts as changed when a module that it binds or shares engines with changes.
+    /// Returns the modules listed in a namespace's `plugins` that have changed since `before`, in
+    /// the live version or a new rollout. A module also counts as changed when a module that it
+    /// binds or shares engines with changes.
     pub fn edited_namespace_modules(&self, before: &Self) -> Vec<Key> {
         let mut keys = edited_namespace_modules(&before.artifacts, &self.artifacts);
         for (id, candidate) in &self.candidate_artifacts {
@@ -105,7 +110,8 @@ fn find_lost_authentication(before: &Artifacts, after: &Artifacts) -> Vec<Proble
     problems
 }
 
-/// Returns the first resource that lists `module` with an unchanged configuration. Owners are not compared, because the entry may have moved or its route may have been renamed.
+/// Returns the first resource that lists `module` with an unchanged configuration. Owners are not
+/// compared, because the entry may have moved or its route may have been renamed.
 fn owner_of_unchanged_entry(before: &State, after: &State, module: &Key) -> Option<Key> {
     let old_configs: HashSet<_> = entries(before, module)
         .into_iter()

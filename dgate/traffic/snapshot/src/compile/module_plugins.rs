@@ -1,5 +1,5 @@
-//! Creates the plugins for `module/NAME` entries. An entry makes the same declarations as a native plugin, so ordering, the
-//! access audit and the cache need no separate rules for it.
+//! Creates the plugins for `module/NAME` entries. An entry makes the same declarations as a native
+//! plugin, so ordering, the access audit and the cache need no separate rules for it.
 
 use super::Compilation;
 use super::plugins::{PluginArtifact, PluginPosition};
@@ -9,8 +9,9 @@ use dgate_model::resource::Key;
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// Returns a plugin with an unchanged configuration, unless it runs an outdated module. In that case, a rollout's
-    /// candidate may have an instance for the new module, which keeps its cached responses.
+    /// Returns a plugin with an unchanged configuration, unless it runs an outdated module. In that
+    /// case, a rollout's candidate may have an instance for the new module, which keeps its cached
+    /// responses.
     pub(super) fn with_current_module<'p>(
         &'p self,
         slot: &PluginPosition,
@@ -32,7 +33,8 @@ impl Compilation<'_> {
         is_same.then_some(candidate)
     }
 
-    /// Creates the plugin for a `module/NAME` entry. Returns `None` if the entry is invalid or the module fails to compile, which is reported on the module.
+    /// Creates the plugin for a `module/NAME` entry. Returns `None` if the entry is invalid or the
+    /// module fails to compile, which is reported on the module.
     pub(super) fn create_module_plugin(
         &mut self,
         owner: Option<&Key>,
@@ -99,7 +101,8 @@ impl Compilation<'_> {
             &secret_fields,
         );
         let sensitive = marked_fields(schema.json(), &usage.config);
-        // The redaction mask is still present if it was submitted together with the schema that marks the field as sensitive.
+        // The redaction mask is still present if it was submitted together with the schema that
+        // marks the field as sensitive.
         let mut pointers = sensitive.iter().map(|field| field.pointer.as_str());
         if let Some(masked) =
             pointers.find(|field| usage.config.pointer(field).is_some_and(is_mask))
@@ -122,7 +125,8 @@ impl Compilation<'_> {
             let login = match declared {
                 Some(credentials) => DeclaredCredential::login(&credentials),
                 None => {
-                    // Like the service behind `forward-auth`, the module may read any part of the request.
+                    // Like the service behind `forward-auth`, the module may read any part of the
+                    // request.
                     let mut login = Login::new(vec![Fact::header(http::header::AUTHORIZATION)]);
                     login.is_delegated = true;
                     login

@@ -1,5 +1,5 @@
-//! Compiles modules to hooks, one namespace at a time, because modules import each other. If no module of a namespace
-//! has changed, all are reused with their runtimes.
+//! Compiles modules to hooks, one namespace at a time, because modules import each other. If no
+//! module of a namespace has changed, all are reused with their runtimes.
 
 use super::Compilation;
 use super::secrets::are_same_versions;
@@ -18,12 +18,14 @@ pub struct ModuleWithoutHooks {
     pub module: Key,
     /// JSON pointer in the route.
     pointer: String,
-    /// Whether this is only a warning, because the module has other hooks or another module on the route imports it.
+    /// Whether this is only a warning, because the module has other hooks or another module on the
+    /// route imports it.
     is_allowed: bool,
 }
 
 impl ModuleWithoutHooks {
-    /// Returns an error for the route if it is being written, otherwise for the module. Returns `None` if neither is being written or this is only a warning.
+    /// Returns an error for the route if it is being written, otherwise for the module. Returns
+    /// `None` if neither is being written or this is only a warning.
     pub fn problem(&self, written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
         if self.is_allowed {
             return None;
@@ -37,7 +39,8 @@ impl ModuleWithoutHooks {
     }
 }
 
-/// A placeholder for a listed module that runs only through an import. It is a single instance, because routes compare modules by pointer.
+/// A placeholder for a listed module that runs only through an import. It is a single instance,
+/// because routes compare modules by pointer.
 #[cfg(feature = "js")]
 pub(super) static IMPORTED: std::sync::LazyLock<Arc<dyn Hooks>> = std::sync::LazyLock::new(|| {
     struct Imported;
@@ -55,7 +58,8 @@ pub(super) struct ModuleArtifacts {
     /// The secrets referenced in the modules' `env`.
     pub(super) secrets: Vec<Arc<Stored>>,
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
-    /// Whether any module may pass a service to `ctx.next`. Only then can a route depend on all services.
+    /// Whether any module may pass a service to `ctx.next`. Only then can a route depend on all
+    /// services.
     pub(super) may_choose_services: bool,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
@@ -65,7 +69,8 @@ pub(super) struct ModuleArtifacts {
 }
 
 impl super::Artifacts {
-    /// Returns a compiled module. The pointer changes whenever its code, settings or imports change.
+    /// Returns a compiled module. The pointer changes whenever its code, settings or imports
+    /// change.
     pub(super) fn module(&self, namespace: &str, name: &str) -> Option<&Arc<dyn Hooks>> {
         self.modules.get(namespace)?.hooks.get(name)
     }
@@ -128,7 +133,8 @@ impl ModuleArtifacts {
         None
     }
 
-    /// Builds the warning for a module in a route's `modules` that exports no hook, or a plugin-only hook.
+    /// Builds the warning for a module in a route's `modules` that exports no hook, or a
+    /// plugin-only hook.
     fn no_hook_warning(&self, module: &str, route: &Key) -> Warning {
         if let Some(hook) = self.plugin_only_hook(module) {
             let detail = format!(
@@ -343,7 +349,8 @@ impl Compilation<'_> {
         Some(format!("{missing}{hint}"))
     }
 
-    /// The modules that a route lists, outermost first. `None` if one does not exist or does not compile.
+    /// The modules that a route lists, outermost first. `None` if one does not exist or does not
+    /// compile.
     pub(super) fn listed_modules(
         &mut self,
         key: &Key,

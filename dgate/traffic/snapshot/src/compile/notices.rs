@@ -1,4 +1,5 @@
-//! Collects notices, which are warnings about a specific field: the warnings that plugins declare, and warnings about unreachable route hosts and paths.
+//! Collects notices, which are warnings about a specific field: the warnings that plugins declare,
+//! and warnings about unreachable route hosts and paths.
 
 use super::super::domain::DomainTable;
 use super::super::order::{ChainMember, ListPosition};
@@ -75,14 +76,16 @@ impl Compilation<'_> {
         notices
     }
 
-    /// Returns whether a route or plugin serves exactly this path on `host`. Takes time linear in the number of routes.
+    /// Returns whether a route or plugin serves exactly this path on `host`. Takes time linear in
+    /// the number of routes.
     fn is_served(&self, sites: &DomainTable<Arc<MatchedDomain>>, host: &str, path: &str) -> bool {
         let namespace = sites.find(host).map_or("default", |site| &*site.namespace);
         let table = self.artifacts.tables.get(namespace);
         table.is_some_and(|table| table.router.paths(host).any(|known| known == path))
     }
 
-    /// Returns the plugins that `owner` inherits, followed by its own. `None` selects the global list.
+    /// Returns the plugins that `owner` inherits, followed by its own. `None` selects the global
+    /// list.
     fn members_up_to(&self, owner: Option<&Key>) -> Vec<ChainMember<'_>> {
         let mut owners = Vec::new();
         if let Some(owner) = owner {
@@ -100,7 +103,8 @@ impl Compilation<'_> {
         self.members(owner.map_or("default", |key| &key.namespace), &listed)
     }
 
-    /// Returns whether, on every route that uses the list, a plugin before `index` removes the client's value for `fact`.
+    /// Returns whether, on every route that uses the list, a plugin before `index` removes the
+    /// client's value for `fact`.
     fn is_removed_before(&self, owner: Option<&Key>, index: usize, fact: &Fact) -> bool {
         let own = listing(owner, index);
         let members = self.members_up_to(owner);
@@ -108,7 +112,8 @@ impl Compilation<'_> {
         earlier.any(|member| member.removes_client_value(fact))
     }
 
-    /// Returns whether, on every route that uses the list, a plugin after `index` verifies `fact` as a credential.
+    /// Returns whether, on every route that uses the list, a plugin after `index` verifies `fact`
+    /// as a credential.
     fn is_checked_after(
         &self,
         owner: Option<&Key>,
@@ -207,14 +212,15 @@ impl Compilation<'_> {
     }
 }
 
-/// Returns whether a JSON pointer refers to `field` or to a value nested in it. An empty `field` matches nothing, because a
-/// warning about the plugin as a whole quotes no field.
+/// Returns whether a JSON pointer refers to `field` or to a value nested in it. An empty `field`
+/// matches nothing, because a warning about the plugin as a whole quotes no field.
 fn is_in_field(pointer: &str, field: &str) -> bool {
     let rest = pointer.strip_prefix(field);
     !field.is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Warns about hosts that resolve to another namespace, and literal paths that look like regular expressions.
+/// Warns about hosts that resolve to another namespace, and literal paths that look like regular
+/// expressions.
 fn unreachable(
     key: &Key,
     route: &Route,

@@ -1,4 +1,5 @@
-//! Rejects new uses of deprecated plugin settings. A plugin declares such values with `Setup::warn_outdated`, and they remain accepted only in files and stored data.
+//! Rejects new uses of deprecated plugin settings. A plugin declares such values with
+//! `Setup::warn_outdated`, and they remain accepted only in files and stored data.
 
 use super::Snapshot;
 use dgate_core::FieldError;
@@ -14,12 +15,14 @@ struct OutdatedField<'a> {
     index: usize,
     plugin: &'a str,
     error: &'a FieldError,
-    /// The value with secrets resolved, because changing a secret can also introduce a deprecated value.
+    /// The value with secrets resolved, because changing a secret can also introduce a deprecated
+    /// value.
     value: Option<&'a Json>,
 }
 
 impl Snapshot {
-    /// Returns a problem for each deprecated value that the same resource did not already contain in `before`.
+    /// Returns a problem for each deprecated value that the same resource did not already contain
+    /// in `before`.
     // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn new_outdated_fields(&self, before: &Self) -> Vec<Problem> {

@@ -21,7 +21,8 @@ impl Compilation<'_> {
     ) -> Option<(Prefixes, Option<UpstreamPathLayer>)> {
         let prefixes =
             prefixes(route, paths).map_err(|detail| self.invalid(key, "/strip_path", detail));
-        // Skip the template if a path is invalid, because its parameters are unknown. That error is reported elsewhere.
+        // Skip the template if a path is invalid, because its parameters are unknown. That error is
+        // reported elsewhere.
         let path = match &route.upstream_path {
             Some(text) if paths.len() == route.effective_paths().len() => {
                 upstream_path(text, paths, &HostGroups::from_hosts(&route.hosts)).map(Some)
@@ -33,7 +34,8 @@ impl Compilation<'_> {
     }
 }
 
-/// Returns the prefix to strip from each path. The result is empty if there is nothing to strip, as for paths that start with a parameter.
+/// Returns the prefix to strip from each path. The result is empty if there is nothing to strip, as
+/// for paths that start with a parameter.
 fn prefixes(route: &Route, paths: &[Pattern]) -> Result<Prefixes, &'static str> {
     if !route.strip_path {
         return Ok(Arc::default());

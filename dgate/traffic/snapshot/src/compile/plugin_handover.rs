@@ -1,4 +1,5 @@
-//! Pairs a plugin that a rollout changes with its live instance, so that the two can share state such as rate limit counters.
+//! Pairs a plugin that a rollout changes with its live instance, so that the two can share state
+//! such as rate limit counters.
 
 use super::Compilation;
 use dgate_core::handover::Handover;
@@ -7,9 +8,12 @@ use dgate_model::resource::{Key, Kind, Spec};
 use serde_json::Value as Json;
 
 impl Compilation<'_> {
-    /// Returns the `Handover` through which a new plugin can access the state of the live plugin that it replaces.
+    /// Returns the `Handover` through which a new plugin can access the state of the live plugin
+    /// that it replaces.
     ///
-    /// The replaced plugin has the same name and is no longer listed in the candidate. The most similar one on the same resource is preferred, followed by one that moved between a route and its service. Outside a rollout, the handover is empty.
+    /// The replaced plugin has the same name and is no longer listed in the candidate. The most
+    /// similar one on the same resource is preferred, followed by one that moved between a route
+    /// and its service. Outside a rollout, the handover is empty.
     pub(super) fn handover(&mut self, owner: Option<&Key>, usage: &PluginUse) -> Handover {
         let Some(live) = self.live else {
             return Handover::default();

@@ -1,4 +1,5 @@
-//! Registers the endpoints that plugins serve without a route, such as an OpenID Connect callback. They become router entries, so they add no overhead to other requests.
+//! Registers the endpoints that plugins serve without a route, such as an OpenID Connect callback.
+//! They become router entries, so they add no overhead to other requests.
 
 use super::super::CompiledRoute;
 use super::super::domain::DomainPattern;
@@ -15,7 +16,9 @@ pub(super) struct PluginPaths {
 }
 
 impl PluginPaths {
-    /// Returns router entries for a route's plugin endpoints, except those already registered for an earlier route. The entries use the route's hosts and ports but ignore `clients`, because a client's IP address may change while the user signs in.
+    /// Returns router entries for a route's plugin endpoints, except those already registered for
+    /// an earlier route. The entries use the route's hosts and ports but ignore `clients`, because
+    /// a client's IP address may change while the user signs in.
     pub(super) fn entries(
         &mut self,
         route: &CompiledRoute,

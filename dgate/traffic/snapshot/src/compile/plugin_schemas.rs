@@ -1,7 +1,9 @@
-//! Finds the sensitive fields of native plugins and of `module/NAME` entries, which the Admin API masks.
+//! Finds the sensitive fields of native plugins and of `module/NAME` entries, which the Admin API
+//! masks.
 //!
-//! A module's schema changes with its code. A field is sensitive if any version marks it: the live one, a rollout's candidate,
-//! or the result of a dry run. If no version exists, all values are sensitive.
+//! A module's schema changes with its code. A field is sensitive if any version marks it: the live
+//! one, a rollout's candidate, or the result of a dry run. If no version exists, all values are
+//! sensitive.
 
 use super::modules::ModuleArtifacts;
 use super::{SharedMap, Snapshot};
@@ -13,7 +15,8 @@ use serde_json::Value as Json;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The configuration schemas of a gateway's plugins. This value keeps the modules' engines alive, so do not store it.
+/// The configuration schemas of a gateway's plugins. This value keeps the modules' engines alive,
+/// so do not store it.
 pub struct PluginSchemas {
     registry: Arc<Registry>,
     /// Each version contains the modules by namespace.
@@ -42,14 +45,16 @@ impl PluginSchemas {
             .extend(all.map(|version| version.modules.clone()));
     }
 
-    /// Also marks the fields that a module's schema no longer declares, because they may have been sensitive.
+    /// Also marks the fields that a module's schema no longer declares, because they may have been
+    /// sensitive.
     #[must_use]
     pub fn for_history(mut self) -> Self {
         self.hides_undeclared_fields = true;
         self
     }
 
-    /// Returns the sensitive fields in a module's configuration, or `None` if no version contains the module.
+    /// Returns the sensitive fields in a module's configuration, or `None` if no version contains
+    /// the module.
     fn fields_of_module(
         &self,
         namespace: &str,

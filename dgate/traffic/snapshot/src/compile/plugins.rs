@@ -1,4 +1,5 @@
-//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is reused, which preserves its state.
+//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is
+//! reused, which preserves its state.
 
 use super::super::order::{ChainMember, ConfigSummary, ListPosition};
 use super::super::stack::OuterLayers;
@@ -24,7 +25,8 @@ pub(super) type PluginPosition = (Option<Key>, usize);
 #[derive(Clone, Default)]
 pub(super) struct PluginArtifacts {
     all: SharedMap<PluginPosition, Arc<PluginArtifact>>,
-    /// The subset with references, notices, secrets or consumer limits, which every compilation checks.
+    /// The subset with references, notices, secrets or consumer limits, which every compilation
+    /// checks.
     declaring: SharedMap<PluginPosition, Arc<PluginArtifact>>,
 }
 
@@ -46,7 +48,8 @@ impl PluginArtifacts {
         self.declaring.iter()
     }
 
-    /// Whether a warning or an explanation about any namespace can quote the secret of a global plugin.
+    /// Whether a warning or an explanation about any namespace can quote the secret of a global
+    /// plugin.
     pub(super) fn declare_global_secrets(&self) -> bool {
         self.all_of(None)
             .any(|(_, plugin)| plugin.secrets.is_some() && has_global_secret(&plugin.declared))
@@ -184,7 +187,8 @@ fn has_global_secret(declared: &Declarations) -> bool {
 // Public only for `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Returns the secrets to redact from a request explanation for `namespace`. The scope is as narrow as possible, because an explanation also echoes the caller's input.
+    /// Returns the secrets to redact from a request explanation for `namespace`. The scope is as
+    /// narrow as possible, because an explanation also echoes the caller's input.
     pub fn secret_scope<'a>(&self, namespace: Option<&'a str>) -> Scope<'a> {
         let scope = Scope::from(namespace);
         if self.artifacts.plugins.declare_global_secrets() {
@@ -193,7 +197,8 @@ impl Snapshot {
         scope.without_global_plugins()
     }
 
-    /// Keeps redacting this snapshot's plugin secrets from logs after the snapshot is replaced, because requests may still be in flight.
+    /// Keeps redacting this snapshot's plugin secrets from logs after the snapshot is replaced,
+    /// because requests may still be in flight.
     pub fn retain_secrets(&self) {
         secrets::forget_unused();
         let versions = self.candidate_artifacts.values().chain([&self.artifacts]);
@@ -204,7 +209,8 @@ impl Snapshot {
         }
     }
 
-    /// Returns the owner and name of each plugin that opens a file or directory that it did not open in `before`.
+    /// Returns the owner and name of each plugin that opens a file or directory that it did not
+    /// open in `before`.
     pub fn plugins_with_new_paths<'a>(&'a self, before: &'a Self) -> Vec<(&'a Key, &'a str)> {
         let candidates = self.candidate_artifacts.keys().copied().map(Some);
         let mut found = Vec::new();
@@ -380,8 +386,8 @@ impl Compilation<'_> {
         outer
     }
 
-    /// Creates plugins of namespaces and services that no route uses, so that errors in their configuration are
-    /// reported immediately.
+    /// Creates plugins of namespaces and services that no route uses, so that errors in their
+    /// configuration are reported immediately.
     pub(super) fn unused_plugins(&mut self) {
         let state = self.state;
         let keys: Vec<_> = self
@@ -414,7 +420,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// Resolves the secrets in a plugin's configuration. Returns `None` if its OpenAPI document is invalid, or if a global plugin's secret has not been created yet.
+    /// Resolves the secrets in a plugin's configuration. Returns `None` if its OpenAPI document is
+    /// invalid, or if a global plugin's secret has not been created yet.
     fn resolve_plugin_config(
         &mut self,
         owner: Option<&Key>,
@@ -452,7 +459,8 @@ impl Compilation<'_> {
         Some(resolved)
     }
 
-    /// Finds the previous instance of a plugin that moved within its list. Returns `None` if duplicate entries make the match ambiguous.
+    /// Finds the previous instance of a plugin that moved within its list. Returns `None` if
+    /// duplicate entries make the match ambiguous.
     fn find_moved(
         &self,
         owner: Option<&Key>,
@@ -479,7 +487,8 @@ impl Compilation<'_> {
         errors: Vec<Diagnostic>,
     ) {
         for error in errors {
-            // Adds the name of the field unless the message contains it, because the pointer alone is often not enough.
+            // Adds the name of the field unless the message contains it, because the pointer alone
+            // is often not enough.
             let field = error.pointer.rsplit('/').next().unwrap_or_default();
             let named = error.detail.contains(&format!("`{field}`"));
             let detail = if named {
@@ -505,7 +514,8 @@ impl Compilation<'_> {
         }
         let handover = self.handover(owner, usage);
         let namespace = owner.map(|key| &*key.namespace);
-        // Global plugins belong to no resource. Their problems refer to the list in the configuration file.
+        // Global plugins belong to no resource. Their problems refer to the list in the
+        // configuration file.
         let global = Key::globals();
         let owner = owner.unwrap_or(&global);
         let pointer = format!("/plugins/{index}");

@@ -1,4 +1,5 @@
-//! Loads JavaScript modules before compilation. A module's top-level code may run for seconds, and compilation holds a lock that blocks all other configuration changes.
+//! Loads JavaScript modules before compilation. A module's top-level code may run for seconds, and
+//! compilation holds a lock that blocks all other configuration changes.
 
 use super::{Compiler, Snapshot};
 use dgate_model::resource::{Key, State};
@@ -23,7 +24,8 @@ impl Preloaded {
 // Public only for `dgate-cluster` and `dgate-control`.
 #[doc(hidden)]
 impl Compiler {
-    /// Loads the modules that [`Self::compile`] would load, including for rollouts. Errors are left for that compilation to report. Modules in `retried` run even if they recently timed out.
+    /// Loads the modules that [`Self::compile`] would load, including for rollouts. Errors are left
+    /// for that compilation to report. Modules in `retried` run even if they recently timed out.
     pub fn preload(&self, state: &State, previous: &Snapshot, retried: &[Key]) -> Preloaded {
         for key in retried {
             self.engine.forget_timeout(&key.namespace, &key.name);

@@ -1,4 +1,6 @@
-//! Validates the services and consumers that plugins reference through `Setup`, and resolves the additional services that each route can use: services that its plugins reference, and services that its modules can select with `ctx.next`.
+//! Validates the services and consumers that plugins reference through `Setup`, and resolves the
+//! additional services that each route can use: services that its plugins reference, and services
+//! that its modules can select with `ctx.next`.
 
 use super::super::choice::{ChoosableService, ChoosableServices};
 use super::super::order::{ChainMember, PluginOrder, note_credentials, note_intended};
@@ -48,7 +50,8 @@ impl ServiceSources {
 }
 
 impl super::Artifacts {
-    /// Returns the service set that is shared by all routes in the namespace that can select a service.
+    /// Returns the service set that is shared by all routes in the namespace that can select a
+    /// service.
     fn namespace_services(&self, namespace: &str) -> Option<&Arc<NamespaceServices>> {
         let mut routes = self.routes.get(namespace)?.values();
         routes.find_map(|route| route.namespace_services())
@@ -56,7 +59,8 @@ impl super::Artifacts {
 }
 
 impl Compilation<'_> {
-    /// Compiles a namespace's services with their plugins, reusing the previous result if nothing changed.
+    /// Compiles a namespace's services with their plugins, reusing the previous result if nothing
+    /// changed.
     pub(super) fn namespace_services(&mut self, namespace: &str) -> Arc<NamespaceServices> {
         if let Some(current) = self.artifacts.namespace_services(namespace) {
             return current.clone();
@@ -133,7 +137,8 @@ impl Compilation<'_> {
         let mut order = PluginOrder::new(&self.compiler.registry, &[&spec.plugins], plugins, &[]);
         order.repair(&members);
         let fallback = sources.fallback.as_ref();
-        // A plugin such as `traffic-split` may forward the request to a service with `require_auth`.
+        // A plugin such as `traffic-split` may forward the request to a service with
+        // `require_auth`.
         let forwards = members
             .iter()
             .any(|member| member.declares(&Behavior::ForwardsRequests));
@@ -164,7 +169,9 @@ impl Compilation<'_> {
         }
     }
 
-    /// Rejects configurations that would leak a third-party API key to a second service. A fallback, `traffic-split` and `mirror` all forward the request after the first service's plugins have added the key. `at` is the service or one of its routes.
+    /// Rejects configurations that would leak a third-party API key to a second service. A
+    /// fallback, `traffic-split` and `mirror` all forward the request after the first service's
+    /// plugins have added the key. `at` is the service or one of its routes.
     pub(super) fn check_api_key_leak(&mut self, at: &Key, service: &Service) {
         if !service.hide_client {
             return;
@@ -207,7 +214,9 @@ impl Compilation<'_> {
         self.invalid(at, "", detail);
     }
 
-    /// Reports references to missing resources. Unchanged plugins are checked too, because the resource may have been deleted. A global plugin's problems are reported on each route, because references resolve in the route's namespace.
+    /// Reports references to missing resources. Unchanged plugins are checked too, because the
+    /// resource may have been deleted. A global plugin's problems are reported on each route,
+    /// because references resolve in the route's namespace.
     pub(super) fn check_references(&mut self) {
         let mut found = Vec::new();
         for ((owner, at), plugin) in self.artifacts.plugins.declaring() {
@@ -241,7 +250,8 @@ impl Compilation<'_> {
         self.problems.extend(found);
     }
 
-    /// Returns the plugin's references that do not exist in the namespace of `key`. `at` is the plugin's index in that resource's list.
+    /// Returns the plugin's references that do not exist in the namespace of `key`. `at` is the
+    /// plugin's index in that resource's list.
     fn missing_references(
         &self,
         key: &Key,
@@ -277,7 +287,8 @@ impl Compilation<'_> {
         problems.collect()
     }
 
-    /// Returns the services that a route's plugins reference, or `None` if one is missing or invalid, which is reported elsewhere.
+    /// Returns the services that a route's plugins reference, or `None` if one is missing or
+    /// invalid, which is reported elsewhere.
     pub(super) fn referenced_services(
         &self,
         route: &Key,

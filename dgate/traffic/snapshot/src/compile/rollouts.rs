@@ -1,6 +1,8 @@
-//! Compiles rollout candidates. A candidate shares all unchanged artifacts with the live version, and its own artifacts keep their state across snapshots.
+//! Compiles rollout candidates. A candidate shares all unchanged artifacts with the live version,
+//! and its own artifacts keep their state across snapshots.
 //!
-//! A candidate's first compilation covers every resource in its namespace. Later compilations are incremental.
+//! A candidate's first compilation covers every resource in its namespace. Later compilations are
+//! incremental.
 
 use super::super::split::Split;
 use super::super::split::shadow::Shadows;
@@ -76,7 +78,8 @@ impl Compiler {
         let reusable = live.reusable_for_candidate(rollout.id, previous);
         let mut origin = CandidateOrigin::new(live, rollout, previous);
         let state = origin.state(rollout);
-        // The live version has just built its set of selectable services. Recompile the whole candidate so that it shares this set.
+        // The live version has just built its set of selectable services. Recompile the whole
+        // candidate so that it shares this set.
         let namespace = &rollout.settings.namespace;
         if live.has_choosing_route(namespace)
             && previous.is_some_and(|previous| !previous.artifacts.has_choosing_route(namespace))
@@ -124,7 +127,8 @@ impl Artifacts {
         rollout.is_some_and(|rollout| rollout.status == Status::Completed)
     }
 
-    /// Returns the artifacts that a candidate can reuse: the live artifacts, overlaid with the candidate's own from `previous`.
+    /// Returns the artifacts that a candidate can reuse: the live artifacts, overlaid with the
+    /// candidate's own from `previous`.
     pub(super) fn reusable_for_candidate(
         &self,
         id: u64,
@@ -138,7 +142,8 @@ impl Artifacts {
         Cow::Borrowed(self)
     }
 
-    /// Returns a copy that uses the candidate's artifacts for the resources that the rollout changes.
+    /// Returns a copy that uses the candidate's artifacts for the resources that the rollout
+    /// changes.
     fn with_candidate(&self, split: &Split, snapshot: &Snapshot) -> Self {
         let mut all = self.clone();
         let candidate = snapshot.artifacts_of(Some(split.rollout.id));
@@ -160,7 +165,8 @@ impl Artifacts {
                     .update(namespace, |all| all.insert(name.clone(), service.clone()));
             }
         }
-        // If a module outside the rollout or one of its secrets has changed, the candidate's modules must be recompiled so that both versions share the new instance.
+        // If a module outside the rollout or one of its secrets has changed, the candidate's
+        // modules must be recompiled so that both versions share the new instance.
         if let Some(modules) = candidate.modules.get(namespace)
             && secrets::are_same_versions(
                 &candidate.other_modules(namespace, &keys),

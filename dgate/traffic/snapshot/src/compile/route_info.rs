@@ -1,4 +1,5 @@
-//! Builds a route's [`RouteInfo`], the metadata that hooks, logs and metrics use. `routes.rs` builds the route's layer stack.
+//! Builds a route's [`RouteInfo`], the metadata that hooks, logs and metrics use. `routes.rs`
+//! builds the route's layer stack.
 
 use super::super::order::PluginOrder;
 use super::super::router::Pattern;
@@ -102,7 +103,8 @@ pub(super) fn route_metrics(
         .expecting(&error_counters::likely_kinds(service, features))
 }
 
-/// Stores the upstreams that plugins reference in `info`, both without and with the route's settings applied.
+/// Stores the upstreams that plugins reference in `info`, both without and with the route's
+/// settings applied.
 pub(super) fn add_referenced_services(
     info: &mut RouteInfo,
     services: &ReferencedServices,
@@ -121,7 +123,8 @@ pub(super) fn add_referenced_services(
     info.internals.referenced_services = Some(Arc::new(upstreams));
 }
 
-/// Returns the layer for the route's `timeouts.ping` setting, falling back to each reachable service's setting. Returns `None` if pings are disabled.
+/// Returns the layer for the route's `timeouts.ping` setting, falling back to each reachable
+/// service's setting. Returns `None` if pings are disabled.
 pub(super) fn ping_layer(route: &Route, services: &[&Service]) -> Option<PingLayer> {
     if let Some(own) = route.timeouts.ping {
         return Some(PingLayer::new(own.get()?.into()));

@@ -38,13 +38,16 @@ pub(super) struct RouteArtifact {
     inputs: Option<RouteInputs>,
     pub(super) route: Arc<CompiledRoute>,
     pub(super) cached: Option<Arc<CachedRoute>>,
-    /// The services that plugins reference. These are not part of `inputs`, because they are known only after the plugins are created.
+    /// The services that plugins reference. These are not part of `inputs`, because they are known
+    /// only after the plugins are created.
     referenced: ReferencedServices,
-    /// Keeps the service's and the fallback's upstreams from being retired while a snapshot contains this route.
+    /// Keeps the service's and the fallback's upstreams from being retired while a snapshot
+    /// contains this route.
     _leases: [Option<Arc<UpstreamLease>>; 2],
     /// The consumers that the route's plugins reference.
     pub(super) consumers: Vec<Arc<str>>,
-    /// The parsed paths, cached only if all are valid and one contains a regular expression. Other paths are cheap to parse again.
+    /// The parsed paths, cached only if all are valid and one contains a regular expression. Other
+    /// paths are cheap to parse again.
     pub(super) paths: Option<Arc<[Pattern]>>,
 }
 
@@ -166,13 +169,15 @@ impl RouteInputs {
 }
 
 impl CompiledRoute {
-    /// Returns a stand-in for a route that failed to compile. A snapshot that contains one never serves requests.
+    /// Returns a stand-in for a route that failed to compile. A snapshot that contains one never
+    /// serves requests.
     fn placeholder() -> Self {
         Self::new(Arc::default(), Pipeline::of(Handlers))
     }
 }
 
-/// Adds layers that record what the service's plugins set, so that these values survive `hide_client` and never reach a different service.
+/// Adds layers that record what the service's plugins set, so that these values survive
+/// `hide_client` and never reach a different service.
 fn watch_service_plugins(
     order: &mut PluginOrder,
     members: &[ChainMember<'_>],
@@ -191,7 +196,8 @@ fn watch_service_plugins(
         order.wrap_plugins(members, |member| {
             is_transform(member).then(choice::record_changes)
         });
-        // A module's request handler may add the service's token, while another handler chooses a different service.
+        // A module's request handler may add the service's token, while another handler chooses a
+        // different service.
         if inputs
             .all_modules()
             .filter(|module| is_handler(module))
@@ -224,7 +230,8 @@ impl Compilation<'_> {
         if spec.trace_sample > Some(Percent::ALL) {
             self.invalid(key, "/trace_sample", "`trace_sample` must be at most 100%");
         }
-        // A route that does not compile keeps its paths, so that errors and conflicts in them are found too.
+        // A route that does not compile keeps its paths, so that errors and conflicts in them are
+        // found too.
         let artifact = self
             .reuse_or_build(key, stored, spec, global)
             .unwrap_or_else(|| RouteArtifact {
@@ -415,8 +422,8 @@ impl Compilation<'_> {
             || choosable.is_some_and(|all| all.wants_consumers)
     }
 
-    /// Checks the consumers that plugins refer to by name. For plugins outside the route, the problem is reported at
-    /// the route, because its namespace determines the consumers.
+    /// Checks the consumers that plugins refer to by name. For plugins outside the route, the
+    /// problem is reported at the route, because its namespace determines the consumers.
     fn check_named_consumers(
         &mut self,
         key: &Key,
@@ -649,7 +656,8 @@ impl Compilation<'_> {
         plugins
     }
 
-    /// Returns whether a plugin or module can respond without a service. Plugins that forward requests, such as `cache`, do not count.
+    /// Returns whether a plugin or module can respond without a service. Plugins that forward
+    /// requests, such as `cache`, do not count.
     fn has_handler(&self, plugins: &[Plugged], modules: &[Arc<dyn Hooks>]) -> bool {
         let responds = |plugin: &Plugged| {
             let entry = self.compiler.registry.get(plugin.hooks.name());

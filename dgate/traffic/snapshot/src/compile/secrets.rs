@@ -1,4 +1,5 @@
-//! Resolves `${secret:NAME}` references in plugin configurations and service TLS keys, using the secrets in the same namespace. Error messages omit every string that contains a secret.
+//! Resolves `${secret:NAME}` references in plugin configurations and service TLS keys, using the
+//! secrets in the same namespace. Error messages omit every string that contains a secret.
 
 use super::Compilation;
 use dgate_core::internal::secrets::{Registration, Scope, SecretUse, hide_in};
@@ -74,7 +75,8 @@ pub(super) fn names_in_resource(stored: &Stored) -> Vec<&str> {
 }
 
 impl ConfigWithSecrets {
-    /// The JSON pointers of the fields that contain secrets, relative to the configuration at `pointer`.
+    /// The JSON pointers of the fields that contain secrets, relative to the configuration at
+    /// `pointer`.
     pub(super) fn secret_fields(&self, pointer: &str) -> Vec<String> {
         let fields = self
             .hidden
@@ -83,7 +85,8 @@ impl ConfigWithSecrets {
         fields.map(str::to_owned).collect()
     }
 
-    /// Registers the secrets and sensitive field values for log redaction. Returns `None` if there are none.
+    /// Registers the secrets and sensitive field values for log redaction. Returns `None` if there
+    /// are none.
     pub(super) fn register(
         &self,
         namespace: Option<&str>,

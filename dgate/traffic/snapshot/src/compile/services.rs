@@ -1,4 +1,5 @@
-//! Compiles services to upstreams. An upstream keeps its connections while its service is unchanged.
+//! Compiles services to upstreams. An upstream keeps its connections while its service is
+//! unchanged.
 
 use super::super::destination::{AuthRule, Destination, Endpoint};
 use super::super::upstream::client_builder;
@@ -14,7 +15,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// Retires an upstream when the last snapshot that contains it is dropped. In-flight requests do not hold a lease.
+/// Retires an upstream when the last snapshot that contains it is dropped. In-flight requests do
+/// not hold a lease.
 pub(super) struct UpstreamLease {
     upstream: Upstream,
     has_exported_routes: Arc<AtomicBool>,
@@ -246,8 +248,8 @@ impl Compilation<'_> {
         Some(tls)
     }
 
-    /// Checks the fallback of a service. This also runs for an unchanged service, because the fallback service may have
-    /// been deleted.
+    /// Checks the fallback of a service. This also runs for an unchanged service, because the
+    /// fallback service may have been deleted.
     fn check_fallback(&mut self, key: &Key, spec: &resource::Service) {
         let breaker = spec.circuit_breaker.as_ref();
         let Some(fallback) = breaker.and_then(|b| b.fallback.as_ref()) else {
@@ -288,8 +290,9 @@ impl Compilation<'_> {
         }
     }
 
-    /// Warns if a fallback service has plugins. Requests reach it through the plugins of the first service and not
-    /// through its own, which may be the ones that protect it. The warning refers to the service that was changed last.
+    /// Warns if a fallback service has plugins. Requests reach it through the plugins of the first
+    /// service and not through its own, which may be the ones that protect it. The warning refers
+    /// to the service that was changed last.
     fn skipped_plugins_warning(
         &self,
         key: &Key,
@@ -326,7 +329,8 @@ impl Compilation<'_> {
         Some(Warning { key, detail })
     }
 
-    /// Reports all invalid service fields except the TLS settings. Returns whether the service is valid.
+    /// Reports all invalid service fields except the TLS settings. Returns whether the service is
+    /// valid.
     fn validate_service(&mut self, key: &Key, spec: &resource::Service) -> bool {
         let mut is_valid = true;
         for (at, endpoint) in spec.urls.iter().enumerate() {
@@ -415,7 +419,8 @@ impl Compilation<'_> {
         is_valid
     }
 
-    /// Validates a service and builds its upstream. `older` is the same service's upstream in the previous snapshot.
+    /// Validates a service and builds its upstream. `older` is the same service's upstream in the
+    /// previous snapshot.
     fn build_upstream(
         &mut self,
         key: &Key,
@@ -436,7 +441,8 @@ impl Compilation<'_> {
             .grpc_web(spec.grpc_web)
             .tls(tls);
         if spec.load_balancer.sticky.is_some() {
-            // The derived key cannot become stale: when the state's key changes, as when a node joins a cluster, no service is reused.
+            // The derived key cannot become stale: when the state's key changes, as when a node
+            // joins a cluster, no service is reused.
             let purpose: [&[u8]; 3] = [b"sticky", key.namespace.as_bytes(), key.name.as_bytes()];
             builder = builder.sticky_key(self.state.derive_key(&purpose));
         }

@@ -1,4 +1,5 @@
-//! Shares stateless plugin instances between the routes in one compilation. A `key-auth` instance uses 2 KiB including its declarations, and thousands of routes may configure it identically.
+//! Shares stateless plugin instances between the routes in one compilation. A `key-auth` instance
+//! uses 2 KiB including its declarations, and thousands of routes may configure it identically.
 
 use super::Compilation;
 use dgate_core::plugin::{Plugged, Setup};
@@ -9,15 +10,18 @@ use dgate_model::resource::Key;
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct SharingKey {
     namespace: String,
-    /// The position in the list. A stack identifies plugins by pointer, so it must not contain the same instance twice.
+    /// The position in the list. A stack identifies plugins by pointer, so it must not contain the
+    /// same instance twice.
     index: usize,
     plugin: &'static str,
-    /// The configuration with secrets unresolved, so that a secret reference never matches the same value in plain text.
+    /// The configuration with secrets unresolved, so that a secret reference never matches the same
+    /// value in plain text.
     config: String,
 }
 
 impl Compilation<'_> {
-    /// Like [`Self::plugins`] for a route's own list, but reuses stateless instances that were created for earlier routes.
+    /// Like [`Self::plugins`] for a route's own list, but reuses stateless instances that were
+    /// created for earlier routes.
     pub(super) fn own_plugins(
         &mut self,
         route: &Key,
@@ -60,7 +64,8 @@ impl Compilation<'_> {
         })
     }
 
-    /// Returns whether the route did not have this plugin before. Existing instances are never replaced, because that would invalidate the route's cached responses.
+    /// Returns whether the route did not have this plugin before. Existing instances are never
+    /// replaced, because that would invalidate the route's cached responses.
     fn is_new_on(&self, route: &Key, usage: &PluginUse) -> bool {
         let mut former =
             (0..).map_while(|index| self.old?.plugins.get(&(Some(route.clone()), index)));

@@ -1,4 +1,5 @@
-//! Compiles the routing table for TCP streams. Snapshots share the table until a stream, service, domain or namespace changes.
+//! Compiles the routing table for TCP streams. Snapshots share the table until a stream, service,
+//! domain or namespace changes.
 
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::order::Checks;
@@ -188,7 +189,8 @@ impl Compilation<'_> {
         patterns
     }
 
-    /// Requires a domain for each host of a TLS-terminating stream, so that deleting a domain cannot silently remove `mtls`.
+    /// Requires a domain for each host of a TLS-terminating stream, so that deleting a domain
+    /// cannot silently remove `mtls`.
     fn check_own_domains(&mut self, key: &Key, patterns: &[DomainPattern], domains: &Domains) {
         let is_own = |domain: &Arc<MatchedDomain>| *domain.namespace == *key.namespace;
         for DomainPattern { text, .. } in patterns {

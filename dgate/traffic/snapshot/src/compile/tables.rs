@@ -48,7 +48,8 @@ fn needs_new_table(changed: &[RouteChange<'_>], routes: &Routes) -> bool {
     if 2 * changed.len() > routes.len() {
         return true;
     }
-    // A plugin endpoint belongs to the first route that uses the plugin, which can only be determined from all routes.
+    // A plugin endpoint belongs to the first route that uses the plugin, which can only be
+    // determined from all routes.
     let mut versions = changed
         .iter()
         .flat_map(|(_, old, new)| old.iter().chain(new));
@@ -169,7 +170,8 @@ impl Compilation<'_> {
             .insert(namespace.to_owned(), Arc::new(table));
     }
 
-    /// Returns the exclusive plugins, such as `cors`, that process error responses when no route matches.
+    /// Returns the exclusive plugins, such as `cors`, that process error responses when no route
+    /// matches.
     fn exclusive_plugins_of_namespace(
         &mut self,
         namespace: &str,

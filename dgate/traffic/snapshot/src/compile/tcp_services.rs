@@ -1,4 +1,5 @@
-//! Checks for HTTP-only settings on a service with `tcp://` URLs. A setting that affects security or endpoint selection is an error. Other settings produce a warning.
+//! Checks for HTTP-only settings on a service with `tcp://` URLs. A setting that affects security
+//! or endpoint selection is an error. Other settings produce a warning.
 
 use dgate_core::Target;
 use dgate_core::layer::breaker::BreakerConfig;

@@ -1,4 +1,5 @@
-//! Explains route selection: reports the chosen route, and why other matching or nearly matching routes were not chosen.
+//! Explains route selection: reports the chosen route, and why other matching or nearly matching
+//! routes were not chosen.
 
 use super::super::router::{Audience, Candidate, Methods, Pattern, port_list};
 use super::super::table::Table;
@@ -121,7 +122,8 @@ impl<'a> CompetingRoutes<'a> {
         }
     }
 
-    /// Adds routes that match a parent of the request path, because users of other proxies may expect a prefix match.
+    /// Adds routes that match a parent of the request path, because users of other proxies may
+    /// expect a prefix match.
     fn add_intended_prefixes(&mut self, table: &Table) {
         let known = table.router.candidates(self.host, self.path, false);
         let known: HashSet<_> = known.iter().map(|entry| &entry.value.info.name).collect();
@@ -222,7 +224,8 @@ impl<'a> CompetingRoutes<'a> {
             report.notes.push(note.to_owned());
         }
         let rank = |(mismatches, route): &(usize, OtherRoute)| {
-            // Sort host mismatches last, so that deduplication keeps a route's entry for a matching host.
+            // Sort host mismatches last, so that deduplication keeps a route's entry for a matching
+            // host.
             let is_for_other_host = route.reason == Reason::Host;
             (is_for_other_host, *mismatches, route.reason)
         };
@@ -269,7 +272,8 @@ impl<'a> CompetingRoutes<'a> {
         self.losers.push((mismatches.len(), route));
     }
 
-    /// Returns whether an entry for another host or namespace is just a catch-all, which is irrelevant once a route has matched.
+    /// Returns whether an entry for another host or namespace is just a catch-all, which is
+    /// irrelevant once a route has matched.
     fn is_unrelated(&self, entry: &RouteCandidate<'_>) -> bool {
         self.winner.is_some() && entry.path == ALL_PATHS
     }
@@ -403,7 +407,8 @@ fn hosts(route: &CompiledRoute, pattern: &str) -> String {
     }
 }
 
-/// Explains why a matching route has lower precedence than the winner. The criteria follow the router's order.
+/// Explains why a matching route has lower precedence than the winner. The criteria follow the
+/// router's order.
 fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatch {
     let name = &winner.value.info.name;
     let path = winner.path;

@@ -1,4 +1,5 @@
-//! Explains a route's plugins and modules: where each is configured and what it may do at runtime. Their settings are never read, because they may contain secrets.
+//! Explains a route's plugins and modules: where each is configured and what it may do at runtime.
+//! Their settings are never read, because they may contain secrets.
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
@@ -49,7 +50,8 @@ impl<'a> StackExplainer<'a> {
         listed.find(|instance| Arc::ptr_eq(&instance.plugged.hooks, &plugged.hooks))
     }
 
-    /// Reports the plugins that run even if the route's stack does not: plugins with outer layers, and `exclusive` plugins.
+    /// Reports the plugins that run even if the route's stack does not: plugins with outer layers,
+    /// and `exclusive` plugins.
     pub(super) fn report_outer(&self, exclusive: &[Plugged], report: &mut Explanation) {
         let outer = self.listed.iter().filter(|p| !p.declared.outer.is_empty());
         let exclusive = exclusive.iter().filter_map(|plugged| self.find(plugged));
@@ -68,7 +70,8 @@ impl<'a> StackExplainer<'a> {
         report.conclude(Outcome::Handler, summary);
     }
 
-    /// Returns the active plugins in execution order, followed by plugins that a more specific instance overrides.
+    /// Returns the active plugins in execution order, followed by plugins that a more specific
+    /// instance overrides.
     pub(super) fn order(&self, route: &CompiledRoute) -> Vec<OrderedPlugin> {
         let ordered = |instance: &ListedPlugin<'_>, runs| OrderedPlugin {
             name: instance.name.to_owned(),
@@ -86,7 +89,8 @@ impl<'a> StackExplainer<'a> {
         all
     }
 
-    /// Reports the whole stack of a route. Returns the first plugin or module that responds in place of the service.
+    /// Reports the whole stack of a route. Returns the first plugin or module that responds in
+    /// place of the service.
     pub(super) fn report(&self, route: &CompiledRoute, report: &mut Explanation) -> Option<String> {
         let mut capabilities = Capabilities::default();
         for instance in route.order.plugins().iter().filter_map(|p| self.find(p)) {

@@ -1,6 +1,8 @@
 //! Explains how a snapshot would handle a request, without side effects.
 //!
-//! This module calls the real domain table, router, rollout split and forwarding rules, and describes their results. No plugin or module runs. `explain.rs` in `dgate-gateway` covers the steps before routing.
+//! This module calls the real domain table, router, rollout split and forwarding rules, and
+//! describes their results. No plugin or module runs. `explain.rs` in `dgate-gateway` covers the
+//! steps before routing.
 
 mod competing_routes;
 mod hooks;
@@ -198,13 +200,15 @@ fn is_path_of_plugin(site: &Site, route: &Arc<CompiledRoute>) -> bool {
     route.resources.is_none() && !site.table.routes().any(|own| Arc::ptr_eq(own, route))
 }
 
-/// The object that a resource comes from: `HTTPRoute shop/orders` for the tag `source:HTTPRoute/shop/orders`.
+/// The object that a resource comes from: `HTTPRoute shop/orders` for the tag
+/// `source:HTTPRoute/shop/orders`.
 fn source_in(tags: &[String]) -> Option<String> {
     let source = tags.iter().find_map(|tag| tag.strip_prefix("source:"))?;
     Some(source.replacen('/', " ", 1))
 }
 
-/// Reports a preflight response and returns `true` if this is a CORS preflight and an `exclusive` plugin applies.
+/// Reports a preflight response and returns `true` if this is a CORS preflight and an `exclusive`
+/// plugin applies.
 fn responds_to_preflight(exclusive: &[Plugged], req: &Request, report: &mut Explanation) -> bool {
     let has = |name: header::HeaderName| req.headers().contains_key(name);
     if req.method() != Method::OPTIONS

@@ -1,4 +1,5 @@
-//! Explains which version of a rollout would serve a request. The real traffic split routes a copy of the request, and the result is compared with routing it in each version directly.
+//! Explains which version of a rollout would serve a request. The real traffic split routes a copy
+//! of the request, and the result is compared with routing it in each version directly.
 
 use super::super::router::Methods;
 use super::super::split::Split;
@@ -24,7 +25,8 @@ pub(super) struct Versions {
     pub(super) other_name: String,
 }
 
-/// Marks an exchange as simulated. It also acts as a no-op observer, because a rollout neither counts nor mirrors an exchange that already has an observer.
+/// Marks an exchange as simulated. It also acts as a no-op observer, because a rollout neither
+/// counts nor mirrors an exchange that already has an observer.
 #[derive(Clone)]
 pub(crate) struct Simulated;
 
@@ -40,7 +42,8 @@ impl Observer for Simulated {
 /// The result of the router, in a form that can be compared.
 #[derive(PartialEq)]
 enum Routing {
-    /// The route's pointer address. Both versions share the routes that the rollout does not change.
+    /// The route's pointer address. Both versions share the routes that the rollout does not
+    /// change.
     Route(usize),
     MethodNotAllowed(Methods),
     NotFound,
@@ -59,7 +62,8 @@ impl Routing {
 }
 
 impl Snapshot {
-    /// Adds the namespace's rollout to the report and returns both versions, or `None` if there is no rollout.
+    /// Adds the namespace's rollout to the report and returns both versions, or `None` if there is
+    /// no rollout.
     pub(super) fn versions(
         &self,
         live: &Site,

@@ -1,4 +1,5 @@
-//! Explains a route's service: the state of its endpoints, the request that each would receive, and the timeout and retry settings.
+//! Explains a route's service: the state of its endpoints, the request that each would receive, and
+//! the timeout and retry settings.
 
 use super::super::compile::Artifacts;
 use super::super::{CompiledRoute, stack, upstream};
@@ -25,7 +26,8 @@ use tower_layer::layer_fn;
 /// Maximum number of listed endpoints.
 const MAX_ENDPOINTS: usize = 50;
 
-/// Adds the route's service to the report, including a rejection if the request cannot be forwarded.
+/// Adds the route's service to the report, including a rejection if the request cannot be
+/// forwarded.
 pub(super) fn explain(
     route: &CompiledRoute,
     artifacts: &Artifacts,
@@ -162,7 +164,8 @@ fn explain_require_auth(forwarding: &Forwarding<'_>, ctx: &Exchange, report: &mu
     ));
 }
 
-/// Returns a service's health and circuit breaker states, keyed by endpoint or host name. The empty key holds the service's own state.
+/// Returns a service's health and circuit breaker states, keyed by endpoint or host name. The empty
+/// key holds the service's own state.
 fn states_of(service: &Service) -> BTreeMap<String, Seen> {
     let is_own = |names: &Names| *names[0] == *service.namespace && *names[1] == *service.name;
     let own = watched().into_iter().filter(|(names, _)| is_own(names));
@@ -186,7 +189,8 @@ fn target_of(name: &str) -> Option<Target> {
     name.split(' ').next()?.parse().ok()
 }
 
-/// Expands a URL into its SRV records sorted by priority, or into its monitored IP addresses. Falls back to the URL itself.
+/// Expands a URL into its SRV records sorted by priority, or into its monitored IP addresses. Falls
+/// back to the URL itself.
 fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, Seen)> {
     let is_own = |state: &Seen| {
         state
@@ -340,7 +344,9 @@ struct UpstreamRequest {
 }
 
 impl Forwarding<'_> {
-    /// Runs a request through the real forwarding rules without side effects. The temporary upstream records no metrics, its IP address needs no DNS lookup, and [`Capture`] replaces its HTTP client.
+    /// Runs a request through the real forwarding rules without side effects. The temporary
+    /// upstream records no metrics, its IP address needs no DNS lookup, and [`Capture`] replaces
+    /// its HTTP client.
     fn request_for(
         &self,
         target: &Target,

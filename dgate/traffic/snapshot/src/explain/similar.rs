@@ -1,4 +1,5 @@
-//! Generates "did you mean" paths for request explanations. The caller confirms each suggestion with the router.
+//! Generates "did you mean" paths for request explanations. The caller confirms each suggestion
+//! with the router.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ pub(super) fn toggle_trailing_slash(path: &str) -> String {
         .map_or_else(|| format!("{path}/"), str::to_owned)
 }
 
-/// Returns the parent paths with and without a trailing slash: `/`, `/api` and `/api/` for `/api/users`.
+/// Returns the parent paths with and without a trailing slash: `/`, `/api` and `/api/` for
+/// `/api/users`.
 pub(super) fn parents(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.match_indices('/').take(MAX_PARENTS);
     let parents = slashes.flat_map(move |(at, _)| [&path[..at], &path[..=at]]);
@@ -46,7 +48,8 @@ pub(super) fn suggestions<'a>(
     best
 }
 
-/// Corrects a path to match a pattern's literal segments. Any segment may differ in case, and one may contain a typo.
+/// Corrects a path to match a pattern's literal segments. Any segment may differ in case, and one
+/// may contain a typo.
 fn corrected(segments: &[&str], pattern: &str) -> Option<Suggestion> {
     let mut changes = Vec::new();
     let mut distance = 0;

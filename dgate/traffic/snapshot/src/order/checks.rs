@@ -197,7 +197,8 @@ impl Checks {
         checks
     }
 
-    /// Adds the route's next module, if one of its hooks can reject a request before it reaches the service.
+    /// Adds the route's next module, if one of its hooks can reject a request before it reaches the
+    /// service.
     pub(crate) fn add_module(&mut self, name: &str, hooks: HookSet) {
         let is_modifier = hooks.contains(HookSet::REQUEST_MODIFIER);
         if self.ends_early || !(is_modifier || hooks.contains(HookSet::REQUEST_HANDLER)) {

@@ -1,6 +1,8 @@
 //! Constant values that a plugin writes where an authentication plugin reads its credential.
 //!
-//! Such a value is either meant for the upstream (a provider's API key) or for the authentication plugin (a consumer's key). Telling them apart requires a consumer lookup, which is the only reason why the plugin order depends on consumers.
+//! Such a value is either meant for the upstream (a provider's API key) or for the authentication
+//! plugin (a consumer's key). Telling them apart requires a consumer lookup, which is the only
+//! reason why the plugin order depends on consumers.
 
 use super::member::ChainMember;
 use dgate_core::consumer::Consumers;
@@ -33,7 +35,8 @@ impl ConstantCredential {
     }
 }
 
-/// Returns the constants that `setters` write to the credential locations of `authenticator`. The result is empty if that plugin declares no recognizer.
+/// Returns the constants that `setters` write to the credential locations of `authenticator`. The
+/// result is empty if that plugin declares no recognizer.
 pub(super) fn constants_for(
     setters: &[ChainMember<'_>],
     authenticator: &ChainMember<'_>,

@@ -1,4 +1,5 @@
-//! Classifies how a plugin affects the credential that a later authentication plugin reads. `repair` uses the result to decide whether to reorder the two.
+//! Classifies how a plugin affects the credential that a later authentication plugin reads.
+//! `repair` uses the result to decide whether to reorder the two.
 
 use super::constants::{ConstantCredential, constants_for};
 use super::member::ChainMember;
@@ -15,13 +16,16 @@ pub(super) enum CredentialEffect {
     Replaces,
     /// Removes a required credential from every location.
     Removes,
-    /// Removes the credential from its primary locations. Anonymous clients, or clients that use another location, still pass.
+    /// Removes the credential from its primary locations. Anonymous clients, or clients that use
+    /// another location, still pass.
     RemovesFromPrimary,
     /// Removes the credential only from a secondary location, such as the query string.
     RemovesFromSecondary,
-    /// Sets a default value that never reaches the upstream, because authentication rejects or strips it.
+    /// Sets a default value that never reaches the upstream, because authentication rejects or
+    /// strips it.
     IneffectiveDefault,
-    /// Like `IneffectiveDefault`, but both the default value and a missing credential are rejected, so reordering cannot admit unauthenticated clients.
+    /// Like `IneffectiveDefault`, but both the default value and a missing credential are rejected,
+    /// so reordering cannot admit unauthenticated clients.
     RejectedDefault,
 }
 
@@ -32,7 +36,8 @@ impl CredentialEffect {
     }
 }
 
-/// Returns the effect of `member` on the credential of `later`, if `later` is an authentication plugin. `earlier` contains the plugins that run before both.
+/// Returns the effect of `member` on the credential of `later`, if `later` is an authentication
+/// plugin. `earlier` contains the plugins that run before both.
 pub(super) fn credential_effect(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,

@@ -1,4 +1,5 @@
-//! Layers that support a service's `hide_client` setting. They wrap individual plugins and record which headers came from the client and which were set deliberately for the upstream.
+//! Layers that support a service's `hide_client` setting. They wrap individual plugins and record
+//! which headers came from the client and which were set deliberately for the upstream.
 
 use super::ChainMember;
 use crate::on_request::on_request;
@@ -6,7 +7,8 @@ use dgate_core::internal::upstream::ClientHeaders;
 use dgate_core::plugin::{Fact, LoginWatch};
 use http::HeaderName;
 
-/// Returns layers that record the client's credential headers, if `member` is an authentication plugin that leaves them in the request.
+/// Returns layers that record the client's credential headers, if `member` is an authentication
+/// plugin that leaves them in the request.
 pub(crate) fn note_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
     let auth = member.auth.filter(|auth| !auth.hides_credentials)?;
     let names: Vec<_> = auth.credentials.iter().filter_map(header_name).collect();
@@ -19,7 +21,8 @@ pub(crate) fn note_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
     Some(LoginWatch::new(before, after))
 }
 
-/// Returns layers that mark the headers set by `member` as intended for `service`. The client's values are removed first, because a transform's `add` would keep them.
+/// Returns layers that mark the headers set by `member` as intended for `service`. The client's
+/// values are removed first, because a transform's `add` would keep them.
 pub(crate) fn note_intended(member: &ChainMember<'_>, service: &str) -> Option<LoginWatch> {
     let outputs = member.role.outputs.iter();
     let names: Vec<_> = outputs

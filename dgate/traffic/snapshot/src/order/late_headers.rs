@@ -1,4 +1,6 @@
-//! Logs a warning when a rate or concurrency limit is keyed on a header that one of the route's modules sets. Plugins run before modules, so the limit never sees that value. The check runs at request time, because a module may compute the header name.
+//! Logs a warning when a rate or concurrency limit is keyed on a header that one of the route's
+//! modules sets. Plugins run before modules, so the limit never sees that value. The check runs at
+//! request time, because a module may compute the header name.
 
 use super::ChainMember;
 use dgate_core::internal::ExchangeInternals;
@@ -32,7 +34,8 @@ struct AfterModules {
     follows_handler: bool,
 }
 
-/// Surrounds the modules of a route with the hooks that compare the headers, if one of its plugins limits by a header.
+/// Surrounds the modules of a route with the hooks that compare the headers, if one of its plugins
+/// limits by a header.
 pub(crate) fn watch_limited_headers(
     modules: &mut Vec<Arc<dyn Hooks>>,
     running: &[ChainMember<'_>],

@@ -1,4 +1,6 @@
-//! A member of a route's plugin chain, with the queries on its declarations that ordering and the access audit need. A `Fact` is something that plugins read or write, such as a header or the consumer.
+//! A member of a route's plugin chain, with the queries on its declarations that ordering and the
+//! access audit need. A `Fact` is something that plugins read or write, such as a header or the
+//! consumer.
 
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
@@ -10,7 +12,8 @@ use dgate_model::resource::Kind;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-/// The authentication settings assumed for a plugin that sets the consumer without declaring its credentials, for example with `Plugin::CONSUMERS` alone.
+/// The authentication settings assumed for a plugin that sets the consumer without declaring its
+/// credentials, for example with `Plugin::CONSUMERS` alone.
 static UNDECLARED_AUTH: Login = Login::new(Vec::new());
 
 /// Where a plugin of a route is listed.
@@ -21,7 +24,8 @@ pub(crate) struct ListPosition {
     pub(crate) index: usize,
 }
 
-/// Authentication settings that affect neither which clients are admitted nor which headers the upstream can trust.
+/// Authentication settings that affect neither which clients are admitted nor which headers the
+/// upstream can trust.
 const NEUTRAL_FIELDS: [&str; 8] = [
     "client_headers",
     "hide_credentials",
@@ -44,7 +48,8 @@ pub(crate) struct ConfigSummary {
     pub(crate) module_hooks: Option<HookSet>,
     /// Whether a module's `requestModifier` appears to read `ctx.consumer`. Only for warnings.
     pub(crate) modifier_reads_consumer: bool,
-    /// Whether a module's `requestModifier` appears to set a header or parameter. Only for warnings.
+    /// Whether a module's `requestModifier` appears to set a header or parameter. Only for
+    /// warnings.
     pub(crate) modifier_sets_fields: bool,
 }
 
@@ -62,7 +67,8 @@ impl ConfigSummary {
         }
     }
 
-    /// Summarizes a module's configuration. Every field is hashed, because any of them may affect access.
+    /// Summarizes a module's configuration. Every field is hashed, because any of them may affect
+    /// access.
     #[cfg(feature = "js")]
     pub(crate) fn for_module(
         config: &serde_json::Value,
@@ -219,12 +225,14 @@ impl<'a> ChainMember<'a> {
         credentials.any(|credential| credential.overlaps(fact))
     }
 
-    /// Returns whether the plugin verifies this credential itself instead of delegating to a service.
+    /// Returns whether the plugin verifies this credential itself instead of delegating to a
+    /// service.
     pub(crate) fn checks_credential(&self, fact: &Fact) -> bool {
         self.auth.is_some_and(|auth| !auth.is_delegated) && self.has_credential(fact)
     }
 
-    /// Returns whether the plugin strips this credential from the request. Later authentication plugins can still read it.
+    /// Returns whether the plugin strips this credential from the request. Later authentication
+    /// plugins can still read it.
     pub(super) fn hides(&self, fact: &Fact) -> bool {
         let Some(auth) = self.auth.filter(|auth| auth.hides_credentials) else {
             return false;
@@ -238,7 +246,8 @@ impl<'a> ChainMember<'a> {
         })
     }
 
-    /// Returns whether the plugin may set headers or query parameters for the upstream. Authentication plugins are excluded, because their outputs describe the client.
+    /// Returns whether the plugin may set headers or query parameters for the upstream.
+    /// Authentication plugins are excluded, because their outputs describe the client.
     pub(crate) fn may_transform(&self) -> bool {
         let is_in_head = |fact: &Fact| matches!(fact, Fact::Header(_) | Fact::Query(_));
         let changes_head = self

@@ -1,4 +1,6 @@
-//! Determines the execution order of a route's plugins and modules. The compiler stores the result in the route, where the layer stack, rollouts, request explanations and the Admin API's sandbox read it.
+//! Determines the execution order of a route's plugins and modules. The compiler stores the result
+//! in the route, where the layer stack, rollouts, request explanations and the Admin API's sandbox
+//! read it.
 
 mod checks;
 mod constants;
@@ -95,10 +97,11 @@ struct Exclusive<'a> {
 }
 
 impl PluginOrder {
-    /// Puts the [exclusive](Self::exclusive_plugins) plugins first. All other plugins, and the modules, stay as listed
-    /// until [`Self::repair`].
+    /// Puts the [exclusive](Self::exclusive_plugins) plugins first. All other plugins, and the
+    /// modules, stay as listed until [`Self::repair`].
     ///
-    /// `lists` go from the global plugins to the most specific ones. `instances` has one item for each of their entries.
+    /// `lists` go from the global plugins to the most specific ones. `instances` has one item for
+    /// each of their entries.
     pub(crate) fn new(
         registry: &Registry,
         lists: &[&[PluginUse]],
@@ -216,7 +219,8 @@ impl PluginOrder {
         steps
     }
 
-    /// Wraps each plugin in the layers that `wrapper_for` returns for it. Call this after [`Self::repair`].
+    /// Wraps each plugin in the layers that `wrapper_for` returns for it. Call this after
+    /// [`Self::repair`].
     pub(crate) fn wrap_plugins(
         &mut self,
         all: &[ChainMember<'_>],

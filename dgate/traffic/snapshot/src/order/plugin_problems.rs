@@ -1,4 +1,5 @@
-//! Finds the plugin configuration problems that remain on a route after [reordering](super::repair). The compiler reports them as warnings.
+//! Finds the plugin configuration problems that remain on a route after
+//! [reordering](super::repair). The compiler reports them as warnings.
 
 use super::member::{ChainMember, ListPosition};
 use super::repair::misplacement;
@@ -14,9 +15,11 @@ pub(crate) struct PluginProblem {
     /// A JSON pointer into the plugin's configuration.
     pub(crate) pointer: String,
     pub(crate) detail: String,
-    /// Whether the problem is acceptable if it affects only some of the plugin's routes, like a per-consumer limit on a public route.
+    /// Whether the problem is acceptable if it affects only some of the plugin's routes, like a
+    /// per-consumer limit on a public route.
     pub(crate) is_acceptable_on_some_routes: bool,
-    /// The usage measurement that is missing, if any. A service that a module selects at runtime may still provide it.
+    /// The usage measurement that is missing, if any. A service that a module selects at runtime
+    /// may still provide it.
     pub(crate) missing_usage: Option<Usage>,
 }
 
@@ -48,7 +51,8 @@ impl PluginProblem {
     }
 }
 
-/// Checks `members`, which must be in execution order. Application layers are assumed to provide any missing input other than usage.
+/// Checks `members`, which must be in execution order. Application layers are assumed to provide
+/// any missing input other than usage.
 pub(crate) fn find_plugin_problems(
     members: &[ChainMember<'_>],
     has_app_layers: bool,
@@ -121,7 +125,8 @@ fn subject(input: &Input) -> String {
     }
 }
 
-/// Detects a placeholder for a header that an authentication plugin sets. The placeholder expands to the client's value, so it looks more trustworthy than it is.
+/// Detects a placeholder for a header that an authentication plugin sets. The placeholder expands
+/// to the client's value, so it looks more trustworthy than it is.
 fn forgeable_placeholder(
     running: &[ChainMember<'_>],
     member: &ChainMember<'_>,
@@ -142,7 +147,8 @@ fn forgeable_placeholder(
     })
 }
 
-/// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in this case, but modules never are.
+/// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
+/// this case, but modules never are.
 fn module_before_authentication(
     running: &[ChainMember<'_>],
     member: &ChainMember<'_>,
@@ -277,7 +283,8 @@ fn skipped_transform(
     responder: &ChainMember<'_>,
     skipped: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
-    // A plugin that blocks a route, such as a maintenance page, is meant to skip everything after it.
+    // A plugin that blocks a route, such as a maintenance page, is meant to skip everything after
+    // it.
     if !skipped.declares(&Behavior::TransformsResponses)
         || skipped.listing.owner != responder.listing.owner
         || responder.role.always_refuses

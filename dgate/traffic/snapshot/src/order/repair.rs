@@ -1,8 +1,12 @@
-//! Reorders plugins that cannot work in their listed position, such as an `acl` listed before `key-auth`.
+//! Reorders plugins that cannot work in their listed position, such as an `acl` listed before
+//! `key-auth`.
 //!
-//! A plugin only moves later, to directly after the plugin that it depends on. Authentication plugins never move, so a plugin listed after one always runs after it. No plugin moves past one that always responds, because it would never run.
+//! A plugin only moves later, to directly after the plugin that it depends on. Authentication
+//! plugins never move, so a plugin listed after one always runs after it. No plugin moves past one
+//! that always responds, because it would never run.
 //!
-//! Explanations omit header and parameter names, because these come from settings that may be secret.
+//! Explanations omit header and parameter names, because these come from settings that may be
+//! secret.
 
 use super::credential_effect::{CredentialEffect, credential_effect};
 use super::member::{ChainMember, ListPosition};
@@ -17,7 +21,8 @@ pub(super) struct Misplacement {
     pub(super) after: usize,
     /// A clause that follows "because" in messages.
     pub(super) reason: String,
-    /// Whether the listed order may be intentional. If so, the plugin causes a warning and is not moved.
+    /// Whether the listed order may be intentional. If so, the plugin causes a warning and is not
+    /// moved.
     may_be_intentional: bool,
 }
 
@@ -64,7 +69,8 @@ struct MovePlan<'a> {
 }
 
 impl<'a> MovePlan<'a> {
-    /// Plans to move the first plugin of `span` after the last one. Returns `None` if that could break another plugin.
+    /// Plans to move the first plugin of `span` after the last one. Returns `None` if that could
+    /// break another plugin.
     fn plan(earlier: &[ChainMember<'a>], span: &[ChainMember<'a>]) -> Option<Self> {
         let (first, others) = span.split_first()?;
         if first.auth.is_some() || first.is_exclusive {
@@ -117,7 +123,8 @@ fn may_prepare(
     })
 }
 
-/// Returns whether moving `member` after `authenticator`, one of the `later` plugins, would change the behaviour of a working route.
+/// Returns whether moving `member` after `authenticator`, one of the `later` plugins, would change
+/// the behaviour of a working route.
 fn must_precede_auth(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
@@ -135,7 +142,8 @@ fn must_precede_auth(
         })
 }
 
-/// Returns whether `member` would overwrite an identity header if it ran after `authenticator`. When it runs first, it only removes forged values.
+/// Returns whether `member` would overwrite an identity header if it ran after `authenticator`.
+/// When it runs first, it only removes forged values.
 fn erases_identity(member: &ChainMember<'_>, authenticator: &ChainMember<'_>) -> bool {
     if authenticator.auth.is_none() {
         return false;
@@ -158,7 +166,8 @@ fn erases_identity(member: &ChainMember<'_>, authenticator: &ChainMember<'_>) ->
     })
 }
 
-/// Returns the index of the first plugin after `position` that always responds, or the number of plugins if there is none.
+/// Returns the index of the first plugin after `position` that always responds, or the number of
+/// plugins if there is none.
 fn reachable_end(members: &[ChainMember<'_>], position: usize) -> usize {
     let mut later = position + 1..members.len();
     later
@@ -166,7 +175,8 @@ fn reachable_end(members: &[ChainMember<'_>], position: usize) -> usize {
         .unwrap_or(members.len())
 }
 
-/// Returns why the plugin at `position` cannot work there. A possibly intentional misplacement takes precedence, followed by the one that requires the longest move.
+/// Returns why the plugin at `position` cannot work there. A possibly intentional misplacement
+/// takes precedence, followed by the one that requires the longest move.
 pub(super) fn misplacement(members: &[ChainMember<'_>], position: usize) -> Option<Misplacement> {
     let members = &members[..reachable_end(members, position)];
     let inputs = members[position].inputs();
@@ -215,7 +225,8 @@ fn missing_input(
     Some(Misplacement {
         after,
         reason: format!("it needs {what} that `{}` provides", members[after].name()),
-        // The plugin already works for consumers that were authenticated earlier, and moving it might admit additional ones.
+        // The plugin already works for consumers that were authenticated earlier, and moving it
+        // might admit additional ones.
         may_be_intentional: !earlier.is_empty(),
     })
 }
@@ -264,7 +275,8 @@ fn broken_auth(members: &[ChainMember<'_>], position: usize, after: usize) -> Op
             format!("it removes the credential that `{name}` checks"),
             false,
         ),
-        // Someone who reads only the list with the authentication plugin would assume that the route is protected.
+        // Someone who reads only the list with the authentication plugin would assume that the
+        // route is protected.
         CredentialEffect::SuppliesDefault | CredentialEffect::Impersonates if !is_same_list => {
             found(
                 format!(
@@ -289,7 +301,8 @@ fn broken_auth(members: &[ChainMember<'_>], position: usize, after: usize) -> Op
 
 fn breaks_signature(member: &ChainMember<'_>, auth: &Login, is_same_list: bool) -> bool {
     member.role.outputs.iter().any(|output| {
-        // The plugin may undo a downstream proxy's change, such as a rewritten `Host` or an added parameter.
+        // The plugin may undo a downstream proxy's change, such as a rewritten `Host` or an added
+        // parameter.
         let may_restore = match output.fact {
             Fact::Header(_) => true,
             Fact::Query(_) => output.effect == Effect::Overwrites,

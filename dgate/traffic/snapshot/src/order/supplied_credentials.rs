@@ -1,7 +1,8 @@
 //! Keeps a credential that a transform or a module supplies from satisfying `require_auth`.
 //!
-//! A credential is the client's own if the client sent the same value in any header, cookie or parameter. A transform may
-//! therefore move a token from a cookie to `Authorization`, but a default key for all clients does not count.
+//! A credential is the client's own if the client sent the same value in any header, cookie or
+//! parameter. A transform may therefore move a token from a cookie to `Authorization`, but a
+//! default key for all clients does not count.
 //!
 //! An authentication service, or a module that does not export `credentials`, may take any header
 //! or query parameter for the credential, so all of them count.
@@ -19,7 +20,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Headers that describe the message or its path through proxies. They are credentials only if a plugin declares them.
+/// Headers that describe the message or its path through proxies. They are credentials only if a
+/// plugin declares them.
 const NEUTRAL_HEADERS: [&str; 22] = [
     "accept",
     "accept-encoding",
@@ -50,7 +52,9 @@ const NEUTRAL_HEADERS: [&str; 22] = [
 struct Suspended;
 
 impl PluginOrder {
-    /// Wraps each authentication plugin whose credential an earlier plugin may supply. `follows_modules` means that a handler created the request, so any credential may be supplied. Returns whether the route must retain the client's original headers.
+    /// Wraps each authentication plugin whose credential an earlier plugin may supply.
+    /// `follows_modules` means that a handler created the request, so any credential may be
+    /// supplied. Returns whether the route must retain the client's original headers.
     pub(crate) fn watch_supplied_credentials(
         &mut self,
         all: &[ChainMember<'_>],
@@ -74,7 +78,8 @@ impl PluginOrder {
     }
 }
 
-/// Returns the locations from which a plugin may read a credential. Empty unless the plugin authenticates.
+/// Returns the locations from which a plugin may read a credential. Empty unless the plugin
+/// authenticates.
 fn credential_locations(member: &ChainMember<'_>) -> Vec<Fact> {
     let Some(auth) = member.auth else {
         return Vec::new();
@@ -147,7 +152,8 @@ pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginPro
     problems
 }
 
-/// Returns whether `writer` declares that it sets one of `locations` to a value that the client did not send.
+/// Returns whether `writer` declares that it sets one of `locations` to a value that the client did
+/// not send.
 fn sets_own_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
     writer.role.outputs.iter().any(|output| {
         let computes = match &output.fact {
@@ -180,7 +186,8 @@ fn may_supply(writer: &ChainMember<'_>, location: &Fact, reader: &ChainMember<'_
     writer.is_opaque || is_authenticating_module || is_transform && writes_credential
 }
 
-/// Returns layers that stop `member` from marking a request as verified if one of `locations` contains a supplied value.
+/// Returns layers that stop `member` from marking a request as verified if one of `locations`
+/// contains a supplied value.
 fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> LoginWatch {
     let plugin = member.name().to_owned();
     let reads_all_headers = member
@@ -190,7 +197,8 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
     let before = on_request(move |ctx, req| {
         let sent = read_original_head(ctx, sent_values).unwrap_or_default();
         let is_own = |value: &str| {
-            // The request ID and the client's address describe the request, and cannot be a default credential.
+            // The request ID and the client's address describe the request, and cannot be a default
+            // credential.
             sent.contains(value)
                 || ctx.client_ip().is_some_and(|ip| value.parse() == Ok(ip))
                 || value == ctx.id()
@@ -206,7 +214,8 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
                     field: found.field,
                 })
             });
-        // An earlier plugin may have hidden a supplied credential, but this one still sees its consumer.
+        // An earlier plugin may have hidden a supplied credential, but this one still sees its
+        // consumer.
         if supplied.is_none() && reads_all_headers {
             supplied = ctx.supplied_credential().cloned();
         }
@@ -223,7 +232,8 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
     LoginWatch::new(before, after)
 }
 
-/// Collects the client-sent values that a transform can move. Only whole values count, because a short key may occur within another by chance.
+/// Collects the client-sent values that a transform can move. Only whole values count, because a
+/// short key may occur within another by chance.
 fn sent_values(target: &Uri, headers: &HeaderMap) -> HashSet<String> {
     // Copying a field that the client did not send gives an empty value.
     let mut values = HashSet::from([String::new()]);
@@ -266,7 +276,8 @@ struct FieldValue {
     value: String,
 }
 
-/// Returns the values that an authentication plugin sees at `location`, including values that an earlier plugin has hidden.
+/// Returns the values that an authentication plugin sees at `location`, including values that an
+/// earlier plugin has hidden.
 fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> {
     if let Fact::Cookie(name) = location {
         let lines = shown(ctx, req.headers(), &header::COOKIE);
@@ -314,7 +325,8 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
     values
 }
 
-/// Strips the parts that a transform adds when it moves a credential into a header: the authentication scheme or cookie names.
+/// Strips the parts that a transform adds when it moves a credential into a header: the
+/// authentication scheme or cookie names.
 fn secret_parts<'a>(name: &HeaderName, value: &'a HeaderValue) -> Vec<&'a [u8]> {
     if name == header::COOKIE {
         return cookie::in_line(value)

@@ -1,4 +1,5 @@
-//! Lists every route that matches a path, for request explanations. It runs the normal router search with a filter that records and rejects each route, so the search visits all of them.
+//! Lists every route that matches a path, for request explanations. It runs the normal router
+//! search with a filter that records and rejects each route, so the search visits all of them.
 
 use super::trie::{Route, Trie};
 use super::{Conditions, Methods};
@@ -34,7 +35,8 @@ impl<'r, T> Candidate<'r, T> {
 }
 
 impl<T> Trie<T> {
-    /// Returns the routes that match `path`, ignoring methods and conditions. `host` is copied into each result.
+    /// Returns the routes that match `path`, ignoring methods and conditions. `host` is copied into
+    /// each result.
     pub(super) fn candidates<'r>(
         &'r self,
         path: &str,

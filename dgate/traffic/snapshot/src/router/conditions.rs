@@ -15,7 +15,8 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    /// Counts the conditions, with `ports` and `clients` counting as one each. For equal paths, the route with more conditions takes precedence.
+    /// Counts the conditions, with `ports` and `clients` counting as one each. For equal paths, the
+    /// route with more conditions takes precedence.
     pub(crate) fn count(&self) -> usize {
         self.matchers.count()
             + usize::from(self.query_string.is_some())
@@ -95,7 +96,8 @@ impl Audience {
         !self.has_ports() || self.ports.binary_search(&port).is_ok()
     }
 
-    /// Returns whether a `clients` list restricts access: it is not empty and does not cover all of IPv4 or IPv6.
+    /// Returns whether a `clients` list restricts access: it is not empty and does not cover all of
+    /// IPv4 or IPv6.
     pub(crate) fn is_allowlist(clients: &[String]) -> bool {
         !clients.is_empty() && Networks::parse(clients).is_ok_and(|all| !all.covers_a_protocol())
     }
@@ -105,7 +107,8 @@ impl Audience {
         !self.has_clients() || self.networks.covers_a_protocol()
     }
 
-    /// Returns whether `clients` allows an IP address. An unknown address matches only an empty list.
+    /// Returns whether `clients` allows an IP address. An unknown address matches only an empty
+    /// list.
     pub(crate) fn includes_address(&self, ip: Option<IpAddr>) -> bool {
         !self.has_clients() || ip.is_some_and(|ip| self.networks.contains(ip))
     }

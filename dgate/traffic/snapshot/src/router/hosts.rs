@@ -1,6 +1,8 @@
 //! Host-based routing within a namespace. Each host pattern has its own [`Trie`].
 //!
-//! Among routes of equal `priority`, the most specific host pattern wins regardless of the path: exact hosts first, then wildcards, then regexes, and finally routes without hosts. Exact hosts and patterns like `*.example.com` cost one hash lookup per label.
+//! Among routes of equal `priority`, the most specific host pattern wins regardless of the path:
+//! exact hosts first, then wildcards, then regexes, and finally routes without hosts. Exact hosts
+//! and patterns like `*.example.com` cost one hash lookup per label.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -83,10 +85,12 @@ impl<T> Default for HostRouter<T> {
 }
 
 impl<T: Clone> HostRouter<T> {
-    /// A copy without the `removed` entries and with the `added` ones. It shares all other nodes with the original.
+    /// A copy without the `removed` entries and with the `added` ones. It shares all other nodes
+    /// with the original.
     ///
     /// # Errors
-    /// The conflicts of [`Trie::with_changes`], between routes with the same host pattern or without one.
+    /// The conflicts of [`Trie::with_changes`], between routes with the same host pattern or
+    /// without one.
     pub(crate) fn with_changes(
         &self,
         removed: Vec<ScopedEntry<T>>,
@@ -231,7 +235,8 @@ impl<T> HostRouter<T> {
     /// The patterns that match a host, in the order of precedence.
     fn matching(&self, host: &str) -> SmallVec<[&Host<T>; 4]> {
         let mut found: SmallVec<[&Host<T>; 4]> = by_name(&self.exact, host).into_iter().collect();
-        // Bound the suffix length, so that a host with thousands of dots cannot force thousands of lookups.
+        // Bound the suffix length, so that a host with thousands of dots cannot force thousands of
+        // lookups.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
         let suffixes =
             starts.filter_map(|at| host.get(at..).filter(|suffix| suffix.starts_with('.')));
@@ -244,7 +249,8 @@ impl<T> HostRouter<T> {
 }
 
 impl<T> HostRouter<T> {
-    /// Returns all routes that match `host` and `path`. With `all_hosts`, routes for other hosts are included.
+    /// Returns all routes that match `host` and `path`. With `all_hosts`, routes for other hosts
+    /// are included.
     pub(crate) fn candidates(
         &self,
         host: &str,
@@ -285,7 +291,8 @@ impl<T> HostRouter<T> {
         entries
     }
 
-    /// Visits the routes [near](super::near) `path` that may match one of `hosts`. An empty list matches all hosts.
+    /// Visits the routes [near](super::near) `path` that may match one of `hosts`. An empty list
+    /// matches all hosts.
     pub(crate) fn near<'r>(
         &'r self,
         hosts: &[DomainPattern],

@@ -18,8 +18,8 @@ const STANDARD: [Method; 9] = [
 /// A set of HTTP methods, or a wildcard that matches all methods. Standard methods are stored as
 /// bits and extension methods in a list.
 ///
-/// `GET` does not include `HEAD`. A set contains exactly the configured methods, and only [`Methods::all`] contains
-/// unknown ones.
+/// `GET` does not include `HEAD`. A set contains exactly the configured methods, and only
+/// [`Methods::all`] contains unknown ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Methods {
     all: bool,
@@ -109,7 +109,8 @@ impl Methods {
         self.allow_header().split(", ").map(str::to_owned).collect()
     }
 
-    /// The value of an `Allow` header: `GET, HEAD, POST`. For all methods, it lists the standard ones.
+    /// The value of an `Allow` header: `GET, HEAD, POST`. For all methods, it lists the standard
+    /// ones.
     pub fn allow_header(&self) -> String {
         let standard = STANDARD.iter().filter(|method| self.contains(method));
         let names: Vec<&str> = standard.chain(&self.others).map(Method::as_str).collect();

@@ -1,22 +1,25 @@
-//! Finds the route for a request with a trie of path segments. Its leaves check the methods and the conditions.
+//! Finds the route for a request with a trie of path segments. Its leaves check the methods and the
+//! conditions.
 //!
 //! Routes take precedence in this order:
 //!
 //! 1. Higher `priority`.
 //! 2. The kind of path: literal paths, then `~regex` (longest first), then all others.
-//! 3. Segment by segment: `users`, `{a}-{b}` (most literal characters first), `{id:regex}`, `{id}`, `*`, `{*rest:regex}`, `{*rest}`, `**`.
+//! 3. Segment by segment: `users`, `{a}-{b}` (most literal characters first), `{id:regex}`, `{id}`,
+//!    `*`, `{*rest:regex}`, `{*rest}`, `**`.
 //! 4. For equal paths: more conditions, explicit methods, `{*rest}` before `**`, then the name.
 //!
 //! Repeated slashes count as one, except in the rest of a path, which is kept as sent.
 //!
-//! If the method or the conditions of a route do not match, the next wider route is checked. That is why this does not
-//! use `matchit`, which returns only one candidate per path.
+//! If the method or the conditions of a route do not match, the next wider route is checked. That
+//! is why this does not use `matchit`, which returns only one candidate per path.
 //!
 //! # Complexity
-//! A lookup is one traversal in the order of precedence. It visits each node at most once and skips branches whose
-//! priority is too low. Static segments cost one hash each, so usually the time depends on the number of segments and
-//! not on the number of routes. The time is linear only in the number of mixed segments (`{a}-{b}`) below one node, and
-//! in the number of routes for the same path that differ only in conditions or methods. All `~regex` paths share one automaton.
+//! A lookup is one traversal in the order of precedence. It visits each node at most once and skips
+//! branches whose priority is too low. Static segments cost one hash each, so usually the time
+//! depends on the number of segments and not on the number of routes. The time is linear only in
+//! the number of mixed segments (`{a}-{b}`) below one node, and in the number of routes for the
+//! same path that differ only in conditions or methods. All `~regex` paths share one automaton.
 
 mod candidates;
 mod conditions;
@@ -42,7 +45,8 @@ use dgate_pattern::matcher::Matchers;
 use dgate_pattern::path::decode;
 pub use dgate_pattern::route::Pattern;
 
-/// Maximum number of conflicts that [`Router::build`] reports. A thousand identical routes produce half a million.
+/// Maximum number of conflicts that [`Router::build`] reports. A thousand identical routes produce
+/// half a million.
 const MAX_CONFLICTS: usize = 1000;
 
 /// Matches requests against a namespace's routes.
@@ -107,7 +111,8 @@ pub type Params<'r, 'p> = SmallVec<[(&'r str, &'p str); 4]>;
 /// The values of path parameters, in the order of the path.
 type Values<'p> = SmallVec<[&'p str; 4]>;
 
-/// A matching route. It is returned through several functions, so it stays small by storing only per-request data.
+/// A matching route. It is returned through several functions, so it stays small by storing only
+/// per-request data.
 #[derive(Debug)]
 pub(super) struct Match<'r, 'p, T> {
     route: &'r trie::Route<T>,
@@ -169,10 +174,11 @@ impl<T> Router<T> {
     /// Builds a router from the given entries.
     ///
     /// # Errors
-    /// Each pair of routes with equal precedence: the same path except for the names of parameters, the same priority
-    /// and matchers, and a common method that either both or neither declare explicitly. At most 1,000 are reported. A
-    /// route that repeats a path is not a conflict; the repetition is ignored. Paths that differ only in repeated
-    /// slashes are not a conflict either, and the one with the repeated slashes comes last.
+    /// Each pair of routes with equal precedence: the same path except for the names of parameters,
+    /// the same priority and matchers, and a common method that either both or neither declare
+    /// explicitly. At most 1,000 are reported. A route that repeats a path is not a conflict; the
+    /// repetition is ignored. Paths that differ only in repeated slashes are not a conflict either,
+    /// and the one with the repeated slashes comes last.
     pub fn build(entries: Vec<Entry<T>>) -> Result<Self, Vec<Conflict>> {
         let all_clients = Arc::new(Audience::default());
         let mut edits = Vec::new();
@@ -195,8 +201,8 @@ impl<T> Router<T> {
 
     /// Finds the route for a request.
     ///
-    /// Does not allocate, except for more than four path parameters, for escapes in a query that a matcher reads, and
-    /// for skipped routes with non-standard methods.
+    /// Does not allocate, except for more than four path parameters, for escapes in a query that a
+    /// matcher reads, and for skipped routes with non-standard methods.
     pub fn find<'r, 'p>(&'r self, request: &Lookup<'p>) -> Found<'r, 'p, T> {
         let admitted = |route: &trie::Route<usize>| {
             route.conditions.as_ref().is_none_or(|conditions| {
@@ -214,8 +220,8 @@ impl<T> Router<T> {
     }
 }
 
-/// FNV-1a, which is several times faster than the standard hash for path segments. It need not be safe against attacks,
-/// because only administrators can fill the table.
+/// FNV-1a, which is several times faster than the standard hash for path segments. It need not be
+/// safe against attacks, because only administrators can fill the table.
 #[inline]
 fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {

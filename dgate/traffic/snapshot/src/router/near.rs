@@ -1,4 +1,6 @@
-//! Lists the routes near a pattern: routes that may match the same request, and routes whose path is a prefix of the pattern. Only the trie branches that the pattern can reach are visited. The access audit uses this to avoid comparing all pairs of routes.
+//! Lists the routes near a pattern: routes that may match the same request, and routes whose path
+//! is a prefix of the pattern. Only the trie branches that the pattern can reach are visited. The
+//! access audit uses this to avoid comparing all pairs of routes.
 
 use super::candidates::Candidate;
 use super::trie::{Node, Route, Trie};

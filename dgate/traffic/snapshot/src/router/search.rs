@@ -11,7 +11,8 @@ use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
 
 impl<T> Trie<T> {
-    /// Returns the highest-precedence route that matches the path, the method and the `admitted` filter.
+    /// Returns the highest-precedence route that matches the path, the method and the `admitted`
+    /// filter.
     ///
     /// # Errors
     /// Returns the allowed methods of the routes that match everything except the method.
@@ -55,13 +56,14 @@ struct Search<'r, 'p, 's, T, A> {
 }
 
 impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
-    /// Checks a node and its descendants. `remaining` is the path after the slash that follows the node, or `None` if the
-    /// path ends here.
+    /// Checks a node and its descendants. `remaining` is the path after the slash that follows the
+    /// node, or `None` if the path ends here.
     fn walk(&mut self, mut node: &'r Node<T>, mut remaining: Option<&'p str>) {
         if !self.can_win(node.priority) {
             return;
         }
-        // Most nodes have only static children and need no backtracking, so iterate instead of recursing.
+        // Most nodes have only static children and need no backtracking, so iterate instead of
+        // recursing.
         while let Some(path) = remaining.filter(|_| node.is_static()) {
             let (segment, after) = split_segment(path);
             let Some(child) = node.child(segment) else {
@@ -108,7 +110,8 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         }
     }
 
-    /// Selects the first matching route that outranks the current result. `tail` is the value for a catch-all parameter.
+    /// Selects the first matching route that outranks the current result. `tail` is the value for a
+    /// catch-all parameter.
     fn try_routes(&mut self, routes: &'r [Arc<Route<T>>], tail: Option<&'p str>) {
         for route in routes {
             let route = &**route;
@@ -196,7 +199,8 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         }
     }
 
-    /// Returns whether a route's conditions and methods match. If only the method differs, records the route's methods for `Allow`.
+    /// Returns whether a route's conditions and methods match. If only the method differs, records
+    /// the route's methods for `Allow`.
     #[inline]
     fn accepts(&mut self, route: &'r Route<T>) -> bool {
         if !(self.admitted)(route) {
@@ -209,8 +213,8 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         accepts
     }
 
-    /// Whether a route with this priority would replace the one found so far. The traversal is in the order of
-    /// precedence, so the priority must be higher.
+    /// Whether a route with this priority would replace the one found so far. The traversal is in
+    /// the order of precedence, so the priority must be higher.
     fn can_win(&self, priority: Option<i32>) -> bool {
         self.found
             .as_ref()

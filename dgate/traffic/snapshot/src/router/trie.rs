@@ -1,4 +1,6 @@
-//! A persistent trie of path segments. An update copies only the nodes on the changed paths. A new trie is built by updating an empty one, so full and incremental builds produce the same order and conflicts.
+//! A persistent trie of path segments. An update copies only the nodes on the changed paths. A new
+//! trie is built by updating an empty one, so full and incremental builds produce the same order
+//! and conflicts.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -309,7 +311,8 @@ impl<T: Clone> Node<T> {
         };
     }
 
-    /// Returns the highest priority in this subtree. The scan stops at the upper bound `limit`, usually on the first child.
+    /// Returns the highest priority in this subtree. The scan stops at the upper bound `limit`,
+    /// usually on the first child.
     fn highest_priority(&self, limit: Option<i32>) -> Option<i32> {
         let own = self.ends.first().into_iter().chain(self.rests.first());
         let own = own.map(|route| Some(route.priority));
@@ -360,7 +363,8 @@ fn find_conflicts<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Confl
     let mut groups: HashMap<_, Vec<&Arc<Route<T>>>> = HashMap::new();
     routes.retain(|&route| {
         let remaining_reports = MAX_CONFLICTS - conflicts.len();
-        // If trailing-slash variants conflict, so do the configured patterns, which are reported instead.
+        // If trailing-slash variants conflict, so do the configured patterns, which are reported
+        // instead.
         if route.is_slash_variant || remaining_reports == 0 {
             return true;
         }

@@ -1,4 +1,5 @@
-//! Implements `sticky: consumer` for rollouts. The version depends on the authenticated consumer, so the stack forks after authentication:
+//! Implements `sticky: consumer` for rollouts. The version depends on the authenticated consumer,
+//! so the stack forks after authentication:
 //!
 //! ```text
 //! plugins of the live route, up to its last authentication ─┬─ the rest of the live route
@@ -18,7 +19,8 @@ use dgate_pattern::path;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A cache of forked stacks, keyed by live route, candidate route and the gateway's body limit. Stacks are built on first use, because only actual requests reveal which routes overlap.
+/// A cache of forked stacks, keyed by live route, candidate route and the gateway's body limit.
+/// Stacks are built on first use, because only actual requests reveal which routes overlap.
 pub(super) type Forks = ArcSwap<BTreeMap<(usize, usize, Option<u64>), Arc<CompiledRoute>>>;
 
 /// State that the router passes to the fork through the exchange's locals.
@@ -40,7 +42,9 @@ struct Branch {
 }
 
 impl Split {
-    /// Returns the forked route for a request. Returns `None` unless both versions route the path unchanged, the live route authenticates, and the candidate shares its outer layers and its plugins up to authentication.
+    /// Returns the forked route for a request. Returns `None` unless both versions route the path
+    /// unchanged, the live route authenticates, and the candidate shares its outer layers and its
+    /// plugins up to authentication.
     pub(super) fn fork(
         self: &Arc<Self>,
         site: &Site,
@@ -63,8 +67,9 @@ impl Split {
         if Arc::ptr_eq(&live, &candidate) {
             return Some(Resolved::Route(live, live_params));
         }
-        // A request must not pass both versions of a plugin: the live authentication removes the credentials, for
-        // example. The candidate's version cannot be skipped, because it may be stricter. The order matters too.
+        // A request must not pass both versions of a plugin: the live authentication removes the
+        // credentials, for example. The candidate's version cannot be skipped, because it may be
+        // stricter. The order matters too.
         let before_fork = live.order.plugins_through_authentication();
         let own = candidate.order.plugins().get(..before_fork.len());
         if !own.is_some_and(|own| same_plugins(before_fork, own)) {
@@ -119,7 +124,8 @@ fn forked(
     let bytes = |route: &CompiledRoute| route.max_body.or(max_body).unwrap_or(u64::MAX);
     let larger = bytes(live).max(bytes(candidate));
     let limit = BodyLimitLayer::of_route(live.max_body).raised_to(larger);
-    // The live version's outer layers handle authentication errors, which occur before a version is selected.
+    // The live version's outer layers handle authentication errors, which occur before a version is
+    // selected.
     let mut outer = live.outer.clone();
     outer.reads = outer.reads.max(candidate.outer.reads);
     // Each branch has its own ping layer.
@@ -145,7 +151,8 @@ impl Answer for Fork {
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let pending = ctx.locals().get::<PendingAssignment>().cloned();
         let mut branch = &self.live;
-        // Authentication checked the consumer's `routes` only against the live route, and the candidate route may have a different name.
+        // Authentication checked the consumer's `routes` only against the live route, and the
+        // candidate route may have a different name.
         let candidate_name = &self.candidate.route.info.name;
         let may_switch = ctx.consumers_may_use_route(candidate_name);
         if may_switch && let Some(PendingAssignment { split, params }) = pending {

@@ -1,4 +1,5 @@
-//! Collects this node's request statistics during one round of a rollout. Each worker writes to its own shard, and readers drain the shards into a total.
+//! Collects this node's request statistics during one round of a rollout. Each worker writes to its
+//! own shard, and readers drain the shards into a total.
 
 use super::stopwatch::Stopwatch;
 use dgate_core::exchange::CacheScope;
@@ -58,7 +59,9 @@ impl AsRef<Stopwatch> for CountedRequest {
 }
 
 impl CountedRequest {
-    /// Returns an event with the request's latency so far. A cache miss is included only once it is slower than all sampled live misses, because it is not yet known whether the response is cacheable.
+    /// Returns an event with the request's latency so far. A cache miss is included only once it is
+    /// slower than all sampled live misses, because it is not yet known whether the response is
+    /// cacheable.
     fn waiting_event(&self, live_misses: Option<&MissSample>) -> Option<Event<'_>> {
         let elapsed = self.stopwatch.elapsed()?;
         let event = self.event(Status::Waiting);
@@ -164,7 +167,8 @@ impl Counters {
         }
     }
 
-    /// Drains the shards into the total. Returns the statistics for in-flight requests and the live version's recent cache misses.
+    /// Drains the shards into the total. Returns the statistics for in-flight requests and the live
+    /// version's recent cache misses.
     pub fn collect(&self) -> RolloutStats {
         let mut sum = self.sum.lock();
         let mut done = RolloutStats::default();

@@ -1,4 +1,5 @@
-//! Detects failed gRPC calls for rollout statistics. A gRPC response has HTTP status 200 even on failure, and carries `grpc-status` in its headers or trailers.
+//! Detects failed gRPC calls for rollout statistics. A gRPC response has HTTP status 200 even on
+//! failure, and carries `grpc-status` in its headers or trailers.
 
 use dgate_core::grpc::is_grpc;
 use dgate_core::{Body, Response};

@@ -1,11 +1,13 @@
-//! Route metrics for the requests that a rollout's candidate serves. These series carry a `rollout` label.
+//! Route metrics for the requests that a rollout's candidate serves. These series carry a `rollout`
+//! label.
 
 use super::{CompiledRoute, Table, route_id};
 use dgate_core::metrics::RouteMetrics;
 use dgate_model::resource::SharedMap;
 use std::sync::Arc;
 
-/// The metrics for every route in a candidate. Unchanged routes are included, because they can receive requests from a route that the rollout removes.
+/// The metrics for every route in a candidate. Unchanged routes are included, because they can
+/// receive requests from a route that the rollout removes.
 #[derive(Clone)]
 pub(super) struct CandidateMetrics {
     rollout: u64,

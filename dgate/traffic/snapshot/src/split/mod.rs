@@ -1,4 +1,6 @@
-//! Splits a namespace's traffic between the live version and a rollout's candidate. Requests are assigned by a hash of the sticky key, or at random. Requests that reach the same route in both versions are excluded from the statistics.
+//! Splits a namespace's traffic between the live version and a rollout's candidate. Requests are
+//! assigned by a hash of the sticky key, or at random. Requests that reach the same route in both
+//! versions are excluded from the statistics.
 
 mod consumer;
 mod counters;
@@ -40,7 +42,8 @@ pub struct Split {
     shadow: Arc<shadow::Shadow>,
 }
 
-/// Identifies a compiled route by pointer, or returns 0 for no route. Both versions share the routes that the rollout does not change.
+/// Identifies a compiled route by pointer, or returns 0 for no route. Both versions share the
+/// routes that the rollout does not change.
 fn route_id(route: Option<&Arc<CompiledRoute>>) -> usize {
     route.map_or(0, |route| Arc::as_ptr(route).addr())
 }
@@ -86,7 +89,8 @@ impl Split {
         }
     }
 
-    /// Like [`Site::resolve`], but first assigns the request to a version. `max_body` is the gateway's body limit.
+    /// Like [`Site::resolve`], but first assigns the request to a version. `max_body` is the
+    /// gateway's body limit.
     pub fn resolve(
         self: &Arc<Self>,
         live: &Site,
@@ -108,7 +112,8 @@ impl Split {
         let assignment = if previewed {
             Assignment {
                 version: Version::Candidate,
-                // At 0%, previews are the only samples, so each counts independently. Otherwise a tester counts as a single client.
+                // At 0%, previews are the only samples, so each counts independently. Otherwise a
+                // tester counts as a single client.
                 point: match self.rollout.share().0 {
                     0 => ClientPoint::any(),
                     _ => self.choose(ctx, req).point,
@@ -140,7 +145,8 @@ impl Split {
         Ok(routed)
     }
 
-    /// Sends all requests to the live version until the next snapshot. Used when a node cannot replicate or persist the end of the rollout.
+    /// Sends all requests to the live version until the next snapshot. Used when a node cannot
+    /// replicate or persist the end of the rollout.
     pub fn suspend(&self) {
         self.suspended.store(true, Relaxed);
     }
@@ -177,7 +183,8 @@ impl Split {
             Some(HashKey::Consumer) if !ctx.is_authenticated() => hash(&HashKey::ClientIp),
             Some(key) => hash(key).or_else(|| hash(&HashKey::ClientIp)),
         };
-        // Offset the hash ring by a multiple of the golden ratio, so that each rollout starts with different clients.
+        // Offset the hash ring by a multiple of the golden ratio, so that each rollout starts with
+        // different clients.
         let start = self.rollout.id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let point = hash.map_or_else(ClientPoint::any, |hash| {
             ClientPoint((hash.wrapping_add(start) >> 32) as u32)

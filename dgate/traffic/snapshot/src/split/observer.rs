@@ -1,4 +1,5 @@
-//! Tracks each request during a rollout, records its result in the statistics, and adds `X-DGate-Rollout` to the candidate's responses.
+//! Tracks each request during a rollout, records its result in the statistics, and adds
+//! `X-DGate-Rollout` to the candidate's responses.
 
 use super::counters::{CountedRequest, InFlightId};
 use super::pairing::{FaultRule, Pair};
@@ -15,7 +16,8 @@ use std::sync::{Arc, OnceLock};
 
 const X_DGATE_ROLLOUT: HeaderName = HeaderName::from_static("x-dgate-rollout");
 
-/// Headers that override `Cache-Control` in shared caches, in addition to `*-cache-control` (RFC 9213).
+/// Headers that override `Cache-Control` in shared caches, in addition to `*-cache-control` (RFC
+/// 9213).
 const OVERRIDES: [&str; 4] = [
     "surrogate-control",
     "edge-control",
@@ -64,7 +66,8 @@ impl Split {
         live: Option<&Arc<CompiledRoute>>,
         candidate: Option<&Arc<CompiledRoute>>,
     ) {
-        // An application layer that retries the request routes it again, which must not count twice.
+        // An application layer that retries the request routes it again, which must not count
+        // twice.
         if ctx.has_rollout_observer() {
             return;
         }
@@ -114,7 +117,8 @@ impl Split {
         true
     }
 
-    /// Records a request and its shadow copy. The sample is not attributed to a client, because both versions handled the same request.
+    /// Records a request and its shadow copy. The sample is not attributed to a client, because
+    /// both versions handled the same request.
     pub(super) fn count_copy(
         &self,
         request: &HeaderValue,
@@ -138,7 +142,8 @@ impl Split {
             let fault = rule.fault(ended.status, ended.error);
             let is_miss = match version {
                 Version::Live => live_result.is_cache_miss,
-                // Copies bypass the cache, so use the original request to tell whether the cache applies.
+                // Copies bypass the cache, so use the original request to tell whether the cache
+                // applies.
                 Version::Candidate => live_result.is_cache_miss || live_result.is_from_cache,
             };
             let event = Event {
@@ -165,7 +170,8 @@ fn first_time(flag: &AtomicBool) -> bool {
     !flag.load(Relaxed) && !flag.swap(true, Relaxed)
 }
 
-/// Prevents caches from serving a preview to other clients. `Vary` is not enough, because many CDNs ignore it.
+/// Prevents caches from serving a preview to other clients. `Vary` is not enough, because many CDNs
+/// ignore it.
 fn forbid_storing(headers: &mut HeaderMap) {
     let overrides = |name: &&HeaderName| {
         name.as_str().ends_with("-cache-control") || OVERRIDES.contains(&name.as_str())
@@ -315,7 +321,8 @@ impl Observer for RolloutObserver {
     }
 }
 
-/// Finishes the request if no access record did, which happens when an application layer replaces the exchange.
+/// Finishes the request if no access record did, which happens when an application layer replaces
+/// the exchange.
 impl Drop for RolloutObserver {
     fn drop(&mut self) {
         self.ended(None);

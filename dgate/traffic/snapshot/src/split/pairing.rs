@@ -1,4 +1,5 @@
-//! Pairs a request's live and candidate routes during a rollout. The pair determines which route's statistics the request belongs to, and which errors count against a version.
+//! Pairs a request's live and candidate routes during a rollout. The pair determines which route's
+//! statistics the request belongs to, and which errors count against a version.
 
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
@@ -25,7 +26,8 @@ pub(super) struct Pair {
 /// Distinguishes errors caused by a version from errors caused by clients.
 #[derive(Clone, Copy)]
 pub(super) struct FaultRule {
-    /// Whether the rollout could cause gateway rejections such as 401 or 413. If not, these are attributed to the client.
+    /// Whether the rollout could cause gateway rejections such as 401 or 413. If not, these are
+    /// attributed to the client.
     strict: bool,
 }
 
@@ -48,7 +50,8 @@ impl Pairing {
         pairing
     }
 
-    /// Pairs the routes that a request matches. Returns `None` if it matches none in either version.
+    /// Pairs the routes that a request matches. Returns `None` if it matches none in either
+    /// version.
     pub(super) fn pair(
         &self,
         live: Option<&Arc<CompiledRoute>>,
@@ -62,7 +65,8 @@ impl Pairing {
             (Some(a), Some(b)) => {
                 a.max_body != b.max_body || !same_plugins(a.order.plugins(), b.order.plugins())
             }
-            // A 404 is expected for a removed route, but indicates a mistake in the paths if the route still exists.
+            // A 404 is expected for a removed route, but indicates a mistake in the paths if the
+            // route still exists.
             (Some(_), None) => !is_removed,
             (None, _) => false,
         };
@@ -74,7 +78,8 @@ impl Pairing {
 }
 
 impl FaultRule {
-    /// Classifies a response. `error` is set if the gateway generated the response or its body failed.
+    /// Classifies a response. `error` is set if the gateway generated the response or its body
+    /// failed.
     pub(super) fn fault(self, status: StatusCode, error: Option<ErrorKind>) -> Option<Fault> {
         Fault::from_outcome(status, error, self.strict)
     }

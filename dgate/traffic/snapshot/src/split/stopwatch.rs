@@ -1,4 +1,6 @@
-//! Measures request latency for rollout statistics. The time between the first and the latest read of the request body is excluded, because the client controls the upload speed. If the reader stalls, the time since its last read counts.
+//! Measures request latency for rollout statistics. The time between the first and the latest read
+//! of the request body is excluded, because the client controls the upload speed. If the reader
+//! stalls, the time since its last read counts.
 
 use bytes::Bytes;
 use dgate_core::{Body, Request};

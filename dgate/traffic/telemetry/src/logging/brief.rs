@@ -1,4 +1,5 @@
-//! The compact log format used by `dgate dev`. It shortens lines and prints each exception once, with a source excerpt.
+//! The compact log format used by `dgate dev`. It shortens lines and prints each exception once,
+//! with a source excerpt.
 //!
 //! Only stderr is shortened. `dgate logs` and the exporters get the whole records.
 
@@ -87,7 +88,8 @@ pub(super) struct ModuleFailures(Mutex<VecDeque<String>>);
 impl ModuleFailures {
     const CAPACITY: usize = 64;
 
-    /// Remembers module errors, and returns whether the record is a request failure that repeats one of them.
+    /// Remembers module errors, and returns whether the record is a request failure that repeats
+    /// one of them.
     pub(super) fn is_repeated_by(&self, record: &Record<'_>) -> bool {
         let request_id = field(record, "exchange.id");
         if record.target == MODULE && record.level == Level::ERROR {

@@ -13,7 +13,8 @@ use time::OffsetDateTime;
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
-/// Field length limits. Together they keep a line below 4 KiB, because GoAccess splits longer lines.
+/// Field length limits. Together they keep a line below 4 KiB, because GoAccess splits longer
+/// lines.
 const MAX_PATH: usize = 2048;
 const MAX_HEADER: usize = 768;
 const MAX_NAME: usize = 128;

@@ -1,6 +1,9 @@
-//! Writes a [`Record`] with the nested fields of the Elastic Common Schema (<https://www.elastic.co/guide/en/ecs/8.11/>).
+//! Writes a [`Record`] with the nested fields of the Elastic Common Schema
+//! (<https://www.elastic.co/guide/en/ecs/8.11/>).
 //!
-//! A field is mapped to an ECS name only if its value has the required type, because Elasticsearch would otherwise reject the entire record. All other fields go in the `dgate` object, with dots replaced by underscores.
+//! A field is mapped to an ECS name only if its value has the required type, because Elasticsearch
+//! would otherwise reject the entire record. All other fields go in the `dgate` object, with dots
+//! replaced by underscores.
 
 use super::escape::{self, EscapeMode};
 use super::record::{FieldValue, Record};
@@ -42,7 +45,8 @@ pub(super) fn write(out: &mut Vec<u8>, record: &Record<'_>, max_bytes: usize) {
     write_nested(out, &fields, max_bytes);
 }
 
-/// Writes fields that are sorted by their paths as one object. Each dot in a path opens a nested object.
+/// Writes fields that are sorted by their paths as one object. Each dot in a path opens a nested
+/// object.
 fn write_nested(out: &mut Vec<u8>, fields: &[(Cow<'_, str>, FieldValue<'_>)], max_bytes: usize) {
     let mut open_objects: Vec<&str> = Vec::new();
     out.push(b'{');
@@ -72,7 +76,8 @@ fn write_nested(out: &mut Vec<u8>, fields: &[(Cow<'_, str>, FieldValue<'_>)], ma
     out.extend(std::iter::repeat_n(b'}', open_objects.len() + 1));
 }
 
-/// Maps a field to its ECS name and value. Some mappings apply only to requests: elsewhere, `path` is a file path.
+/// Maps a field to its ECS name and value. Some mappings apply only to requests: elsewhere, `path`
+/// is a file path.
 fn ecs_field<'a>(
     name: &str,
     item: &'a FieldValue<'_>,

@@ -1,4 +1,5 @@
-//! Escapes and truncates logged strings so that they cannot forge log records or control a terminal.
+//! Escapes and truncates logged strings so that they cannot forge log records or control a
+//! terminal.
 
 use super::record::FieldValue;
 use std::io::Write;
@@ -12,11 +13,13 @@ pub(super) enum EscapeMode {
     Quoted,
     /// Only control characters are escaped.
     Bare,
-    /// Like `Bare`, but keeps line breaks and indents continuation lines, so that stack traces stay readable.
+    /// Like `Bare`, but keeps line breaks and indents continuation lines, so that stack traces stay
+    /// readable.
     Indented,
 }
 
-/// Writes an escaped string, replacing anything beyond `max_bytes` with a truncation notice. Writing to a vector cannot fail.
+/// Writes an escaped string, replacing anything beyond `max_bytes` with a truncation notice.
+/// Writing to a vector cannot fail.
 pub(super) fn text(out: &mut Vec<u8>, text: &str, mode: EscapeMode, max_bytes: usize) {
     let end = out.len() + max_bytes;
     for (offset, c) in text.char_indices() {

@@ -1,4 +1,5 @@
-//! Formats `tracing` events as log lines. The built-in `tracing_subscriber` formatters neither limit line length nor escape line breaks.
+//! Formats `tracing` events as log lines. The built-in `tracing_subscriber` formatters neither
+//! limit line length nor escape line breaks.
 
 use super::brief::{self, ModuleFailures, SourceLines};
 use super::line::Style;

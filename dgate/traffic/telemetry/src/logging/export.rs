@@ -1,4 +1,5 @@
-//! Forwards the events logged to stderr to the OTLP exporter. Access records are exported by the [queue](super::queue) instead.
+//! Forwards the events logged to stderr to the OTLP exporter. Access records are exported by the
+//! [queue](super::queue) instead.
 
 use super::record::{FieldValue, Record};
 use crate::otlp::logs::{self, Field};

@@ -1,7 +1,7 @@
 //! Level filters for the stderr log and the in-memory log buffer.
 //!
-//! Both filters depend only on targets and levels, so tracing evaluates them once per call site, and again when
-//! `log.level` changes. A disabled line costs only the check of a flag.
+//! Both filters depend only on targets and levels, so tracing evaluates them once per call site,
+//! and again when `log.level` changes. A disabled line costs only the check of a flag.
 
 use dgate_core::layer::trace::policy::DEBUG_TARGET;
 use dgate_model::config::LogLevel;

@@ -1,6 +1,7 @@
 //! Formats access records.
 //!
-//! Most records are short and need no escaping. In the text and JSON formats, these take a fast path that produces the same output as [`Style::write`] several times faster.
+//! Most records are short and need no escaping. In the text and JSON formats, these take a fast
+//! path that produces the same output as [`Style::write`] several times faster.
 
 use super::line::Style;
 use super::record::Record;
@@ -15,7 +16,8 @@ use time::OffsetDateTime;
 /// The maximum total string size for the fast path, chosen so that the line never needs truncating.
 const MAX_DIRECT_BYTES: usize = 6 << 10;
 
-/// Writes the lines of access records. Results of writes are ignored, because writing to a vector cannot fail.
+/// Writes the lines of access records. Results of writes are ignored, because writing to a vector
+/// cannot fail.
 pub(super) struct AccessFormatter {
     style: Style,
     /// The Unix second for which `date` caches the formatted timestamp.
@@ -109,7 +111,8 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
     }
 }
 
-/// Whether neither format escapes a character of the text. The loop has no early exit, so that it is vectorized.
+/// Whether neither format escapes a character of the text. The loop has no early exit, so that it
+/// is vectorized.
 fn is_plain(text: &[u8]) -> bool {
     let plain = |b: u8| (b' '..=b'~').contains(&b) & (b != b'"') & (b != b'\\');
     text.iter().fold(true, |all, b| all & plain(*b))

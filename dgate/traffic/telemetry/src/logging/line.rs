@@ -32,7 +32,8 @@ impl Style {
         }
     }
 
-    /// Appends a line. If it is too long, the longest strings are truncated, which preserves all fields and keeps JSON valid.
+    /// Appends a line. If it is too long, the longest strings are truncated, which preserves all
+    /// fields and keeps JSON valid.
     pub(super) fn write(self, out: &mut Vec<u8>, record: &Record<'_>) {
         let start = out.len();
         let mut max_bytes = MAX_LINE_BYTES;

@@ -1,7 +1,8 @@
-//! Writes log lines to stderr in a separate thread, so that a slow terminal or pipe does not block workers, and keeps
-//! the latest lines in memory for `/api/v1/logs`.
+//! Writes log lines to stderr in a separate thread, so that a slow terminal or pipe does not block
+//! workers, and keeps the latest lines in memory for `/api/v1/logs`.
 //!
-//! All lines pass through one `Queue`. Access records go there directly, and other lines through `tracing`.
+//! All lines pass through one `Queue`. Access records go there directly, and other lines through
+//! `tracing`.
 
 mod brief;
 mod combined;
@@ -52,12 +53,14 @@ impl Drop for Guard {
     }
 }
 
-/// Starts logging. If the application has already installed a subscriber, that subscriber receives all events instead.
+/// Starts logging. If the application has already installed a subscriber, that subscriber receives
+/// all events instead.
 pub fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
     start(config, None)
 }
 
-/// Like [`init`], but uses the compact `dgate dev` text format, which prints each exception once with a source excerpt.
+/// Like [`init`], but uses the compact `dgate dev` text format, which prints each exception once
+/// with a source excerpt.
 pub fn init_for_development(
     config: &LogConfig,
     source_lines: SourceLines,
@@ -65,7 +68,8 @@ pub fn init_for_development(
     start(config, Some(source_lines))
 }
 
-/// Sanitizes untrusted text for printing alongside the log. Control characters are escaped and continuation lines are indented, so the text cannot forge a record.
+/// Sanitizes untrusted text for printing alongside the log. Control characters are escaped and
+/// continuation lines are indented, so the text cannot forge a record.
 pub fn printable(text: &str) -> String {
     let mut out = Vec::new();
     escape::text(&mut out, text, escape::EscapeMode::Indented, usize::MAX);

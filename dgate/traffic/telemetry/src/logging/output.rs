@@ -13,7 +13,8 @@ use std::{mem, thread};
 const MAX_BACKLOG_BYTES: usize = 4 << 20;
 /// The capacity that a buffer retains after it is drained.
 const RETAINED_CAPACITY: usize = 256 << 10;
-/// Maximum size of a multi-line write to a pipe (`PIPE_BUF`). Larger writes can interleave with another process's output.
+/// Maximum size of a multi-line write to a pipe (`PIPE_BUF`). Larger writes can interleave with
+/// another process's output.
 const MAX_ATOMIC_WRITE: usize = 4096;
 /// Maximum size of a multi-line write to a regular file, where writes do not interleave.
 const MAX_FILE_WRITE: usize = 64 << 10;

@@ -1,6 +1,9 @@
-//! Collects log entries from all threads and forwards them in batches to stderr and the in-memory ring buffer.
+//! Collects log entries from all threads and forwards them in batches to stderr and the in-memory
+//! ring buffer.
 //!
-//! Each thread appends to its own shard. The collector thread merges the shards by time and then sleeps, so that access records do not each cause a wakeup. Other stderr lines wake the collector immediately.
+//! Each thread appends to its own shard. The collector thread merges the shards by time and then
+//! sleeps, so that access records do not each cause a wakeup. Other stderr lines wake the collector
+//! immediately.
 
 use super::format::AccessFormatter;
 use super::output::Output;
@@ -18,9 +21,11 @@ use std::time::{Duration, Instant, SystemTime};
 const SHARDS: usize = 32;
 /// Maximum size of a shard. Excess entries are dropped and counted, so workers never block.
 const MAX_SHARD_BYTES: usize = 8 << 20;
-/// How long access records are batched. Each batch wakes two threads, which costs more than serving a request.
+/// How long access records are batched. Each batch wakes two threads, which costs more than serving
+/// a request.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// The shard size that triggers an early flush, so that records are formatted while still in the CPU cache.
+/// The shard size that triggers an early flush, so that records are formatted while still in the
+/// CPU cache.
 const BATCH_BYTES: usize = 256 << 10;
 /// The capacity that an entry list retains after it is drained.
 const RETAINED_CAPACITY: usize = 1024;

@@ -83,7 +83,8 @@ impl<'a> Record<'a> {
         format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
     }
 
-    /// The severity name that log collectors expect. Without it, some treat all stderr output as errors.
+    /// The severity name that log collectors expect. Without it, some treat all stderr output as
+    /// errors.
     pub(super) fn severity(&self) -> &'static str {
         match self.level {
             Level::ERROR => "ERROR",

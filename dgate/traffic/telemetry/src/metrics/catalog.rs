@@ -1,4 +1,5 @@
-//! The type, retention and help string of each built-in metric. Keep this list in sync with `docs/reference/metrics.md`.
+//! The type, retention and help string of each built-in metric. Keep this list in sync with
+//! `docs/reference/metrics.md`.
 
 /// How long a time series is retained.
 #[derive(Clone, Copy, PartialEq)]

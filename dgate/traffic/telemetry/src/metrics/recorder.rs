@@ -1,6 +1,7 @@
 //! A `metrics::Recorder` that stores the current value of each series.
 //!
-//! The standard Prometheus exporter is not used because it cannot remove a deleted resource's series and does not support exemplars.
+//! The standard Prometheus exporter is not used because it cannot remove a deleted resource's
+//! series and does not support exemplars.
 
 use super::catalog::{self, Retention};
 use dgate_core::internal::metrics::{EXPORTED_DURATION, MAX_BOUNDS, requested_bounds};

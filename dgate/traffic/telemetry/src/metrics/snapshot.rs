@@ -30,7 +30,8 @@ pub(crate) enum Sample {
     },
 }
 
-/// Returns all metrics by name, which can be slow with thousands of routes. `publish` updates the metrics that are computed at scrape time.
+/// Returns all metrics by name, which can be slow with thousands of routes. `publish` updates the
+/// metrics that are computed at scrape time.
 pub(crate) fn read(publish: impl FnOnce()) -> BTreeMap<String, MetricSnapshot> {
     let mut all = BTreeMap::new();
     let Some(Metrics(Some(installed))) = Metrics::installed() else {

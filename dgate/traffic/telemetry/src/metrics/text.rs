@@ -1,5 +1,6 @@
-//! Renders metrics in the Prometheus text format or as [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/).
-//! Names and labels are the same in both, so that a scraper can change the format without breaking its series.
+//! Renders metrics in the Prometheus text format or as
+//! [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/). Names and labels are the
+//! same in both, so that a scraper can change the format without breaking its series.
 
 use super::catalog;
 use super::recorder::{Recorder, Value};
@@ -72,7 +73,8 @@ pub(crate) fn write(recorder: &Recorder, format: Format) -> String {
             .or(custom_help.as_deref())
             .unwrap_or("A metric of a plugin or program.");
         write_metadata(&mut text, name, kind, help, format);
-        // Skip mismatched types, because a scraper rejects the entire response if one name has several types.
+        // Skip mismatched types, because a scraper rejects the entire response if one name has
+        // several types.
         for (labels, value) in series
             .iter()
             .filter(|(_, value)| kind_of(value) == kind_of(first))

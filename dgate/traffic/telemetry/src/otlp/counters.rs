@@ -1,4 +1,5 @@
-//! Counts the pending, exported and dropped items (spans, data points or log records) of one OTLP signal.
+//! Counts the pending, exported and dropped items (spans, data points or log records) of one OTLP
+//! signal.
 
 use dgate_model::config::Signal;
 use metrics::{Counter, counter};

@@ -1,6 +1,7 @@
 //! Encodes log records for OTLP. The export queue is a static because logging is process-wide.
 //!
-//! Attributes are encoded directly, because building `KeyValue` messages would take two allocations per field per request.
+//! Attributes are encoded directly, because building `KeyValue` messages would take two allocations
+//! per field per request.
 
 use super::message::{BATCH_BYTES, Batch, ITEMS, append, begin_field, field_size, nanos};
 use super::proto::{AnyValue, LogRecord, Scalar, SeverityNumber};
@@ -37,7 +38,8 @@ pub(crate) enum Field<'a> {
     Bool(bool),
 }
 
-/// Enables or disables log export to this queue. Disabling does not affect another gateway's queue in the same process.
+/// Enables or disables log export to this queue. Disabling does not affect another gateway's queue
+/// in the same process.
 pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_enabled: bool) {
     if is_enabled {
         QUEUE.store(Some(queue.clone()))
@@ -46,7 +48,8 @@ pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_enabled: bool) {
     }
 }
 
-/// Whether to export an event. Events that exporting itself can cause are excluded to prevent a feedback loop.
+/// Whether to export an event. Events that exporting itself can cause are excluded to prevent a
+/// feedback loop.
 pub(crate) fn should_export(event: &Metadata<'_>) -> bool {
     // HTTP/2, TLS and DNS libraries log from their own tasks, where `EXPORTING` is not set.
     let is_detail = *event.level() > Level::INFO && !event.target().starts_with("dgate");
@@ -142,7 +145,8 @@ impl RecordEncoder {
     }
 
     fn access(&mut self, access: &AccessRecord) {
-        // Use a request summary as the body, because backends display it and all access records have the same message.
+        // Use a request summary as the body, because backends display it and all access records
+        // have the same message.
         let text = |which| access.text(which).unwrap_or_default();
         let mut status = itoa::Buffer::new();
         let status = status.format(access.status());
@@ -269,7 +273,8 @@ fn write_any_value(out: &mut Vec<u8>, number: u8, value: Field<'_>) {
     }
 }
 
-/// Decodes a hex ID of `size` bytes, or clears `id` if it is invalid. Collectors reject an entire request if an ID has the wrong size.
+/// Decodes a hex ID of `size` bytes, or clears `id` if it is invalid. Collectors reject an entire
+/// request if an ID has the wrong size.
 fn set_id(id: &mut Vec<u8>, hex: &str, size: usize) {
     id.resize(size, 0);
     if hex.len() != size * 2

@@ -1,6 +1,7 @@
 //! Builds the OTLP export request envelope, which is the same for all signals.
 //!
-//! Items are encoded as they leave their queue. Repeated protobuf fields can be concatenated, so a request is a header followed by the encoded items, and its size is known in advance.
+//! Items are encoded as they leave their queue. Repeated protobuf fields can be concatenated, so a
+//! request is a header followed by the encoded items, and its size is known in advance.
 
 use super::proto::{
     AnyValue, InstrumentationScope, KeyValue, Resource, ResourceHead, Scalar, ScopeHead,
@@ -9,8 +10,8 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The size at which a batch is full. No item is much larger, so requests stay far below the 4 MiB that
-/// collectors accept.
+/// The size at which a batch is full. No item is much larger, so requests stay far below the 4 MiB
+/// that collectors accept.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 
 /// Protobuf field numbers for each nesting level: request, resource, scope, item.

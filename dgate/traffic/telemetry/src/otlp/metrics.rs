@@ -84,7 +84,8 @@ impl MetricsReader {
         batches
     }
 
-    /// Returns the exemplars recorded since the previous collection, keyed by the hash of their histogram's key.
+    /// Returns the exemplars recorded since the previous collection, keyed by the hash of their
+    /// histogram's key.
     fn exemplars(&self) -> HashMap<u64, Vec<Exemplar>> {
         let if_recent = |exemplar: &dgate_core::internal::metrics::Exemplar| {
             let time_unix_nano = nanos(exemplar.time);
@@ -108,7 +109,8 @@ impl MetricsReader {
         .collect()
     }
 
-    /// Returns a series' start time. A decreased value resets it, because the resource was deleted and recreated.
+    /// Returns a series' start time. A decreased value resets it, because the resource was deleted
+    /// and recreated.
     fn start(&self, hash: u64, total: f64) -> u64 {
         match self.totals.get(&hash) {
             Some(previous) if total >= previous.total => previous.start,

@@ -1,6 +1,8 @@
 //! Exports traces, metrics and logs over OTLP.
 //!
-//! Spans and log records are queued, and metrics are collected periodically. One task per signal encodes the data and sends it with the upstream client. Nothing is started unless the `telemetry` section is configured.
+//! Spans and log records are queued, and metrics are collected periodically. One task per signal
+//! encodes the data and sends it with the upstream client. Nothing is started unless the
+//! `telemetry` section is configured.
 
 mod counters;
 pub(crate) mod logs;
@@ -134,7 +136,8 @@ impl Exporter {
         }
     }
 
-    /// Stops recording immediately. The returned future spends at most `limit` flushing queued data and final metric values.
+    /// Stops recording immediately. The returned future spends at most `limit` flushing queued data
+    /// and final metric values.
     pub fn end(self, limit: Duration) -> impl Future<Output = ()> {
         // The last access records are still in the log queue.
         self.source.collect_logs();
@@ -204,7 +207,8 @@ async fn send_metrics(mut sender: Sender, mut reader: metrics::MetricsReader) {
             sender
                 .counters
                 .add_pending(batches.iter().map(|batch| batch.count).sum());
-            // Retry only until the next collection, which supersedes this one because the values are cumulative.
+            // Retry only until the next collection, which supersedes this one because the values
+            // are cumulative.
             let limit = Instant::now() + interval.min(MAX_RETRY_TIME);
             let mut is_available = true;
             for batch in batches {

@@ -1,6 +1,7 @@
 //! Maps metric names and labels to OTLP names and attributes.
 //!
-//! OpenTelemetry semantic conventions are used where they exist. Other metrics get a name that Prometheus translates back to the one in `/metrics`.
+//! OpenTelemetry semantic conventions are used where they exist. Other metrics get a name that
+//! Prometheus translates back to the one in `/metrics`.
 
 use super::message::{attribute, text};
 use super::proto::{KeyValue, Scalar};
@@ -82,7 +83,8 @@ fn conventional_attribute(label: &Label) -> KeyValue {
     attribute(label.key(), value)
 }
 
-/// Returns `http.route` for a route with exactly one path pattern. Multiple patterns share a series, so no single value applies.
+/// Returns `http.route` for a route with exactly one path pattern. Multiple patterns share a
+/// series, so no single value applies.
 fn route_attribute(state: &State, namespace: &str, name: &str) -> Option<KeyValue> {
     let stored = state.get(&resource::Key::new(Kind::Route, namespace, name))?;
     let Spec::Route(route) = &stored.spec else {

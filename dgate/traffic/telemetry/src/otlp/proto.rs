@@ -1,6 +1,6 @@
-//! OTLP protobuf messages, limited to the fields that the exporter uses. Names and field numbers follow the
-//! [protocol](https://github.com/open-telemetry/opentelemetry-proto). `tests/python/collector.py` decodes them with its
-//! official definitions.
+//! OTLP protobuf messages, limited to the fields that the exporter uses. Names and field numbers
+//! follow the [protocol](https://github.com/open-telemetry/opentelemetry-proto).
+//! `tests/python/collector.py` decodes them with its official definitions.
 
 use prost::{Message, Oneof};
 

@@ -17,7 +17,8 @@ const RETRY_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// How long a batch is retried. Also caps the delay that a collector can request.
 pub(super) const MAX_RETRY_TIME: Duration = Duration::from_secs(300);
-/// The minimum interval between warnings of one kind. The general log rate limiter would allow one per second throughout an outage.
+/// The minimum interval between warnings of one kind. The general log rate limiter would allow one
+/// per second throughout an outage.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The settings and shutdown state broadcast to all senders.
@@ -97,7 +98,8 @@ impl Sender {
         self.wait(sleep_until(self.next_attempt)).await;
     }
 
-    /// Waits for `until`. A state update interrupts the wait, because new settings may have corrected the endpoint.
+    /// Waits for `until`. A state update interrupts the wait, because new settings may have
+    /// corrected the endpoint.
     async fn wait(&mut self, until: impl Future<Output = ()>) {
         if self.state.is_shutting_down {
             return;
@@ -203,7 +205,8 @@ impl Sender {
         }
     }
 
-    /// Stores an attempt's error for the gateway status. Only the collector's origin is included, because the path may contain an API key.
+    /// Stores an attempt's error for the gateway status. Only the collector's origin is included,
+    /// because the path may contain an API key.
     fn set_failure(&self, cause: Option<&str>) {
         let describe = |cause: &str| {
             let export = self.state.settings.export(self.counters.signal)?;

@@ -1,4 +1,5 @@
-//! Resolves exporter settings from the `telemetry` configuration section and its referenced files, falling back to `OTEL_*` environment variables.
+//! Resolves exporter settings from the `telemetry` configuration section and its referenced files,
+//! falling back to `OTEL_*` environment variables.
 
 use super::transport::Collector;
 use super::variables::Variables;
@@ -42,7 +43,8 @@ pub(super) struct Export {
 }
 
 impl Settings {
-    /// Resolves the settings. `source` names the configuration file in errors. Returns `None` if the section is absent or `OTEL_SDK_DISABLED` is true.
+    /// Resolves the settings. `source` names the configuration file in errors. Returns `None` if
+    /// the section is absent or `OTEL_SDK_DISABLED` is true.
     pub fn read(
         config: &Config,
         base: &Path,
@@ -288,7 +290,8 @@ impl SignalSettingsReader<'_> {
     }
 }
 
-/// Returns a signal's collector address and request path. Over HTTP, a base URL gets the signal's path appended, and a signal-specific URL is used unchanged.
+/// Returns a signal's collector address and request path. Over HTTP, a base URL gets the signal's
+/// path appended, and a signal-specific URL is used unchanged.
 fn signal_endpoint(
     url: &str,
     signal: Signal,

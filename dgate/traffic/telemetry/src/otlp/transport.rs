@@ -1,5 +1,5 @@
-//! Sends a single export request over HTTP or gRPC, and classifies the collector's response according to
-//! [OTLP](https://opentelemetry.io/docs/specs/otlp/).
+//! Sends a single export request over HTTP or gRPC, and classifies the collector's response
+//! according to [OTLP](https://opentelemetry.io/docs/specs/otlp/).
 
 use super::proto::ExportResponse;
 use bytes::Bytes;
@@ -26,7 +26,8 @@ const MAX_TEXT: usize = 300;
 /// The size of the gRPC message prefix: a compression flag and a length.
 const GRPC_PREFIX: usize = 5;
 
-/// Whether the connection was refused or its TLS handshake failed, so the protocol cannot be the cause.
+/// Whether the connection was refused or its TLS handshake failed, so the protocol cannot be the
+/// cause.
 fn is_connection_failure(error: &Error) -> bool {
     let mut next = std::error::Error::source(error);
     while let Some(cause) = next {
@@ -56,7 +57,8 @@ pub(super) struct Collector {
 
 /// The result of an attempt.
 pub(super) enum Outcome {
-    /// The collector accepted all but `rejected` items. It may include a warning even if it rejected none.
+    /// The collector accepted all but `rejected` items. It may include a warning even if it
+    /// rejected none.
     Accepted { rejected: u64, text: String },
     /// A permanent failure that must not be retried.
     Rejected(String),
@@ -77,7 +79,8 @@ impl Collector {
         // `timeout` covers the whole attempt.
         let mut timeouts = TimeoutsConfig::default();
         timeouts.request = Some(Limit::None);
-        // Use a distinct `Via` name, because a collector behind this gateway would otherwise trigger loop detection.
+        // Use a distinct `Via` name, because a collector behind this gateway would otherwise
+        // trigger loop detection.
         let name = format!("dgate-telemetry-{:08x}", fastrand::u32(..));
         Upstream::builder()
             .protocol(protocol)
@@ -121,7 +124,8 @@ impl Collector {
         }
     }
 
-    /// Describes a transport error. The upstream client's advice refers to service settings, so it is replaced.
+    /// Describes a transport error. The upstream client's advice refers to service settings, so it
+    /// is replaced.
     fn describe_failure(&self, error: &Error) -> String {
         let text = error.cause_text().unwrap_or_else(|| error.to_string());
         match self.protocol {
@@ -248,7 +252,8 @@ impl Collector {
         }
     }
 
-    /// Appends a collector's truncated message to `text`. Credentials are redacted, because some collectors echo a rejected API key.
+    /// Appends a collector's truncated message to `text`. Credentials are redacted, because some
+    /// collectors echo a rejected API key.
     fn with_redacted_message(&self, text: String, message: &str) -> String {
         let mut message = message.trim().to_owned();
         let values = self.headers.values().map(HeaderValue::as_bytes);

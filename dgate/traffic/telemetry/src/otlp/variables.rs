@@ -1,4 +1,7 @@
-//! Reads the `OTEL_*` environment variables according to the [specification](https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/). An empty variable is treated as unset, and an unknown choice or invalid number is ignored with a warning.
+//! Reads the `OTEL_*` environment variables according to the
+//! [specification](https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/).
+//! An empty variable is treated as unset, and an unknown choice or invalid number is ignored with a
+//! warning.
 
 use dgate_core::internal::timeline::Sampling;
 use dgate_model::config::{ConfigError, Diagnostic, Environment, Problem, Signal, Span};
@@ -20,7 +23,8 @@ pub(super) struct Variable<'a> {
 }
 
 impl Variable<'_> {
-    /// Builds the error for an invalid value that cannot be ignored, because data would be lost or misdirected.
+    /// Builds the error for an invalid value that cannot be ignored, because data would be lost or
+    /// misdirected.
     pub(super) fn invalid(&self, detail: impl Into<String>) -> ConfigError {
         let problem = Problem {
             diagnostic: Diagnostic::new("/telemetry", Span::NONE, detail),
@@ -143,7 +147,8 @@ impl<'a> Variables<'a> {
 
     /// The sampler in `OTEL_TRACES_SAMPLER`.
     pub(super) fn sampling(&self) -> Option<Sampling> {
-        // Each entry is (name, (parent-based, fixed ratio)). Without a fixed ratio, `OTEL_TRACES_SAMPLER_ARG` applies.
+        // Each entry is (name, (parent-based, fixed ratio)). Without a fixed ratio,
+        // `OTEL_TRACES_SAMPLER_ARG` applies.
         let samplers = [
             ("always_on", (false, Some(1.0))),
             ("always_off", (false, Some(0.0))),

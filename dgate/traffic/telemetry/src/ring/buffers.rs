@@ -104,7 +104,8 @@ struct Buffer {
     bytes: usize,
     /// The timestamp of the newest evicted line of this class.
     evicted_until: Option<SystemTime>,
-    /// Like `evicted_until`, but only for messages with a status or latency. Other messages never match filters on those fields.
+    /// Like `evicted_until`, but only for messages with a status or latency. Other messages never
+    /// match filters on those fields.
     outcomes_evicted_until: Option<SystemTime>,
 }
 

@@ -8,7 +8,8 @@ use std::fmt::{self, Write as _};
 use std::ops::Range;
 use tracing::field::{Field, Visit};
 
-/// Maximum length of a field in bytes. Longer ones are truncated, so that a single line cannot displace all others.
+/// Maximum length of a field in bytes. Longer ones are truncated, so that a single line cannot
+/// displace all others.
 const MAX_FIELD_BYTES: usize = 16 << 10;
 
 /// Formats an access record's fields in the same JSON form as an event's fields.
@@ -90,7 +91,8 @@ impl Fields {
         }
     }
 
-    /// Returns the byte range of the value just written. Beyond 4 GiB the range is empty, so no filter matches the field.
+    /// Returns the byte range of the value just written. Beyond 4 GiB the range is empty, so no
+    /// filter matches the field.
     fn range_from(&self, from: usize) -> Range<u32> {
         match (u32::try_from(from), u32::try_from(self.text.len())) {
             (Ok(from), Ok(end)) => from..end,

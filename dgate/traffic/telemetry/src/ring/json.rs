@@ -1,4 +1,5 @@
-//! JSON string escaping for in-memory log lines, and the field offsets that let filters avoid parsing them.
+//! JSON string escaping for in-memory log lines, and the field offsets that let filters avoid
+//! parsing them.
 
 use std::ops::Range;
 
@@ -13,7 +14,8 @@ pub(crate) const FILTER_FIELDS: [&str; 7] = [
     "service",
 ];
 
-/// The byte ranges of filterable values in a line's JSON. An empty range means that the field is absent.
+/// The byte ranges of filterable values in a line's JSON. An empty range means that the field is
+/// absent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FieldPositions {
     /// In the order of [`FILTER_FIELDS`].

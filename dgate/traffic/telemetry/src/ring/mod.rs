@@ -160,7 +160,8 @@ pub struct Filter {
     path_prefix: Option<FilterValue>,
     level: Level,
     since: Option<SystemTime>,
-    /// The namespaces that the reader is restricted to. Lines without a namespace are then hidden, because they may concern any namespace.
+    /// The namespaces that the reader is restricted to. Lines without a namespace are then hidden,
+    /// because they may concern any namespace.
     visible: Option<BTreeSet<String>>,
 }
 
@@ -332,7 +333,8 @@ impl LogRing {
         count.map(|count| count())
     }
 
-    /// Sets the callback that flushes queued lines before each read, so that readers see all completed requests.
+    /// Sets the callback that flushes queued lines before each read, so that readers see all
+    /// completed requests.
     #[cfg(feature = "logging")]
     pub(crate) fn set_flush_callback(&self, collect: impl Fn() + Send + Sync + 'static) {
         self.0.lock().collect = Some(Arc::new(collect));

@@ -22,11 +22,11 @@ pub struct AccessItem {
     /// The listener ports, if the route or stream is restricted to specific ports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
-    /// The destinations of the requests, such as `service wiki`, `module shop`, `folder public`, `plugin mock` or
-    /// `program`.
+    /// The destinations of the requests, such as `service wiki`, `module shop`, `folder public`,
+    /// `plugin mock` or `program`.
     pub to: Vec<String>,
-    /// The kind of protection. `nobody`, `login`, `certificate` and `address` all keep out unknown clients. `code`
-    /// means that a module or plugin may reject requests.
+    /// The kind of protection. `nobody`, `login`, `certificate` and `address` all keep out unknown
+    /// clients. `code` means that a module or plugin may reject requests.
     #[schemars(extend("enum" = ["nobody", "login", "certificate", "address", "code", "everyone"]))]
     pub access: String,
     /// The access checks, in execution order.
@@ -36,7 +36,8 @@ pub struct AccessItem {
     /// What the audit could not check for bypasses, although the route may lead to protected paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_analyzed: Vec<String>,
-    /// The path prefixes for which its services reject unauthenticated requests. `/` stands for all paths.
+    /// The path prefixes for which its services reject unauthenticated requests. `/` stands for all
+    /// paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub require_auth: Vec<String>,
     /// The paths that `require_auth` protects, as clients send them to this route.

@@ -1,4 +1,5 @@
-//! General Admin API request and response bodies: pagination, credentials, plugins, statistics, rollout diffs and certificates.
+//! General Admin API request and response bodies: pagination, credentials, plugins, statistics,
+//! rollout diffs and certificates.
 
 use super::changes::ChangeWarning;
 use super::figures::{RecentFigures, WindowFigures};
@@ -122,8 +123,8 @@ pub struct Stats {
     pub figures: Option<RecentFigures>,
 }
 
-/// One row of statistics. Endpoints are identified by `namespace`, `service` and `url`, namespaces by `name`, and
-/// everything else by `namespace` and `name`.
+/// One row of statistics. Endpoints are identified by `namespace`, `service` and `url`, namespaces
+/// by `name`, and everything else by `namespace` and `name`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct StatsRow {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -167,8 +168,9 @@ pub struct StatsRow {
     /// The percentage of its full weight that an endpoint has reached during slow start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_start_percent: Option<u8>,
-    /// Statistics for a route that received requests in the last five minutes, across both versions of a rollout.
-    /// Latencies are kept only for the 100 busiest routes and the 100 with the most errors.
+    /// Statistics for a route that received requests in the last five minutes, across both versions
+    /// of a rollout. Latencies are kept only for the 100 busiest routes and the 100 with the most
+    /// errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub figures: Option<WindowFigures>,
 }
@@ -202,9 +204,11 @@ fn skip_reasons() -> BTreeMap<&'static str, Value> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct RouteDifferences {
     pub route: String,
-    /// The number of response pairs compared. All other counts except `discarded` are subsets of this total.
+    /// The number of response pairs compared. All other counts except `discarded` are subsets of
+    /// this total.
     pub compared: u64,
-    /// The number of shadow requests excluded from the comparison, for example because they tried to write.
+    /// The number of shadow requests excluded from the comparison, for example because they tried
+    /// to write.
     pub discarded: u64,
     pub statuses: Vec<StatusDifference>,
     pub headers: Vec<HeaderDifference>,
@@ -263,9 +267,11 @@ pub struct CertificateStatus {
     pub name: String,
     pub source: CertificateSource,
     pub namespace: String,
-    /// The domain resource that the certificate belongs to. Null for a route's host and for an on-demand certificate.
+    /// The domain resource that the certificate belongs to. Null for a route's host and for an
+    /// on-demand certificate.
     pub domain: Option<String>,
-    /// The certificate's issuer. Like `serial` and `not_after`, it is null until a certificate is issued.
+    /// The certificate's issuer. Like `serial` and `not_after`, it is null until a certificate is
+    /// issued.
     pub issuer: Option<String>,
     /// The serial number, as colon-separated hex digits.
     pub serial: Option<String>,
@@ -286,7 +292,8 @@ pub struct CertificateStatus {
 pub enum CertificateSource {
     /// Issued by the certificate authority configured in `proxy.tls.acme`.
     Acme,
-    /// Signed by the gateway, because the certificate authority cannot issue certificates for this name.
+    /// Signed by the gateway, because the certificate authority cannot issue certificates for this
+    /// name.
     Local,
     /// Provided in a domain's `cert` field.
     Own,

@@ -1,4 +1,5 @@
-//! Admin API types for the `rate-limit` plugin's budgets and quotas: balances, usage reports and resets.
+//! Admin API types for the `rate-limit` plugin's budgets and quotas: balances, usage reports and
+//! resets.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,15 +22,17 @@ pub struct BudgetQuery {
 #[serde(default)]
 #[schemars(!default)]
 pub struct BudgetItem {
-    /// The account's namespace. Null if the account belongs to a global plugin and all namespaces share it.
+    /// The account's namespace. Null if the account belongs to a global plugin and all namespaces
+    /// share it.
     pub namespace: Option<String>,
-    /// Where the budget is configured: `route/NAME`, `service/NAME`, `zone/NAME`, `namespace` or `global`.
+    /// Where the budget is configured: `route/NAME`, `service/NAME`, `zone/NAME`, `namespace` or
+    /// `global`.
     pub budget: String,
     /// The kind of key that identifies the account.
     #[schemars(extend("enum" = ["consumer", "client_ip", "header", "route", "global"]))]
     pub by: String,
-    /// The consumer, IP address, route or hashed header value. Null for `global`, and for the entry that represents a
-    /// new, unused account.
+    /// The consumer, IP address, route or hashed header value. Null for `global`, and for the entry
+    /// that represents a new, unused account.
     pub name: Option<String>,
     /// The consumer's source, if the budget distinguishes consumers by source.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,14 +60,16 @@ pub struct BudgetItem {
     pub remaining: f64,
     /// Whether the allowance is used up.
     pub exhausted: bool,
-    /// Seconds until requests are allowed again. Null if they are allowed now, or if the limit is 0.
+    /// Seconds until requests are allowed again. Null if they are allowed now, or if the limit
+    /// is 0.
     pub retry_after_seconds: Option<u64>,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetQuery {
-    /// The consumer's source, as in the usage list. Default: `declared`, or the only source that has used this name.
+    /// The consumer's source, as in the usage list. Default: `declared`, or the only source that
+    /// has used this name.
     pub source: Option<String>,
     /// Comment for the audit log.
     pub message: Option<String>,
@@ -86,7 +91,8 @@ pub struct UsageQuery {
     pub namespace: Option<String>,
     /// Filter by consumer name.
     pub consumer: Option<String>,
-    /// A month such as `2027-01` for monthly quotas, or a day such as `2027-01-15` for daily quotas. Default: the current month and day, in UTC.
+    /// A month such as `2027-01` for monthly quotas, or a day such as `2027-01-15` for daily
+    /// quotas. Default: the current month and day, in UTC.
     pub period: Option<String>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
     pub limit: Option<usize>,
@@ -98,11 +104,13 @@ pub struct UsageQuery {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct UsageItem {
     pub namespace: String,
-    /// Where the quota is configured: `route/NAME`, `service/NAME`, `zone/NAME`, `namespace` or `global`.
+    /// Where the quota is configured: `route/NAME`, `service/NAME`, `zone/NAME`, `namespace` or
+    /// `global`.
     pub budget: String,
     /// The consumer's name.
     pub name: String,
-    /// Where the consumer's identity comes from: `declared`, a token issuer, `module/NAME` or `external`.
+    /// Where the consumer's identity comes from: `declared`, a token issuer, `module/NAME` or
+    /// `external`.
     pub source: String,
     #[schemars(extend("enum" = ["requests", "tokens", "cost"]))]
     pub count: String,

@@ -77,8 +77,8 @@ pub struct ChangeWarning {
     pub kind: String,
     pub key: String,
     pub detail: String,
-    /// `side_door` or `opened` if unauthenticated clients can reach something protected. Other warnings omit `around`,
-    /// `method` and `url`.
+    /// `side_door` or `opened` if unauthenticated clients can reach something protected. Other
+    /// warnings omit `around`, `method` and `url`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub code: Option<String>,

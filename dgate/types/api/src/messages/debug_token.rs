@@ -11,7 +11,8 @@ pub struct DebugTokenQuery {
     pub ttl: Option<Duration>,
 }
 
-/// A debug token. Requests that carry it get a `Server-Timing` response header and are always logged.
+/// A debug token. Requests that carry it get a `Server-Timing` response header and are always
+/// logged.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct DebugToken {
     /// The value for the header. All nodes of a cluster accept it.

@@ -1,4 +1,5 @@
-//! Admin API types that support interactive editing: search, references, validation and module test runs.
+//! Admin API types that support interactive editing: search, references, validation and module test
+//! runs.
 
 use super::access::AccessItem;
 use super::changes::ChangeWarning;
@@ -13,8 +14,8 @@ use std::collections::BTreeMap;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SearchQuery {
-    /// Case-insensitive search terms. Each must occur in the name, namespace, tags, summary, or a URL of a route's
-    /// service. `tag:NAME` matches a tag exactly.
+    /// Case-insensitive search terms. Each must occur in the name, namespace, tags, summary, or a
+    /// URL of a route's service. `tag:NAME` matches a tag exactly.
     pub q: Option<String>,
     /// Filter by resource kind.
     #[schemars(extend("enum" = Kind::EVERY.map(Kind::singular)))]
@@ -101,15 +102,16 @@ pub struct Checked {
     /// The validation errors. Empty if the resource can be written.
     pub errors: Vec<Finding>,
     pub warnings: Vec<Finding>,
-    /// The part of the resource's URL path that follows its kind. Like `resource`, it is null if the fields are
-    /// invalid.
+    /// The part of the resource's URL path that follows its kind. Like `resource`, it is null if
+    /// the fields are invalid.
     pub key: Option<String>,
     /// The resource as it would be returned after the write.
     #[schemars(extend("type" = ["object", "null"]))]
     pub resource: Option<Value>,
     /// The JSON pointer of the first sensitive field that the body sets.
     pub sensitive: Option<String>,
-    /// With `parsed=true`, the body as sent, including invalid and sensitive fields. Absent after a syntax error.
+    /// With `parsed=true`, the body as sent, including invalid and sensitive fields. Absent after a
+    /// syntax error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parsed: Option<Value>,
     /// For a valid route: all plugins that apply to it, in the order in which they would run.
@@ -135,15 +137,16 @@ pub struct OrderedPlugin {
 
 #[derive(Serialize, JsonSchema)]
 pub struct Finding {
-    /// A JSON pointer into the resource. Empty if the finding concerns the whole resource, or another resource that the
-    /// write would break.
+    /// A JSON pointer into the resource. Empty if the finding concerns the whole resource, or
+    /// another resource that the write would break.
     pub pointer: String,
     pub detail: String,
     /// The position in the body.
     pub position: Option<Position>,
     /// The position in the source of the module.
     pub source_position: Option<Position>,
-    /// `side_door` or `opened` for a warning that unauthenticated clients can reach something protected.
+    /// `side_door` or `opened` for a warning that unauthenticated clients can reach something
+    /// protected.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", default)]
     pub code: Option<&'static str>,
@@ -175,7 +178,8 @@ pub struct TryRequest {
     /// The request body, at most 1 MiB.
     #[serde(default)]
     pub body: String,
-    /// Sends real requests to the route's service and for `fetch` calls. By default, an echo server responds to them.
+    /// Sends real requests to the route's service and for `fetch` calls. By default, an echo server
+    /// responds to them.
     #[serde(default)]
     pub network: bool,
     /// Runs the `scheduled` function instead of sending a request.
@@ -202,7 +206,8 @@ pub enum TrialMode {
 
 #[derive(Serialize, JsonSchema)]
 pub struct Tried {
-    /// The matching route, if it lists the module. Otherwise, the module ran without a configured route.
+    /// The matching route, if it lists the module. Otherwise, the module ran without a configured
+    /// route.
     pub route: Option<String>,
     /// Whether the module ran as an entry of `plugins` or of `modules`.
     pub mode: TrialMode,
@@ -236,7 +241,8 @@ pub struct TriedEvent {
     pub kind: &'static str,
     #[schemars(extend("enum" = ["debug", "info", "warn", "error"]))]
     pub level: &'static str,
-    /// The module that logged the entry or threw the exception. Null for output from top-level code.
+    /// The module that logged the entry or threw the exception. Null for output from top-level
+    /// code.
     pub module: Option<String>,
     pub message: String,
     /// The position of the topmost stack frame that is in the tested module's source.

@@ -13,8 +13,8 @@ pub struct Explain {
     /// The request method. Default `GET`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// The request URL, such as `https://shop.example.com/cart?page=2`. The scheme defaults to `http` and the host to
-    /// `localhost`.
+    /// The request URL, such as `https://shop.example.com/cart?page=2`. The scheme defaults to
+    /// `http` and the host to `localhost`.
     pub url: String,
     /// Maps header names to a value or a list of values. `host` overrides the host in the URL.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -1,4 +1,5 @@
-//! Admin API types for recent traffic statistics. Errors and latencies are defined as in rollout statistics. The type names are part of the published OpenAPI document.
+//! Admin API types for recent traffic statistics. Errors and latencies are defined as in rollout
+//! statistics. The type names are part of the published OpenAPI document.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,14 +28,15 @@ pub struct RecentFigures {
     pub total: WindowFigures,
     /// The time between two items of `history`.
     pub step_seconds: u64,
-    /// Up to 15 minutes of traffic, oldest first. Callers restricted to `namespaces` see only their own routes, and
-    /// `upstream_errors` is 0.
+    /// Up to 15 minutes of traffic, oldest first. Callers restricted to `namespaces` see only their
+    /// own routes, and `upstream_errors` is 0.
     pub history: Vec<HistoryStep>,
     /// The routes with the most requests in the last five minutes.
     pub busiest: Shortened<RouteFigures>,
     /// The routes with the most errors in the last five minutes.
     pub failing: Shortened<RouteFigures>,
-    /// Usage recorded by `token-usage` on this node since startup, highest cost first. Absent if there is none.
+    /// Usage recorded by `token-usage` on this node since startup, highest cost first. Absent if
+    /// there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens: Option<Shortened<TokenFigures>>,
 }
@@ -67,8 +69,8 @@ pub struct WindowFigures {
     pub client_errors: u64,
     /// The fraction of requests counted in `errors`, from 0 to 1. Null if there were no requests.
     pub error_rate: Option<f64>,
-    /// The number of attempts with a 5xx, missing or broken response, even if a retry succeeded. Reported only for the
-    /// whole gateway.
+    /// The number of attempts with a 5xx, missing or broken response, even if a retry succeeded.
+    /// Reported only for the whole gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream_errors: Option<u64>,
     #[serde(flatten)]
@@ -77,8 +79,8 @@ pub struct WindowFigures {
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct Percentiles {
-    /// The median time to the response headers. All percentiles exclude `errors` and `client_errors`, and are null if
-    /// there were no other requests.
+    /// The median time to the response headers. All percentiles exclude `errors` and
+    /// `client_errors`, and are null if there were no other requests.
     pub latency_p50_ms: Option<f64>,
     pub latency_p95_ms: Option<f64>,
     pub latency_p99_ms: Option<f64>,

@@ -11,10 +11,11 @@ pub struct RevisionsQuery {
     pub namespace: Option<String>,
     /// Filter by resource kind.
     pub kind: Option<String>,
-    /// Return only changes to this resource, such as `shop/orders`, including `before` and `after`. Requires `kind`.
+    /// Return only changes to this resource, such as `shop/orders`, including `before` and `after`.
+    /// Requires `kind`.
     pub key: Option<String>,
-    /// Page size: 100 by default, at most 1000. 0 counts as 1. For a stream, the number of earlier revisions to send
-    /// first, by default none.
+    /// Page size: 100 by default, at most 1000. 0 counts as 1. For a stream, the number of earlier
+    /// revisions to send first, by default none.
     pub limit: Option<usize>,
     /// The `next` value from the previous page.
     #[schemars(with = "Option<String>", extend("pattern" = "^[0-9]{1,19}$"))]

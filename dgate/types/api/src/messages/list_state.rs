@@ -1,4 +1,5 @@
-//! The health, certificate and traffic data that `GET /api/v1/search?state=true` returns with its results.
+//! The health, certificate and traffic data that `GET /api/v1/search?state=true` returns with its
+//! results.
 
 use super::bodies::{CertificateStatus, StatsRow};
 use super::figures::WindowFigures;
@@ -18,13 +19,15 @@ pub struct ListState {
     pub endpoints_down: Vec<EndpointDown>,
     /// The circuit breakers in `services` that are open or half-open.
     pub open_circuits: Vec<OpenCircuit>,
-    /// The first 100 domain patterns for each namespace that contains a listed route without `hosts`.
+    /// The first 100 domain patterns for each namespace that contains a listed route without
+    /// `hosts`.
     pub namespace_hosts: BTreeMap<String, Vec<String>>,
     /// The certificates for the hosts of the listed routes and domains.
     pub certificates: Vec<CertificateStatus>,
     /// Whether the gateway has a certificate for hosts without one of their own.
     pub has_default_certificate: bool,
-    /// Statistics for the listed routes that received requests in the last five minutes, keyed by `NAMESPACE/NAME`.
+    /// Statistics for the listed routes that received requests in the last five minutes, keyed by
+    /// `NAMESPACE/NAME`.
     pub traffic: BTreeMap<String, WindowFigures>,
 }
 

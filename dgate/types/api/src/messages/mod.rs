@@ -1,6 +1,10 @@
-//! The Admin API's query and body types, shared by the handlers and the CLI. Field comments appear in the OpenAPI document.
+//! The Admin API's query and body types, shared by the handlers and the CLI. Field comments appear
+//! in the OpenAPI document.
 //!
-//! The CLI must work with gateways of other releases. New response fields are therefore optional, and new request fields are omitted when they have their default value. States are strings, so that the CLI can print values added by later releases. Combining `#[serde(default)]` with `#[schemars(!default)]` tolerates missing response fields without documenting defaults for them.
+//! The CLI must work with gateways of other releases. New response fields are therefore optional,
+//! and new request fields are omitted when they have their default value. States are strings, so
+//! that the CLI can print values added by later releases. Combining `#[serde(default)]` with
+//! `#[schemars(!default)]` tolerates missing response fields without documenting defaults for them.
 
 mod access;
 mod bodies;

@@ -1,4 +1,5 @@
-//! The error response body (RFC 9457). It is parsed leniently, because a proxy in front of the gateway may send fields with different types.
+//! The error response body (RFC 9457). It is parsed leniently, because a proxy in front of the
+//! gateway may send fields with different types.
 
 use super::lenient;
 use schemars::JsonSchema;

@@ -15,8 +15,8 @@ pub fn page_size(limit: Option<usize>) -> usize {
     limit.unwrap_or(100).clamp(1, MAX_LIMIT)
 }
 
-/// The query of an endpoint without parameters. Parameters unknown to this API are allowed, because clients add them to
-/// bypass caches.
+/// The query of an endpoint without parameters. Parameters unknown to this API are allowed, because
+/// clients add them to bypass caches.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct NoQuery {}
 
@@ -84,9 +84,11 @@ pub struct DeleteQuery {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PurgeQuery {
-    /// Purge only responses for this path and query string, such as `/shop?id=1`. A trailing `*` matches any suffix.
+    /// Purge only responses for this path and query string, such as `/shop?id=1`. A trailing `*`
+    /// matches any suffix.
     pub path: Option<String>,
-    /// Purge only responses with one of these comma-separated tags in `Cache-Tag` or `Surrogate-Key`.
+    /// Purge only responses with one of these comma-separated tags in `Cache-Tag` or
+    /// `Surrogate-Key`.
     pub tag: Option<String>,
     /// Count the responses, without removing them.
     #[serde(default, deserialize_with = "flag")]
@@ -120,8 +122,8 @@ pub struct ApplyQuery {
     /// Accept documents that do not match the schema of their collection.
     #[serde(default, deserialize_with = "flag")]
     pub bypass_document_validation: bool,
-    /// With `dry_run`: treat the bundle as the resources of the configuration file, and return what a reload would change.
-    /// The body field `x-settings` can contain the rest of that file.
+    /// With `dry_run`: treat the bundle as the resources of the configuration file, and return what
+    /// a reload would change. The body field `x-settings` can contain the rest of that file.
     #[serde(default, deserialize_with = "flag")]
     pub reload: bool,
     /// Fail with 409 unless this is the current revision.
@@ -130,19 +132,21 @@ pub struct ApplyQuery {
     pub message: Option<String>,
     /// Fail with 409 if an affected resource was modified after this revision.
     pub unchanged_since: Option<u64>,
-    /// The bundle's owner. Any of this owner's resources that are missing from the bundle are deleted.
+    /// The bundle's owner. Any of this owner's resources that are missing from the bundle are
+    /// deleted.
     pub owner: Option<String>,
-    /// With `owner`, take over resources from other owners, and accept a bundle that contains none of this owner's
-    /// current resources.
+    /// With `owner`, take over resources from other owners, and accept a bundle that contains none
+    /// of this owner's current resources.
     #[serde(default, deserialize_with = "flag")]
     pub take: bool,
     /// With `owner`, the part of the owner's resources and documents that this bundle contains.
     pub part: Option<Part>,
-    /// Marks the bundle as a backup, whose key and owners are in `x-identity`. `dgate apply` sets this.
+    /// Marks the bundle as a backup, whose key and owners are in `x-identity`. `dgate apply` sets
+    /// this.
     #[serde(default, deserialize_with = "flag")]
     pub restore: bool,
-    /// Accept a body of up to 16 GiB, regardless of `admin.max_body`. For admins only. `dgate restore` sets this when
-    /// needed.
+    /// Accept a body of up to 16 GiB, regardless of `admin.max_body`. For admins only.
+    /// `dgate restore` sets this when needed.
     #[serde(default, deserialize_with = "flag")]
     pub oversized: bool,
 }
@@ -155,7 +159,8 @@ pub enum Part {
     Resources,
     /// Additional documents. Nothing is deleted.
     Documents,
-    /// New and changed resources. Only resources listed in the bundle's `x-delete` field are deleted.
+    /// New and changed resources. Only resources listed in the bundle's `x-delete` field are
+    /// deleted.
     Changes,
 }
 
@@ -206,7 +211,8 @@ pub struct DiffQuery {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StepQuery {
-    /// The index of the step to end. The request fails with 412 at any other step, so it is safe to retry.
+    /// The index of the step to end. The request fails with 412 at any other step, so it is safe to
+    /// retry.
     pub step: Option<usize>,
     /// Validate and return the changes, without making them.
     #[serde(default, deserialize_with = "flag")]
@@ -226,7 +232,8 @@ pub struct LogQuery {
     pub service: Option<String>,
     /// Filter by module: a name, or `namespace/name`.
     pub module: Option<String>,
-    /// Return only lines from the last duration, such as `10m`, or since a time, such as `2026-01-31T12:00:00Z`.
+    /// Return only lines from the last duration, such as `10m`, or since a time, such as
+    /// `2026-01-31T12:00:00Z`.
     pub since: Option<String>,
     /// Filter by request ID, as shown in an error response's `request_id`.
     pub exchange_id: Option<String>,

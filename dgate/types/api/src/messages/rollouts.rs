@@ -55,7 +55,8 @@ impl Rollout {
     }
 }
 
-/// A rollout's settings as returned in a response. They are loosely typed, because a later release may add steps and thresholds.
+/// A rollout's settings as returned in a response. They are loosely typed, because a later release
+/// may add steps and thresholds.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RolloutSettings {
@@ -158,9 +159,9 @@ pub struct Measurements {
 }
 
 // `R` is a `Rollout`, or its JSON.
-/// The result of applying files through rollouts. `changes` lists what was committed directly, and `rollouts` contains
-/// the remaining changes. `started` lists the IDs of new rollouts, and `aborted` lists the rollouts that the files
-/// superseded.
+/// The result of applying files through rollouts. `changes` lists what was committed directly, and
+/// `rollouts` contains the remaining changes. `started` lists the IDs of new rollouts, and
+/// `aborted` lists the rollouts that the files superseded.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct RolledOut<R = Rollout> {
     #[serde(flatten)]

@@ -1,4 +1,5 @@
-//! The server settings of a node, and the results of reloading or previewing its configuration file.
+//! The server settings of a node, and the results of reloading or previewing its configuration
+//! file.
 
 pub use dgate_model::config::settings::ServerSettings;
 use schemars::JsonSchema;
@@ -12,7 +13,8 @@ use serde_json::Value;
 pub struct SettingChange {
     /// The path in the configuration file, such as `proxy.plugins`.
     pub name: String,
-    /// The value in effect, with secrets hidden. Null if it is not set, or if the caller is not an admin.
+    /// The value in effect, with secrets hidden. Null if it is not set, or if the caller is not an
+    /// admin.
     pub before: Value,
     /// The new value, in the same form.
     pub after: Value,
@@ -20,7 +22,8 @@ pub struct SettingChange {
     pub needs_restart: bool,
     /// Whether the setting can change who is allowed to use a route or the Admin API.
     pub affects_access: bool,
-    /// Whether the new value trusts or admits more clients. The effects of `proxy.plugins` are reported as warnings instead.
+    /// Whether the new value trusts or admits more clients. The effects of `proxy.plugins` are
+    /// reported as warnings instead.
     pub loosens_access: bool,
 }
 

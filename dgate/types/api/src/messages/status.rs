@@ -1,4 +1,5 @@
-//! The response of `GET /api/v1/status`. States are strings, so that the CLI can print values added by later releases.
+//! The response of `GET /api/v1/status`. States are strings, so that the CLI can print values added
+//! by later releases.
 
 use super::figures::{Shortened, WindowFigures};
 use dgate_model::problem::AccessFinding;
@@ -27,7 +28,8 @@ pub struct GatewayStatus {
     pub listeners: Vec<OpenListener>,
     pub endpoints_down: Shortened<EndpointDown>,
     pub open_circuits: Shortened<OpenCircuit>,
-    /// Certificates that expire within 30 days or whose automatic issuance is failing, most urgent first.
+    /// Certificates that expire within 30 days or whose automatic issuance is failing, most urgent
+    /// first.
     pub certificates: Shortened<CertificateAlert>,
     /// Whether `proxy.tls.acme` is enabled.
     #[serde(default)]
@@ -63,7 +65,8 @@ pub struct EndpointInFlight {
 pub struct ModuleMemory {
     pub namespace: String,
     pub module: String,
-    /// The memory of all engines that run the module. Modules that share engines each show the total.
+    /// The memory of all engines that run the module. Modules that share engines each show the
+    /// total.
     pub bytes: u64,
 }
 
@@ -92,8 +95,9 @@ pub struct StatusProblem {
     pub summary: String,
     /// The cause, which may have several lines.
     pub detail: Option<String>,
-    /// A stable identifier, such as `connection_limit`. The warnings `side_door` (authentication bypasses) and
-    /// `open_admin` (nodes without `admin.auth`) do not fail `dgate status --exit-code`.
+    /// A stable identifier, such as `connection_limit`. The warnings `side_door` (authentication
+    /// bypasses) and `open_admin` (nodes without `admin.auth`) do not fail
+    /// `dgate status --exit-code`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub code: Option<String>,
@@ -102,7 +106,8 @@ pub struct StatusProblem {
 impl StatusProblem {
     pub const OPEN_ADMIN: &str = "open_admin";
 
-    /// Whether `dgate status --exit-code` ignores this problem, so that upgrading an unchanged gateway does not trigger monitoring alerts.
+    /// Whether `dgate status --exit-code` ignores this problem, so that upgrading an unchanged
+    /// gateway does not trigger monitoring alerts.
     pub fn is_advisory(&self) -> bool {
         matches!(
             self.code.as_deref(),
@@ -117,19 +122,21 @@ pub struct StatusNotice {
     /// A stable identifier, such as `storage_off` or `drift`. Later releases may add more.
     pub code: String,
     pub summary: String,
-    /// The cause and what to do, possibly on several lines. It can be null for a caller who is limited to some namespaces.
+    /// The cause and what to do, possibly on several lines. It can be null for a caller who is
+    /// limited to some namespaces.
     pub detail: Option<String>,
 }
 
-/// A report of what an owner could not apply. It replaces the owner's previous report, and expires after five minutes
-/// unless `lost_after_seconds` is set.
+/// A report of what an owner could not apply. It replaces the owner's previous report, and expires
+/// after five minutes unless `lost_after_seconds` is set.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OwnerProblems {
     pub owner: String,
     /// One line for each problem.
     pub problems: Vec<String>,
-    /// If no further report arrives within this time, the status warns that the owner's controller is lost.
+    /// If no further report arrives within this time, the status warns that the owner's controller
+    /// is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_after_seconds: Option<u32>,
 }
@@ -182,8 +189,8 @@ pub struct EndpointDown {
     pub service: String,
     /// The endpoint's URL, or only its hostname if the state is `unresolved`.
     pub url: String,
-    /// Why the endpoint is down: `unhealthy` (active checks), `ejected` (passive checks), `unreachable` (recent
-    /// attempts got no response) or `unresolved` (DNS).
+    /// Why the endpoint is down: `unhealthy` (active checks), `ejected` (passive checks),
+    /// `unreachable` (recent attempts got no response) or `unresolved` (DNS).
     #[schemars(extend("enum" = ["unhealthy", "ejected", "unreachable", "unresolved"]))]
     pub state: String,
     /// Why the last health check, attempt or DNS lookup failed.
@@ -207,7 +214,8 @@ pub struct CertificateAlert {
     pub kind: String,
     /// The resource's namespace. Null for a certificate from a server setting.
     pub namespace: Option<String>,
-    /// The name of the resource, the host of an automatic certificate, or a setting such as `proxy.tls`.
+    /// The name of the resource, the host of an automatic certificate, or a setting such as
+    /// `proxy.tls`.
     pub name: String,
     #[schemars(extend("enum" = ["expired", "failing", "expiring"]))]
     pub state: String,

@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 
 /// The requests to trace. A request must match all filters.
 ///
-/// The response is a stream of server-sent events. An event without a name contains a `TraceRecord`.
-/// The others are `started`, `unreachable` (with `node` and `reason`), `lost` (with the count `lost`)
-/// and `end` (with the `reason` `count` or `duration`). Closing the stream ends the trace.
+/// The response is a stream of server-sent events. An event without a name contains a
+/// `TraceRecord`. The others are `started`, `unreachable` (with `node` and `reason`), `lost` (with
+/// the count `lost`) and `end` (with the `reason` `count` or `duration`). Closing the stream ends
+/// the trace.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TraceRequest {

@@ -1,4 +1,5 @@
-//! The `proxy.tls.acme` section, which configures automatic certificates from an ACME certificate authority.
+//! The `proxy.tls.acme` section, which configures automatic certificates from an ACME certificate
+//! authority.
 
 use super::{Config, DnsHook, SecretText};
 use crate::input::{Diagnostic, Node};
@@ -28,7 +29,8 @@ const MAX_WAIT: Duration = Duration::from_secs(55);
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct AcmeConfig {
-    /// The certificate authority (CA): `letsencrypt`, `letsencrypt-staging` for testing, or an ACME directory URL.
+    /// The certificate authority (CA): `letsencrypt`, `letsencrypt-staging` for testing, or an ACME
+    /// directory URL.
     #[schemars(extend(
         "pattern" = r"^(letsencrypt|letsencrypt-staging|https://[^\s/]\S*)$",
         "x-expect" = "`letsencrypt`, `letsencrypt-staging` or an https:// URL"
@@ -39,23 +41,24 @@ pub struct AcmeConfig {
     pub email: Option<String>,
     /// External account binding, which ZeroSSL, Google and others require.
     pub eab: Option<ExternalAccount>,
-    /// PEM file with the CA certificates to trust when connecting to `directory`, relative to the configuration file.
-    /// By default, the system trust store is used.
+    /// PEM file with the CA certificates to trust when connecting to `directory`, relative to the
+    /// configuration file. By default, the system trust store is used.
     pub ca_cert_file: Option<PathBuf>,
-    /// How to create the DNS-01 challenge record for wildcard certificates: a built-in provider, the path to an
-    /// executable, or `{ module: NAMESPACE/NAME }`.
+    /// How to create the DNS-01 challenge record for wildcard certificates: a built-in provider,
+    /// the path to an executable, or `{ module: NAMESPACE/NAME }`.
     pub dns_hook: Option<DnsHook>,
     /// The certificate profile, if the CA offers several, such as Let's Encrypt's `shortlived`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub profile: Option<String>,
-    /// On-demand TLS: orders a certificate during the first handshake for a hostname, if a collection or module allows
-    /// that hostname.
+    /// On-demand TLS: orders a certificate during the first handshake for a hostname, if a
+    /// collection or module allows that hostname.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand: Option<OnDemandConfig>,
 }
 
-/// On-demand certificates for hostnames that no domain lists. Requires either `collection` or `module`.
+/// On-demand certificates for hostnames that no domain lists. Requires either `collection` or
+/// `module`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
@@ -69,11 +72,13 @@ pub struct OnDemandConfig {
     /// Maximum number of new hostnames per hour.
     #[schemars(range(min = 1))]
     pub names_per_hour: u32,
-    /// How long a handshake waits for its certificate, at most `55s`. The order continues afterwards.
+    /// How long a handshake waits for its certificate, at most `55s`. The order continues
+    /// afterwards.
     pub timeout: Duration,
 }
 
-/// External account binding (EAB) credentials for an existing account with the certificate authority.
+/// External account binding (EAB) credentials for an existing account with the certificate
+/// authority.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -112,7 +117,8 @@ impl Default for OnDemandConfig {
 }
 
 impl OnDemandConfig {
-    /// Returns the collection or module that decides which hostnames are allowed, if exactly one is set.
+    /// Returns the collection or module that decides which hostnames are allowed, if exactly one is
+    /// set.
     // Internal API, used by `dgate-acme`.
     #[doc(hidden)]
     pub fn source(&self) -> Option<Key> {
@@ -176,7 +182,8 @@ impl AcmeConfig {
 }
 
 impl ExternalAccount {
-    /// Decodes the HMAC key. CAs use both the standard and the URL-safe Base64 alphabet, with or without padding.
+    /// Decodes the HMAC key. CAs use both the standard and the URL-safe Base64 alphabet, with or
+    /// without padding.
     // Internal API, used by `dgate-acme`.
     #[doc(hidden)]
     pub fn key(&self) -> Option<Vec<u8>> {

@@ -15,14 +15,15 @@ use std::path::PathBuf;
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct AdminConfig {
-    /// Listen address of the Admin API, or `none` to disable it. Non-loopback addresses require authentication.
+    /// Listen address of the Admin API, or `none` to disable it. Non-loopback addresses require
+    /// authentication.
     pub listen: Limit<ListenAddr>,
-    /// An additional listen address that serves only `/healthz`, `/readyz` and `/metrics`, without authentication or
-    /// TLS.
+    /// An additional listen address that serves only `/healthz`, `/readyz` and `/metrics`, without
+    /// authentication or TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status_listen: Option<ListenAddr>,
-    /// External URL of the dashboard when it is behind a proxy, such as `https://ops.example.com/dgate/`. The Admin API
-    /// accepts this host and origin.
+    /// External URL of the dashboard when it is behind a proxy, such as
+    /// `https://ops.example.com/dgate/`. The Admin API accepts this host and origin.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend(
         "pattern" = r"^https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/[^\s?#]*)?$",
@@ -100,7 +101,8 @@ pub enum AdminAuth {
         #[schemars(length(min = 1))]
         keys: Vec<AdminKey>,
     },
-    /// A JSON Web Token, sent in `Authorization: Bearer`. The `exp` claim is required, and `sub` is the username.
+    /// A JSON Web Token, sent in `Authorization: Bearer`. The `exp` claim is required, and `sub` is
+    /// the username.
     Jwt(Jwt),
 }
 
@@ -179,7 +181,8 @@ with_rights! {
             "x-expect" = "a name without control characters"
         ))]
         pub name: String,
-        /// The key: at least 16 ASCII characters without spaces. `openssl rand -hex 16` creates one.
+        /// The key: at least 16 ASCII characters without spaces. `openssl rand -hex 16` creates
+        /// one.
         #[schemars(extend(
             "pattern" = "^[!-~]{16,}$",
             "x-expect" = "16 characters of ASCII or more, without spaces",
@@ -218,7 +221,8 @@ pub struct Jwt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = "-----BEGIN ", "x-expect" = "a public key in PEM"))]
     pub public_key: Option<String>,
-    /// URL of the issuer's JSON Web Key Set (JWKS). The set is fetched again when a token refers to an unknown key.
+    /// URL of the issuer's JSON Web Key Set (JWKS). The set is fetched again when a token refers to
+    /// an unknown key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = "^https?://", "x-expect" = "an http:// or https:// URL"))]
     pub jwks_url: Option<String>,
@@ -228,8 +232,8 @@ pub struct Jwt {
     /// Required value of the `iss` claim. By default, any issuer is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
-    /// Maps claims to roles. A token receives every matching grant, and gets 403 if none matches. By default, every
-    /// token has the `admin` role.
+    /// Maps claims to roles. A token receives every matching grant, and gets 403 if none matches.
+    /// By default, every token has the `admin` role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub grants: Option<Vec<AdminGrant>>,
@@ -306,7 +310,8 @@ impl AdminConfig {
         self.check_auth(node, errors);
     }
 
-    /// Rejects null access control fields. Otherwise, commenting out a field's items would select its default and grant admin or unrestricted access.
+    /// Rejects null access control fields. Otherwise, commenting out a field's items would select
+    /// its default and grant admin or unrestricted access.
     fn check_empty_fields(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let list = self.auth.list_pointer();
         let mut pointers = Vec::new();

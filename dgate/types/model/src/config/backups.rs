@@ -16,12 +16,13 @@ const MIN_PASSPHRASE: usize = 12;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BackupsConfig {
-    /// Backup directory, relative to the configuration file and created if necessary. Use a different disk from the
-    /// storage directory.
+    /// Backup directory, relative to the configuration file and created if necessary. Use a
+    /// different disk from the storage directory.
     pub path: PathBuf,
     /// Passphrase of at least 12 characters that encrypts the backups. Keep a copy elsewhere.
     pub passphrase: SecretText,
-    /// Backup schedule, as a cron expression in UTC. If the gateway misses a scheduled backup, it catches up later.
+    /// Backup schedule, as a cron expression in UTC. If the gateway misses a scheduled backup, it
+    /// catches up later.
     #[serde(default = "default_schedule")]
     pub schedule: String,
     /// Number of backups to retain.

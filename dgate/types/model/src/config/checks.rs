@@ -67,7 +67,8 @@ impl Config {
             (None, Some(_)) => {
                 errors.push(node.diagnose("/proxy/tls/key_file", "`key_file` needs a `cert_file`"));
             }
-            // Without a default certificate, handshakes for names without their own certificate fail.
+            // Without a default certificate, handshakes for names without their own certificate
+            // fail.
             (None, None) | (Some(_), Some(_)) => {}
         }
     }

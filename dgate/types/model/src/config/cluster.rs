@@ -20,24 +20,26 @@ pub struct ClusterConfig {
     /// Listen address for traffic between nodes. A non-loopback address requires `tls`.
     #[serde(default = "listen")]
     pub listen: ListenAddr,
-    /// Host and port that other nodes use to reach this node. Default: `listen`. With `expect` and a listener on all
-    /// interfaces, the node advertises the interface that routes to the seeds.
+    /// Host and port that other nodes use to reach this node. Default: `listen`. With `expect` and
+    /// a listener on all interfaces, the node advertises the interface that routes to the seeds.
     #[serde(default)]
     pub advertise: Option<String>,
     /// Creates a new cluster when this node first starts.
     #[serde(default)]
     pub bootstrap: bool,
-    /// Existing nodes to contact when joining the cluster, as `host:port`. A DNS name may resolve to several addresses.
-    /// With neither `seeds` nor `bootstrap`, the node waits for `dgate cluster add`.
+    /// Existing nodes to contact when joining the cluster, as `host:port`. A DNS name may resolve
+    /// to several addresses. With neither `seeds` nor `bootstrap`, the node waits for
+    /// `dgate cluster add`.
     #[serde(default)]
     pub seeds: Vec<String>,
-    /// Expected number of voters, for nodes that share one configuration file. The cluster forms as soon as this many
-    /// nodes respond. Node IDs are generated, and lost nodes are replaced automatically.
+    /// Expected number of voters, for nodes that share one configuration file. The cluster forms as
+    /// soon as this many nodes respond. Node IDs are generated, and lost nodes are replaced
+    /// automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 9))]
     pub expect: Option<u64>,
-    /// Whether this node may become a voter. With `false`, it remains a non-voting learner, which suits nodes in other
-    /// regions.
+    /// Whether this node may become a voter. With `false`, it remains a non-voting learner, which
+    /// suits nodes in other regions.
     #[serde(default = "voter")]
     pub voter: bool,
     /// Certificates for mutual TLS between the nodes.
@@ -69,8 +71,8 @@ pub struct ClusterConfig {
 pub struct ClusterTlsConfig {
     /// File with the cluster's CA certificate, relative to the configuration file.
     pub ca_cert_file: PathBuf,
-    /// File with the certificate of this node, relative to the configuration file. It serves as both server and client
-    /// certificate.
+    /// File with the certificate of this node, relative to the configuration file. It serves as
+    /// both server and client certificate.
     pub cert_file: PathBuf,
     /// File with this node's private key, relative to the configuration file.
     pub key_file: PathBuf,

@@ -1,4 +1,5 @@
-//! The `counters` section, which configures the Redis or Valkey server that gateways use for shared limits.
+//! The `counters` section, which configures the Redis or Valkey server that gateways use for shared
+//! limits.
 
 use super::{Duration, SecretText};
 use crate::input::diagnostic::Diagnostic;
@@ -16,17 +17,18 @@ const DEFAULT_PORT: u16 = 6379;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CountersConfig {
-    /// URL of the server: `redis://USER:PASSWORD@HOST:PORT/DATABASE`, or `rediss://…` for TLS. Only the host is required.
+    /// URL of the server: `redis://USER:PASSWORD@HOST:PORT/DATABASE`, or `rediss://…` for TLS. Only
+    /// the host is required.
     pub redis: SecretText,
     /// Prefix for all Redis keys. Gateways with the same server and prefix share their limits.
     #[serde(default = "default_prefix")]
     pub prefix: String,
-    /// Maximum time to wait for a reply. After a timeout, the gateway counts locally until the server replies in time
-    /// again.
+    /// Maximum time to wait for a reply. After a timeout, the gateway counts locally until the
+    /// server replies in time again.
     #[serde(default = "default_timeout")]
     pub timeout: Duration,
-    /// PEM file with the CA certificates to trust, relative to the configuration file. By default, the system trust
-    /// store is used.
+    /// PEM file with the CA certificates to trust, relative to the configuration file. By default,
+    /// the system trust store is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_cert_file: Option<PathBuf>,
     /// PEM file with the client certificate chain.
@@ -49,7 +51,8 @@ impl CountersConfig {
     /// Parses the `redis` URL.
     ///
     /// # Errors
-    /// Returns a message that never quotes the URL, because any part of a malformed URL could be the password.
+    /// Returns a message that never quotes the URL, because any part of a malformed URL could be
+    /// the password.
     pub fn url(&self) -> Result<RedisUrl, &'static str> {
         // A secret from a file often ends with a line break.
         RedisUrl::parse(self.redis.reveal().trim())
@@ -100,7 +103,8 @@ pub struct RedisUrl {
 }
 
 impl RedisUrl {
-    /// Parses a Redis URL. The password may contain unescaped `/`, `#`, `?` and `@`, because variable substitution does not encode them.
+    /// Parses a Redis URL. The password may contain unescaped `/`, `#`, `?` and `@`, because
+    /// variable substitution does not encode them.
     fn parse(text: &str) -> Result<Self, &'static str> {
         let (is_tls, rest) = match text.split_once("://") {
             Some(("redis" | "valkey", rest)) => (false, rest),

@@ -1,4 +1,5 @@
-//! Warns about passwords and API keys that are probably unusable, such as a hash in the `password` field. The compiler cannot detect these mistakes, because it only sees hashes.
+//! Warns about passwords and API keys that are probably unusable, such as a hash in the `password`
+//! field. The compiler cannot detect these mistakes, because it only sees hashes.
 
 use crate::input::diagnostic::steps;
 
@@ -10,7 +11,8 @@ const HASH_PREFIXES: [&str; 11] = [
 /// The minimum length of a hash with one of these prefixes.
 const SHORTEST_HASH: usize = 26;
 
-/// Checks the value of a credential field, such as `basic.password`. The warning never includes the value.
+/// Checks the value of a credential field, such as `basic.password`. The warning never includes the
+/// value.
 pub fn warning(field: &str, text: &str) -> Option<String> {
     if !["key", "basic.username", "basic.password"].contains(&field) {
         return None;
@@ -26,7 +28,8 @@ pub fn warning(field: &str, text: &str) -> Option<String> {
     })
 }
 
-/// Like [`warning`], but identifies the field by its JSON pointer in a bundle or configuration file.
+/// Like [`warning`], but identifies the field by its JSON pointer in a bundle or configuration
+/// file.
 pub(super) fn warning_at(pointer: &str, text: &str) -> Option<String> {
     let in_bundle = pointer.strip_prefix("/resources").unwrap_or(pointer);
     let path: Vec<String> = steps(in_bundle.strip_prefix("/consumers")?).collect();

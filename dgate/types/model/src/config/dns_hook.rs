@@ -14,8 +14,8 @@ use std::path::PathBuf;
 #[non_exhaustive]
 #[schemars(inline)]
 pub enum DnsHook {
-    /// The path to an executable, relative to the configuration file. If no such file exists, the value names a
-    /// built-in provider.
+    /// The path to an executable, relative to the configuration file. If no such file exists, the
+    /// value names a built-in provider.
     Program(PathBuf),
     /// A module that creates and removes the records.
     Module {
@@ -35,12 +35,13 @@ pub enum DnsHook {
 pub struct DnsProviderConfig {
     /// The DNS provider that hosts the zone.
     pub provider: DnsProvider,
-    /// Values for the provider's variables, such as its API token. The process environment is read only if credentials
-    /// are missing here.
+    /// Values for the provider's variables, such as its API token. The process environment is read
+    /// only if credentials are missing here.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("writeOnly" = true))]
     pub env: BTreeMap<String, SecretText>,
-    /// DNS resolvers for looking up the public zone, such as `1.1.1.1`. They replace the system resolvers.
+    /// DNS resolvers for looking up the public zone, such as `1.1.1.1`. They replace the system
+    /// resolvers.
     #[serde(
         default,
         deserialize_with = "address::name_servers",
@@ -48,7 +49,8 @@ pub struct DnsProviderConfig {
     )]
     #[schemars(schema_with = "address::name_servers_schema")]
     pub resolvers: Vec<SocketAddr>,
-    /// Maximum time to wait for the record to propagate to the name servers, up to `30m`. Default `2m`.
+    /// Maximum time to wait for the record to propagate to the name servers, up to `30m`. Default
+    /// `2m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait: Option<Duration>,
 }

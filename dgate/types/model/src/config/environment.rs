@@ -1,4 +1,5 @@
-//! Environment variable substitution in configuration files and bundles, including values read from `DGATE_…_FILE`.
+//! Environment variable substitution in configuration files and bundles, including values read from
+//! `DGATE_…_FILE`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -51,10 +52,12 @@ impl Environment {
         variables.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Returns the value of `DGATE_NAME`, or the contents of the file at `DGATE_NAME_FILE` without trailing newlines.
+    /// Returns the value of `DGATE_NAME`, or the contents of the file at `DGATE_NAME_FILE` without
+    /// trailing newlines.
     ///
     /// # Errors
-    /// Fails if both are set, or the file is unreadable or empty. The message omits the path, in case a secret was set there by mistake.
+    /// Fails if both are set, or the file is unreadable or empty. The message omits the path, in
+    /// case a secret was set there by mistake.
     // Internal API, used by `dgate-cli` and other DGate crates.
     #[doc(hidden)]
     pub fn value(&self, name: &str) -> Result<Option<String>, String> {
@@ -91,7 +94,8 @@ impl Environment {
             .filter(|path| !path.is_empty())
     }
 
-    /// Returns a copy without the `_FILE` variables that point to a pipe, which can only be read once.
+    /// Returns a copy without the `_FILE` variables that point to a pipe, which can only be read
+    /// once.
     pub(super) fn without_pipes(&self) -> Self {
         let is_pipe = |path| Path::new(path).metadata().is_ok_and(|file| !file.is_file());
         let is_kept = |&(name, value): &(&str, _)| !(name.ends_with(FILE_SUFFIX) && is_pipe(value));
@@ -104,12 +108,12 @@ impl Environment {
         names.any(|name| self.value_file_path(name).is_some())
     }
 
-    /// Replaces the variables in all strings of a tree, as docker compose does: `${VAR}`, `${VAR:-default}`,
-    /// `${VAR:?error}` and `${VAR:+text}`. `$${` is an escaped `${`. The value of `${DGATE_NAME}` can also be in the
-    /// file that `DGATE_NAME_FILE` names.
+    /// Replaces the variables in all strings of a tree, as docker compose does: `${VAR}`,
+    /// `${VAR:-default}`, `${VAR:?error}` and `${VAR:+text}`. `$${` is an escaped `${`. The value
+    /// of `${DGATE_NAME}` can also be in the file that `DGATE_NAME_FILE` names.
     ///
-    /// With the colon, an empty variable counts as not set. Other forms stay unchanged, and so does the source of
-    /// modules, where `${…}` is JavaScript, and an OpenAPI document.
+    /// With the colon, an empty variable counts as not set. Other forms stay unchanged, and so does
+    /// the source of modules, where `${…}` is JavaScript, and an OpenAPI document.
     ///
     /// # Errors
     /// Variables that are not set and have no default, with their positions.
@@ -213,8 +217,8 @@ pub(super) struct VariableUse {
     pub(super) missing: Option<String>,
 }
 
-/// Escapes `${` as `$${` in all strings of a bundle that [`Environment::substitute`] would change, so that it returns
-/// the original text.
+/// Escapes `${` as `$${` in all strings of a bundle that [`Environment::substitute`] would change,
+/// so that it returns the original text.
 pub fn escape_variables(bundle: &mut Json) {
     escape_at(bundle, "");
 }
@@ -275,7 +279,8 @@ fn escape_text(text: &mut String, pointer: &str) {
     }
 }
 
-/// Returns whether a variable is a Kubernetes service link. A Service named `dgate-admin` produces `DGATE_ADMIN_PORT`, `DGATE_ADMIN_SERVICE_HOST`, `DGATE_ADMIN_PORT_80_TCP_ADDR` and others.
+/// Returns whether a variable is a Kubernetes service link. A Service named `dgate-admin` produces
+/// `DGATE_ADMIN_PORT`, `DGATE_ADMIN_SERVICE_HOST`, `DGATE_ADMIN_PORT_80_TCP_ADDR` and others.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_uppercase());
     let words: Vec<&str> = name.split('_').collect();

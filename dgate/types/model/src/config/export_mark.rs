@@ -9,7 +9,8 @@ use serde_json::Value as Json;
 /// The extension field that holds the marker.
 const FIELD: &str = "x-dgate-export";
 
-/// The marker's exact value. An older `dgate export` escapes it along with all other strings, which correctly disables the marker.
+/// The marker's exact value. An older `dgate export` escapes it along with all other strings, which
+/// correctly disables the marker.
 const VALUE: &str = "${NAME} is plain text here";
 
 /// Adds the export marker to a bundle.

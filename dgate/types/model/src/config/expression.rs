@@ -1,4 +1,6 @@
-//! Parses and expands variable expressions with Docker Compose syntax: `${NAME}`, `${NAME:-default}`, `${NAME:?error}` and `${NAME:+text}`. The last three can omit the colon and contain nested variables. `$${` escapes `${`.
+//! Parses and expands variable expressions with Docker Compose syntax: `${NAME}`,
+//! `${NAME:-default}`, `${NAME:?error}` and `${NAME:+text}`. The last three can omit the colon and
+//! contain nested variables. `$${` escapes `${`.
 
 use crate::input::DiagnosticKind::UnsetVariable;
 
@@ -15,7 +17,8 @@ pub(super) struct Expansion {
     pub(super) values: Vec<(String, String)>,
     /// The first required variable that is unset or empty.
     pub(super) missing: Option<String>,
-    /// A warning about the first `${` that has unrecognized syntax, closes too early, or is probably not a variable.
+    /// A warning about the first `${` that has unrecognized syntax, closes too early, or is
+    /// probably not a variable.
     pub(super) warning: Option<String>,
 }
 
@@ -55,14 +58,17 @@ impl<'a> Expression<'a> {
         Some((expression, after))
     }
 
-    /// Returns whether the closing `}` was probably meant to match an inner `{`, as in `${NAME:-{"a":1}}`.
+    /// Returns whether the closing `}` was probably meant to match an inner `{`, as in
+    /// `${NAME:-{"a":1}}`.
     fn ends_early(&self, after: &str) -> bool {
         let is_open =
             |(_, word): (char, &str)| word.matches('{').count() > word.matches('}').count();
         self.operator.is_some_and(is_open) && after.contains('}')
     }
 
-    /// Returns the operator if the expression looks like arithmetic or a hyphenated name, such as `${MAX-USED}`, `${COUNT+1}` or `${X-Request-Id}`. `${PORT-8080}` and `${LEVEL-info}` are accepted as defaults.
+    /// Returns the operator if the expression looks like arithmetic or a hyphenated name, such as
+    /// `${MAX-USED}`, `${COUNT+1}` or `${X-Request-Id}`. `${PORT-8080}` and `${LEVEL-info}` are
+    /// accepted as defaults.
     fn ambiguous_operator(&self) -> Option<char> {
         let (sign, word) = self.operator?;
         if self.has_colon || sign == '?' {
@@ -101,7 +107,8 @@ pub(super) fn is_single_expression(text: &str) -> bool {
 }
 
 impl Expansion {
-    /// Expands the variables in a string. Values are not expanded recursively, and unused defaults are not evaluated.
+    /// Expands the variables in a string. Values are not expanded recursively, and unused defaults
+    /// are not evaluated.
     ///
     /// # Errors
     /// Returns an error message if a required variable is unset or its file is unreadable.
@@ -182,7 +189,8 @@ impl Expansion {
     }
 }
 
-/// Formats the warning for unrecognized syntax after `${`. Only the start is quoted, because the rest may be a password.
+/// Formats the warning for unrecognized syntax after `${`. Only the start is quoted, because the
+/// rest may be a password.
 fn unknown_syntax_warning(inner: &str) -> String {
     let (name, rest) = split_name(inner);
     let signs: String = rest
@@ -204,7 +212,8 @@ fn early_end_warning(name: &str) -> String {
     )
 }
 
-/// Formats the warning for an expression that may be meant literally. It omits the default, which may be a password.
+/// Formats the warning for an expression that may be meant literally. It omits the default, which
+/// may be a password.
 fn ambiguity_warning(name: &str, sign: char) -> String {
     let result = match sign {
         '-' => "the text after `-`",

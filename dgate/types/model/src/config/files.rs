@@ -1,4 +1,6 @@
-//! Inlines file references: a module's `source_file`, and a domain's `cert_file` and `key_file`. They are replaced with `source`, `cert` and `key` during loading, so no other code needs to handle them.
+//! Inlines file references: a module's `source_file`, and a domain's `cert_file` and `key_file`.
+//! They are replaced with `source`, `cert` and `key` during loading, so no other code needs to
+//! handle them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -44,9 +46,11 @@ pub(super) const FIELDS: [Field; 3] = [
 /// Maps the JSON pointer of each string that a bundle loaded from a file to that file's path.
 pub type Files = BTreeMap<String, PathBuf>;
 
-/// Replaces file references with the files' contents. `dir` returns the base directory for a relative path at a given position.
+/// Replaces file references with the files' contents. `dir` returns the base directory for a
+/// relative path at a given position.
 ///
-/// Error pointers are relative to the bundle. An unreadable file is replaced with an empty string to avoid follow-up errors.
+/// Error pointers are relative to the bundle. An unreadable file is replaced with an empty string
+/// to avoid follow-up errors.
 pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files, Vec<Diagnostic>) {
     let mut files = Files::new();
     let mut errors = Vec::new();
@@ -129,7 +133,8 @@ impl Field {
         let Self { name, file, .. } = self;
         match node.as_str() {
             Some("") | None => Err(format!("`{file}` must be the path of a file")),
-            // Detect inline content here, because an I/O error would print a private key as the path.
+            // Detect inline content here, because an I/O error would print a private key as the
+            // path.
             Some(text) if text.contains("-----BEGIN") || text.contains('\n') => Err(format!(
                 "`{file}` must be the path of a file: write `{name}` for the text itself"
             )),
@@ -162,7 +167,8 @@ fn entry(name: &str, key: Span, span: Span, text: String) -> (Key, Node) {
 /// Reads a module's source or another text file that a resource refers to.
 ///
 /// # Errors
-/// Fails if the file is unreadable, larger than [`MAX_SOURCE`], or not valid text. Encoding errors include their position.
+/// Fails if the file is unreadable, larger than [`MAX_SOURCE`], or not valid text. Encoding errors
+/// include their position.
 pub fn read_source(path: &Path) -> io::Result<String> {
     let invalid = |detail: String| io::Error::new(io::ErrorKind::InvalidData, detail);
     let mut file = std::fs::File::open(path)?;
@@ -179,9 +185,11 @@ pub fn read_source(path: &Path) -> io::Result<String> {
     Ok(text::decode(&bytes)?.into_owned())
 }
 
-/// Converts a position within a string value to a position in its file. `start` is where the value begins.
+/// Converts a position within a string value to a position in its file. `start` is where the value
+/// begins.
 ///
-/// This only works for strings without escapes: YAML block scalars, TOML multi-line strings, and single-line strings.
+/// This only works for strings without escapes: YAML block scalars, TOML multi-line strings, and
+/// single-line strings.
 pub fn position_in_file(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let file_lines: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
@@ -189,7 +197,8 @@ pub fn position_in_file(file: &str, start: Span, value: &str, at: Span) -> Optio
         .lines()
         .enumerate()
         .find(|(_, line)| !line.trim().is_empty())?;
-    // A block starts on the line after its `|`, but its reported start may be the first line with text.
+    // A block starts on the line after its `|`, but its reported start may be the first line with
+    // text.
     let block = [first + anchor, first + anchor + 1, first]
         .into_iter()
         .find_map(|line| {

@@ -1,4 +1,5 @@
-//! The fuzz target for the configuration: encodings, the three file formats, variables and single values.
+//! The fuzz target for the configuration: encodings, the three file formats, variables and single
+//! values.
 
 use super::{Environment, Format, ListenAddr, MAX_DEPTH, Node, Value, parse, parse_network};
 use crate::input::text::{clean, decode, normalize_newlines};
@@ -130,7 +131,8 @@ fn check_values(text: &str) {
     }
 }
 
-/// Checks a parsed quantity against a reference implementation, which sums each number times its unit in floating point.
+/// Checks a parsed quantity against a reference implementation, which sums each number times its
+/// unit in floating point.
 fn assert_sum(text: &str, found: f64, factor: impl Fn(&str) -> f64) {
     let text = text.to_ascii_lowercase();
     let is_digit = |c: char| c.is_ascii_digit() || c == '.';
@@ -163,7 +165,8 @@ fn check_variables(text: &str) {
     assert_eq!(expand(&text.replace("${", "$${")).as_deref(), Some(text));
 }
 
-/// A reference implementation of variable expansion. Returns `None` if a required variable is unset.
+/// A reference implementation of variable expansion. Returns `None` if a required variable is
+/// unset.
 fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
     static START: LazyLock<Regex> = LazyLock::new(|| {
         let forms = r"\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*)(\}|:[-?+])|\$\{([A-Z_][A-Z0-9_]*)([-?+])";
@@ -206,7 +209,8 @@ fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
     Some(result + text)
 }
 
-/// Checks that the multi-document parser agrees on a single document, unless it streams `documents` separately.
+/// Checks that the multi-document parser agrees on a single document, unless it streams `documents`
+/// separately.
 fn check_documents(text: &str, format: Format, one: Option<&Node>) {
     let mut streamed = 0;
     let all = crate::input::parse_all(text, format, &mut |_| streamed += 1);

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const HOST: &str = r"^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$";
 pub(super) const HOST_EXPECTED: &str = "a host such as `shop.example.com` or `*.shop.example.com`";
 
-/// An Admin API role, for role-based access control (RBAC). Each role includes the permissions of the previous roles.
+/// An Admin API role, for role-based access control (RBAC). Each role includes the permissions of
+/// the previous roles.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -20,11 +21,14 @@ pub enum AdminRole {
     Viewer,
     /// Can write resources and control rollouts, in addition to a viewer's permissions.
     Editor,
-    /// Can write namespaces, roll back, create backups and change the cluster, in addition to an editor's permissions.
+    /// Can write namespaces, roll back, create backups and change the cluster, in addition to an
+    /// editor's permissions.
     Admin,
 }
 
-/// Declares a struct with additional `role`, `namespaces` and `hosts` fields, and a method that returns them as [`Rights`]. A flattened struct would not work, because the fields are public API and serde does not support `flatten` with `deny_unknown_fields`.
+/// Declares a struct with additional `role`, `namespaces` and `hosts` fields, and a method that
+/// returns them as [`Rights`]. A flattened struct would not work, because the fields are public API
+/// and serde does not support `flatten` with `deny_unknown_fields`.
 ///
 /// The types and constants that these fields use must be in scope at the call site.
 macro_rules! with_rights {
@@ -32,14 +36,16 @@ macro_rules! with_rights {
         $(#[$attribute])*
         pub struct $name {
             $($own_fields)*
-            /// The role: `viewer`, `editor` or `admin`. Default: `editor` with `namespaces`, and otherwise `admin`.
+            /// The role: `viewer`, `editor` or `admin`. Default: `editor` with `namespaces`, and
+            /// otherwise `admin`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub role: Option<AdminRole>,
             /// Restricts the caller to these namespaces. Default: all.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schemars(length(min = 1), inner(regex(pattern = NAME)))]
             pub namespaces: Option<Vec<String>>,
-            /// Hosts that domains in `namespaces` may use, such as `*.shop.example.com`. Required for writing those domains.
+            /// Hosts that domains in `namespaces` may use, such as `*.shop.example.com`. Required
+            /// for writing those domains.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             #[schemars(extend("items" = {"type": "string", "pattern": HOST, "x-expect": HOST_EXPECTED}))]
             pub hosts: Vec<String>,
@@ -64,7 +70,8 @@ with_rights! {
     #[serde(deny_unknown_fields)]
     #[non_exhaustive]
     pub struct AdminGrant {
-        /// Name of the claim, such as `groups`. Use dots for nested claims, as in `realm_access.roles`.
+        /// Name of the claim, such as `groups`. Use dots for nested claims, as in
+        /// `realm_access.roles`.
         #[schemars(length(min = 1))]
         pub claim: String,
         /// The value that the claim must equal or, if the claim is a list, contain.

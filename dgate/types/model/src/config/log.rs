@@ -41,8 +41,8 @@ struct Section {
     level: LogLevel,
     /// Log format.
     format: LogFormat,
-    /// Which requests appear in the access log: all (`true`), none (`false`), failed requests (`errors`), or failed
-    /// requests plus a sample of the rest (`{sample: 1%}`).
+    /// Which requests appear in the access log: all (`true`), none (`false`), failed requests
+    /// (`errors`), or failed requests plus a sample of the rest (`{sample: 1%}`).
     access: Access,
     /// How much of the client's IP address is logged.
     client: LogClient,

@@ -1,4 +1,5 @@
-//! Detects misspelt `DGATE_` environment variables, such as `DGATE_PROXY_LISTEN`, and suggests corrections.
+//! Detects misspelt `DGATE_` environment variables, such as `DGATE_PROXY_LISTEN`, and suggests
+//! corrections.
 
 use super::Config;
 use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
@@ -19,7 +20,8 @@ const SECRET: [&str; 6] = [
     "SECRET_KEY",
 ];
 
-/// Returns a warning for each misspelt variable. `file` is the contents of the configuration file. Names that resemble no known variable are ignored, because they may belong to a script.
+/// Returns a warning for each misspelt variable. `file` is the contents of the configuration file.
+/// Names that resemble no known variable are ignored, because they may belong to a script.
 pub(super) fn warnings(env: &Environment, file: &str) -> Vec<String> {
     let overrides = overrides(env);
     let mut warnings = Vec::new();

@@ -1,9 +1,9 @@
 //! The configuration file: its types and how it is loaded.
 //!
-//! [`Config`] and the structs below it define the structure of the file, and the documentation of their fields appears
-//! in the manual. [`load()`] finds and reads a file. The text is parsed to a tree with positions ([`parse`]), which one
-//! validator checks as a whole ([`validate()`]), so that all errors are reported together. The Admin API and plugins
-//! use the same two functions.
+//! [`Config`] and the structs below it define the structure of the file, and the documentation of
+//! their fields appears in the manual. [`load()`] finds and reads a file. The text is parsed to a
+//! tree with positions ([`parse`]), which one validator checks as a whole ([`validate()`]), so that
+//! all errors are reported together. The Admin API and plugins use the same two functions.
 //!
 //! Validation does no I/O. Missing files and ports in use are reported when they are opened.
 
@@ -109,7 +109,8 @@ pub struct Config {
     /// Metrics settings.
     #[serde(default)]
     pub metrics: MetricsConfig,
-    /// OpenTelemetry export of traces, metrics and logs. Without this section, `OTEL_*` variables have no effect.
+    /// OpenTelemetry export of traces, metrics and logs. Without this section, `OTEL_*` variables
+    /// have no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     // Internal API, used by `dgate-program` and `dgate-telemetry`.
     #[doc(hidden)]
@@ -117,7 +118,8 @@ pub struct Config {
     /// What triggers a hot reload of the configuration file.
     #[serde(default)]
     pub reload: Reload,
-    /// Persistent storage. Without this section, or with `DGATE_STORAGE=none`, all state is kept in memory.
+    /// Persistent storage. Without this section, or with `DGATE_STORAGE=none`, all state is kept in
+    /// memory.
     #[serde(default)]
     pub storage: Option<StorageConfig>,
     /// Backups that the gateway makes on a schedule.
@@ -139,8 +141,8 @@ pub struct Config {
     /// Admin API settings.
     #[serde(default)]
     pub admin: AdminConfig,
-    /// Resources grouped by kind, such as `routes` and `services`. They are applied atomically at startup and on
-    /// SIGHUP.
+    /// Resources grouped by kind, such as `routes` and `services`. They are applied atomically at
+    /// startup and on SIGHUP.
     #[serde(default)]
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
@@ -208,7 +210,8 @@ impl Config {
         }
     }
 
-    /// Converts substituted variables to the numbers and booleans that plugin schemas expect, in both global plugins and `resources`.
+    /// Converts substituted variables to the numbers and booleans that plugin schemas expect, in
+    /// both global plugins and `resources`.
     // Internal API, used by `dgate-program`.
     #[doc(hidden)]
     pub fn coerce_plugin_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
@@ -263,7 +266,8 @@ impl Config {
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct NodeConfig {
-    /// This node's ID, which must be at least 1 and unique within a cluster. Ignored with `cluster.expect`.
+    /// This node's ID, which must be at least 1 and unique within a cluster. Ignored with
+    /// `cluster.expect`.
     #[schemars(range(min = 1))]
     pub id: u64,
     /// Labels of this node.
@@ -286,8 +290,8 @@ impl Default for NodeConfig {
 pub struct MetricsConfig {
     /// Counts the requests of each consumer, in `dgate_consumer_requests_total`.
     pub consumers: bool,
-    /// Maximum number of routes with their own time series. Additional routes are aggregated under the `(other)` label.
-    /// Unlimited by default.
+    /// Maximum number of routes with their own time series. Additional routes are aggregated under
+    /// the `(other)` label. Unlimited by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_routes: Option<u32>,
 }
@@ -301,7 +305,8 @@ pub enum Reload {
     /// Reloads on SIGHUP and `dgate reload`.
     #[default]
     Signal,
-    /// Reloads on request, and whenever the configuration file or a file that it references changes.
+    /// Reloads on request, and whenever the configuration file or a file that it references
+    /// changes.
     Watch,
 }
 
@@ -317,18 +322,20 @@ pub struct StorageConfig {
     pub history: u64,
     /// Maximum time to wait at startup for another process to unlock the data directory.
     pub lock_timeout: Duration,
-    /// File with the key that encrypts sensitive fields, relative to the configuration file. It is created on first
-    /// startup, by default as `secret.key` in `path`. A key in `DGATE_SECRET_KEY` takes precedence.
+    /// File with the key that encrypts sensitive fields, relative to the configuration file. It is
+    /// created on first startup, by default as `secret.key` in `path`. A key in `DGATE_SECRET_KEY`
+    /// takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_key_file: Option<PathBuf>,
-    /// Storage usage above which new documents are rejected. Deletions and configuration changes still work. By
-    /// default, only disk space limits the storage.
+    /// Storage usage above which new documents are rejected. Deletions and configuration changes
+    /// still work. By default, only disk space limits the storage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Size>,
 }
 
 impl StorageConfig {
-    /// Checks that the quota leaves room for overhead: an empty store uses a few segments, and the cluster log remains after documents are deleted.
+    /// Checks that the quota leaves room for overhead: an empty store uses a few segments, and the
+    /// cluster log remains after documents are deleted.
     fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
         let Some(quota) = self.quota else {
             return;

@@ -1,4 +1,5 @@
-//! Converts a substituted variable to a number or boolean if its field requires one, as in `limit: ${LIMIT}`. The conversion follows the schema, so the password `007` remains a string.
+//! Converts a substituted variable to a number or boolean if its field requires one, as in
+//! `limit: ${LIMIT}`. The conversion follows the schema, so the password `007` remains a string.
 
 use serde_json::Value as Json;
 
@@ -6,9 +7,11 @@ use crate::input::validate::needs_coercion;
 use crate::input::{Diagnostic, Node, Value, plain_scalar, steps};
 use crate::resource::Kind;
 
-/// Converts the values at `pointers` in a bundle or configuration file. `settings` is the configuration file's schema.
+/// Converts the values at `pointers` in a bundle or configuration file. `settings` is the
+/// configuration file's schema.
 ///
-/// Returns the pointers inside plugin configurations, which are deferred to [`Variables::convert_plugin_values`].
+/// Returns the pointers inside plugin configurations, which are deferred to
+/// [`Variables::convert_plugin_values`].
 pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Json) -> Vec<String> {
     pointers.retain(|pointer| {
         let Some(node) = tree
@@ -33,12 +36,14 @@ pub(super) fn convert(tree: &mut Node, mut pointers: Vec<String>, settings: &Jso
     pointers
 }
 
-/// Work deferred from variable substitution: conversions that need plugin schemas, and warnings to display.
+/// Work deferred from variable substitution: conversions that need plugin schemas, and warnings to
+/// display.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Variables {
     /// The pointers that [`convert`] deferred.
     pub(super) in_plugins: Vec<String>,
-    /// Warnings about strings that look like variables but were not substituted. For a configuration file, this includes links that point outside an assets directory.
+    /// Warnings about strings that look like variables but were not substituted. For a
+    /// configuration file, this includes links that point outside an assets directory.
     pub warnings: Vec<Diagnostic>,
 }
 
@@ -52,7 +57,8 @@ impl Variables {
         names.map(str::to_owned).collect()
     }
 
-    /// Converts the deferred values in plugin configurations. `schema_of` looks up a plugin's schema by name.
+    /// Converts the deferred values in plugin configurations. `schema_of` looks up a plugin's
+    /// schema by name.
     pub fn convert_plugin_values<'s>(
         &self,
         tree: &mut Node,

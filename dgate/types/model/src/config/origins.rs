@@ -1,4 +1,5 @@
-//! Records where the settings of a loaded configuration came from: the file, environment variables or flags.
+//! Records where the settings of a loaded configuration came from: the file, environment variables
+//! or flags.
 
 use super::redact::redact;
 use super::{Config, overrides};
@@ -10,8 +11,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// The inputs of a configuration. It is empty for a configuration that was built in code. Settings are identified by
-/// their JSON pointers.
+/// The inputs of a configuration. It is empty for a configuration that was built in code. Settings
+/// are identified by their JSON pointers.
 #[derive(Clone, Default)]
 pub struct Origins {
     /// All explicit settings, including secrets, after variables and flags were applied.
@@ -48,8 +49,8 @@ impl Origins {
         Node::from_json(&self.explicit)
     }
 
-    /// The configuration that the same flags and overrides produce with another file. `${NAME}` is not expanded, because
-    /// the caller could otherwise read this process's environment.
+    /// The configuration that the same flags and overrides produce with another file. `${NAME}` is
+    /// not expanded, because the caller could otherwise read this process's environment.
     pub(super) fn apply_to(&self, mut tree: Node) -> Result<Config, Vec<Diagnostic>> {
         apply_defaults(&mut tree, &self.flag_defaults);
         for (pointer, _) in &self.overrides {

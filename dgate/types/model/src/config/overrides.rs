@@ -1,4 +1,6 @@
-//! Overrides configuration fields with environment variables. For example, `DGATE_PROXY__LISTEN` sets `proxy.listen`, and `DGATE_ADMIN__AUTH__KEYS__0__KEY_FILE` reads the first admin key from a file.
+//! Overrides configuration fields with environment variables. For example, `DGATE_PROXY__LISTEN`
+//! sets `proxy.listen`, and `DGATE_ADMIN__AUTH__KEYS__0__KEY_FILE` reads the first admin key from a
+//! file.
 
 use super::Config;
 use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
@@ -6,8 +8,8 @@ use crate::input::validate::{is_valid, schema_at_with_items, schema_of};
 use crate::input::{Diagnostic, Format, Node, Span, Value, join, parse};
 use serde_json::Value as Json;
 
-/// The top-level fields that variables may override. Other variables with the prefix may belong to other programs, or
-/// have another purpose, such as `DGATE_CONFIG` and `DGATE_ADMIN_KEY`.
+/// The top-level fields that variables may override. Other variables with the prefix may belong to
+/// other programs, or have another purpose, such as `DGATE_CONFIG` and `DGATE_ADMIN_KEY`.
 pub(super) const SECTIONS: [&str; 12] = [
     "node",
     "log",
@@ -37,7 +39,8 @@ impl Override<'_> {
         steps.fold(String::new(), |pointer, step| join(&pointer, step))
     }
 
-    /// Returns whether errors must redact the value. A string that looks like YAML is probably a malformed map, which may contain secrets.
+    /// Returns whether errors must redact the value. A string that looks like YAML is probably a
+    /// malformed map, which may contain secrets.
     pub(super) fn is_secret(&self, tree: &Node) -> bool {
         let text = tree.at(&self.pointer()).and_then(Node::as_str);
         self.in_file || text.is_some_and(has_yaml_field)
@@ -53,7 +56,8 @@ impl Override<'_> {
     }
 }
 
-/// Returns all overrides, with parents before their fields and list items in index order. Empty variables count as unset.
+/// Returns all overrides, with parents before their fields and list items in index order. Empty
+/// variables count as unset.
 pub(super) fn overrides(env: &Environment) -> Vec<Override<'_>> {
     let schema = schema_of::<Config>();
     let is_set = |(name, value): &(&str, &str)| !value.is_empty() && !is_service_link(name, value);
@@ -80,13 +84,15 @@ fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
         known.then_some(path)
     };
     let full_path = path_of(name);
-    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. Probing an empty key distinguishes it from a free-form map key.
+    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. Probing an empty
+    // key distinguishes it from a free-form map key.
     let is_field = full_path.as_ref().is_some_and(|path| {
         let any_key = [&path[..path.len() - 1], &[String::new()]].concat();
         schema_at_with_items(schema, path).is_some()
             && schema_at_with_items(schema, &any_key).is_none()
     });
-    // `DGATE_LOG_FILE` is surely meant as a log destination, so it gets a warning instead of setting `log`.
+    // `DGATE_LOG_FILE` is surely meant as a log destination, so it gets a warning instead of
+    // setting `log`.
     if !is_field
         && name != "DGATE_LOG_FILE"
         && let Some(stem) = name.strip_suffix(FILE_SUFFIX)
@@ -111,7 +117,8 @@ fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
     })
 }
 
-/// Returns whether a resource field has a `_file` variant. The list is hard-coded, because the configuration schema does not describe resources.
+/// Returns whether a resource field has a `_file` variant. The list is hard-coded, because the
+/// configuration schema does not describe resources.
 fn has_file_field(path: &[String]) -> bool {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     matches!(
@@ -186,7 +193,8 @@ fn has_yaml_field(text: &str) -> bool {
     text.contains(": ") || text.contains(":\n")
 }
 
-/// Parses a variable as JSON, a string, YAML or a comma-separated list, using the first interpretation that is valid for its field.
+/// Parses a variable as JSON, a string, YAML or a comma-separated list, using the first
+/// interpretation that is valid for its field.
 fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node, String> {
     let string = |text: &str| Node::new(Value::String(text.to_owned()));
     // Quotes in a secret file are part of the secret, because clients read the same file verbatim.
@@ -200,7 +208,8 @@ fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node,
         matches!(node.value, Value::List(_) | Value::Map(_))
             .then(|| Node::from_json(&node.to_json()))
     };
-    // Do not treat malformed JSON or YAML as a plugin name, because the resulting error would quote its secrets.
+    // Do not treat malformed JSON or YAML as a plugin name, because the resulting error would quote
+    // its secrets.
     let is_structured =
         text.contains(['[', '{', '"', '\n']) || has_yaml_field(text) || text.starts_with("- ");
     match &variable.path[..] {

@@ -1,4 +1,6 @@
-//! Reads individual settings on a best-effort basis, even if the configuration is invalid or its secrets are unavailable. `dgate healthcheck` uses this to find the Admin API's address, and `dgate serve` to choose the log format for a fatal error.
+//! Reads individual settings on a best-effort basis, even if the configuration is invalid or its
+//! secrets are unavailable. `dgate healthcheck` uses this to find the Admin API's address, and
+//! `dgate serve` to choose the log format for a fatal error.
 
 use super::environment::Environment;
 use super::load::{ConfigError, find, parse_file, read_file};
@@ -17,7 +19,8 @@ pub struct Preview {
 }
 
 impl Preview {
-    /// Reads the file that `dgate serve` would use. Pipes are skipped, because they can only be read once.
+    /// Reads the file that `dgate serve` would use. Pipes are skipped, because they can only be
+    /// read once.
     pub fn new(explicit: Option<&Path>, env: Environment) -> Self {
         let mut preview = Self {
             tree: Node::new(Value::Null),
@@ -87,7 +90,8 @@ impl Preview {
     }
 }
 
-/// Finds the word after the first `format` that follows `log`. This heuristic works for YAML, JSON and TOML.
+/// Finds the word after the first `format` that follows `log`. This heuristic works for YAML, JSON
+/// and TOML.
 fn format_in(text: &str) -> Option<&str> {
     let code = text.lines().filter_map(|line| line.split('#').next());
     let words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
@@ -98,7 +102,8 @@ fn format_in(text: &str) -> Option<&str> {
         .nth(1)
 }
 
-/// The value of the first `field` that follows `admin`, unless another section with listeners begins before it.
+/// The value of the first `field` that follows `admin`, unless another section with listeners
+/// begins before it.
 fn address_in<'a>(text: &'a str, field: &str) -> Option<&'a str> {
     let code = text.lines().filter_map(|line| line.split('#').next());
     let words =

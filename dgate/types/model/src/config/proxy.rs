@@ -1,4 +1,5 @@
-//! The `proxy` section of the configuration file: listeners, and settings that apply to all requests.
+//! The `proxy` section of the configuration file: listeners, and settings that apply to all
+//! requests.
 
 use super::acme::AcmeConfig;
 use crate::input::PluginUse;
@@ -17,12 +18,13 @@ use std::path::PathBuf;
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ProxyConfig {
-    /// One or more HTTP listen addresses; use `unix:PATH` for a Unix socket. The list can be empty if `tls` or
-    /// `streams` has an address.
+    /// One or more HTTP listen addresses; use `unix:PATH` for a Unix socket. The list can be empty
+    /// if `tls` or `streams` has an address.
     #[serde(deserialize_with = "address::with_sockets")]
     #[schemars(schema_with = "address::with_sockets_schema")]
     pub listen: Vec<ListenAddr>,
-    /// File permissions for the Unix sockets in `listen`, such as `"0660"`. By default, the umask applies.
+    /// File permissions for the Unix sockets in `listen`, such as `"0660"`. By default, the umask
+    /// applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = "^0?[0-7]{3}$", "x-expect" = "octal permissions in quotes, such as `\"0660\"`"))]
     pub socket_mode: Option<String>,
@@ -41,51 +43,54 @@ pub struct ProxyConfig {
         "x-expect" = "a name without spaces"
     ))]
     pub via: Option<String>,
-    /// Capitalization of header names in HTTP/1 responses. Use `title` (`Content-Length`) for legacy clients.
+    /// Capitalization of header names in HTTP/1 responses. Use `title` (`Content-Length`) for
+    /// legacy clients.
     pub header_case: HeaderCase,
     /// Includes module error details in responses to clients. Intended for development.
     pub expose_module_errors: bool,
-    /// Enable this when clients connect to different ports than the gateway listens on, as with container port
-    /// mappings. `X-Forwarded-Port` is then taken from `Host`.
+    /// Enable this when clients connect to different ports than the gateway listens on, as with
+    /// container port mappings. `X-Forwarded-Port` is then taken from `Host`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub port_mapping: bool,
-    /// Validates requests much as nginx does. Rejects `TRACE`, methods with lowercase letters or digits, paths that
-    /// contain an invalid `%` or escape the root, hosts with `..`, lines longer than `limits.max_uri`, a `Connection`
-    /// header that names other headers, and duplicates of `Authorization`, `If-*` or any header used for routing.
-    /// Rejections use the error pages and headers of the host's broadest route.
+    /// Validates requests much as nginx does. Rejects `TRACE`, methods with lowercase letters or
+    /// digits, paths that contain an invalid `%` or escape the root, hosts with `..`, lines longer
+    /// than `limits.max_uri`, a `Connection` header that names other headers, and duplicates of
+    /// `Authorization`, `If-*` or any header used for routing. Rejections use the error pages and
+    /// headers of the host's broadest route.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub strict_requests: bool,
     /// IP addresses or CIDR ranges whose `X-Forwarded-*` headers are trusted, such as `10.0.0.0/8`.
     #[serde(deserialize_with = "address::networks")]
     #[schemars(schema_with = "address::networks_schema")]
     pub trusted_proxies: Vec<IpNet>,
-    /// Headers in which trusted proxies send the real client IP address, such as `CF-Connecting-IP`. The first one
-    /// present in a request is used.
+    /// Headers in which trusted proxies send the real client IP address, such as
+    /// `CF-Connecting-IP`. The first one present in a request is used.
     #[schemars(schema_with = "header_names_schema")]
     pub client_ip_headers: Vec<String>,
-    /// The peers whose trace context is accepted. For other peers, the gateway removes the trace headers and starts a
-    /// new trace. Default `all`.
+    /// The peers whose trace context is accepted. For other peers, the gateway removes the trace
+    /// headers and starts a new trace. Default `all`.
     // Internal API, used by `dgate-gateway`.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "crate::resource::is_default")]
     pub trace_context_from: TraceContextFrom,
-    /// IP addresses or CIDR ranges of load balancers that send the client's IP address using the PROXY protocol.
+    /// IP addresses or CIDR ranges of load balancers that send the client's IP address using the
+    /// PROXY protocol.
     #[serde(
         deserialize_with = "address::networks",
         skip_serializing_if = "Vec::is_empty"
     )]
     #[schemars(schema_with = "address::networks_schema")]
     pub proxy_protocol: Vec<IpNet>,
-    /// DNS servers for resolving service endpoints, such as `127.0.0.1:8600`. They replace the system resolvers. The
-    /// default port is 53.
+    /// DNS servers for resolving service endpoints, such as `127.0.0.1:8600`. They replace the
+    /// system resolvers. The default port is 53.
     #[serde(
         deserialize_with = "address::name_servers",
         skip_serializing_if = "Vec::is_empty"
     )]
     #[schemars(schema_with = "address::name_servers_schema")]
     pub resolvers: Vec<SocketAddr>,
-    /// One or more MaxMind GeoIP databases for `{client.country}` and `{client.asn}`, relative to the configuration
-    /// file. They are read again on reload.
+    /// One or more MaxMind GeoIP databases for `{client.country}` and `{client.asn}`, relative to
+    /// the configuration file. They are read again on reload.
     #[serde(
         deserialize_with = "address::one_or_many",
         skip_serializing_if = "Vec::is_empty"
@@ -94,15 +99,16 @@ pub struct ProxyConfig {
     pub geoip_file: Vec<PathBuf>,
     /// Limits on client requests and connections.
     pub limits: LimitsConfig,
-    /// How long the gateway keeps accepting connections after SIGTERM, while `/readyz` returns 503. By default, it
-    /// waits until every client that polls `/readyz` has seen the 503, for at most 10s.
+    /// How long the gateway keeps accepting connections after SIGTERM, while `/readyz` returns 503.
+    /// By default, it waits until every client that polls `/readyz` has seen the 503, for at most
+    /// 10s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_delay: Option<Duration>,
-    /// Maximum time for in-flight requests to finish during a graceful shutdown. The default includes `drain_delay`;
-    /// any other value starts after that delay.
+    /// Maximum time for in-flight requests to finish during a graceful shutdown. The default
+    /// includes `drain_delay`; any other value starts after that delay.
     pub shutdown_timeout: Duration,
-    /// Headers to set on every response. They replace the upstream's values, except that `Set-Cookie`, `Vary`, `Link`
-    /// and `Server-Timing` are appended.
+    /// Headers to set on every response. They replace the upstream's values, except that
+    /// `Set-Cookie`, `Vary`, `Link` and `Server-Timing` are appended.
     #[schemars(schema_with = "headers_schema")]
     pub response_headers: BTreeMap<String, String>,
     /// Replaces placeholders such as `{client.ip}` in `response_headers`.
@@ -148,7 +154,8 @@ fn headers_schema(_: &mut SchemaGenerator) -> Schema {
 // Internal API, used by `dgate-program`.
 #[doc(hidden)]
 impl ProxyConfig {
-    /// The default `shutdown_timeout`. It leaves time to flush the storage and the log before Kubernetes sends SIGKILL after 30 s.
+    /// The default `shutdown_timeout`. It leaves time to flush the storage and the log before
+    /// Kubernetes sends SIGKILL after 30 s.
     pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
     pub fn acme(&self) -> Option<&AcmeConfig> {
@@ -194,19 +201,21 @@ pub struct ProxyTlsConfig {
     #[serde(deserialize_with = "address::one_or_many")]
     #[schemars(schema_with = "address::one_or_many_schema::<ListenAddr>")]
     pub listen: Vec<ListenAddr>,
-    /// The external HTTPS port, if a port mapping forwards it to `listen`. Redirects to HTTPS use this port.
+    /// The external HTTPS port, if a port mapping forwards it to `listen`. Redirects to HTTPS use
+    /// this port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub public_port: Option<u16>,
-    /// PEM file with the default certificate chain, relative to the configuration file. It is served when no domain
-    /// provides a certificate for the host. Without a default certificate, such handshakes fail.
+    /// PEM file with the default certificate chain, relative to the configuration file. It is
+    /// served when no domain provides a certificate for the host. Without a default certificate,
+    /// such handshakes fail.
     #[serde(default)]
     pub cert_file: Option<PathBuf>,
     /// PEM file with the private key for `cert_file`, relative to the configuration file.
     #[serde(default)]
     pub key_file: Option<PathBuf>,
-    /// Generates a self-signed certificate at each startup if `cert_file` is not set. For testing only, because clients
-    /// do not trust it.
+    /// Generates a self-signed certificate at each startup if `cert_file` is not set. For testing
+    /// only, because clients do not trust it.
     #[serde(default)]
     pub self_signed: bool,
     /// Minimum TLS version for clients, including stream clients: `1.2` or `1.3`. Default 1.2.
@@ -216,8 +225,8 @@ pub struct ProxyTlsConfig {
     /// Enables HTTP/3 (QUIC) over UDP, on the same port numbers as `listen`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub http3: bool,
-    /// Automatically obtains and renews certificates for the hostnames in domains and routes. `{}` uses Let's Encrypt
-    /// and accepts its terms of service.
+    /// Automatically obtains and renews certificates for the hostnames in domains and routes. `{}`
+    /// uses Let's Encrypt and accepts its terms of service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme: Option<AcmeConfig>,
 }
@@ -245,10 +254,12 @@ pub struct LimitsConfig {
     pub max_headers: u32,
     /// Maximum length of the request target (URI). Requests over the limit get 414.
     pub max_uri: Size,
-    /// Maximum request body size, unless the route sets its own `max_body`. Larger requests get 413.
+    /// Maximum request body size, unless the route sets its own `max_body`. Larger requests
+    /// get 413.
     pub max_body: Limit<Size>,
-    /// Maximum size of a request body that a module or plugin reads into memory; above it 413. Default: the route's
-    /// `max_body` if it has one, then `proxy.limits.max_body` if you changed it, otherwise 10MiB.
+    /// Maximum size of a request body that a module or plugin reads into memory; above it 413.
+    /// Default: the route's `max_body` if it has one, then `proxy.limits.max_body` if you changed
+    /// it, otherwise 10MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_buffered_body: Option<Limit<Size>>,
     /// Maximum time to receive the request line and headers, from the first byte.
@@ -259,8 +270,8 @@ pub struct LimitsConfig {
     pub max_connections: Limit<u32>,
     /// Maximum number of concurrent connections per client IP address.
     pub max_connections_per_ip: Limit<u32>,
-    /// Maximum number of concurrent requests on one HTTP/2 or HTTP/3 client connection. The client queues additional
-    /// requests.
+    /// Maximum number of concurrent requests on one HTTP/2 or HTTP/3 client connection. The client
+    /// queues additional requests.
     #[schemars(range(min = 1, max = 65536))]
     pub max_http2_streams: u32,
 }
@@ -268,12 +279,13 @@ pub struct LimitsConfig {
 // Internal API, used by `dgate-gateway` and other DGate crates.
 #[doc(hidden)]
 impl LimitsConfig {
-    /// The default `max_body`. It is large enough for images and backups, because streamed bodies are not held in memory.
+    /// The default `max_body`. It is large enough for images and backups, because streamed bodies
+    /// are not held in memory.
     pub const MAX_BODY: Size = Size::mib(64 * 1024);
     /// The default of `max_buffered_body` where no `max_body` is set.
     pub const MAX_BUFFERED_BODY: Size = Size::mib(10);
-    /// The default of `max_http2_streams`, as in nginx. It is enough for browsers, and limits the work that one
-    /// connection can start.
+    /// The default of `max_http2_streams`, as in nginx. It is enough for browsers, and limits the
+    /// work that one connection can start.
     pub const MAX_HTTP2_STREAMS: u32 = 128;
 }
 
@@ -285,7 +297,8 @@ impl Default for LimitsConfig {
             max_uri: Size::kib(16),
             max_body: Limit::Of(Self::MAX_BODY),
             max_buffered_body: None,
-            // The same as in nginx. A client with 14 KB of cookies and a connection of 1 KB/s is legitimate.
+            // The same as in nginx. A client with 14 KB of cookies and a connection of 1 KB/s is
+            // legitimate.
             header_timeout: Limit::Of(Duration::from_secs(60)),
             // Longer than the default of load balancers, which keep idle connections for 60 s.
             idle_timeout: Limit::Of(Duration::from_secs(75)),

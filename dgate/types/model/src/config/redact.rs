@@ -1,4 +1,5 @@
-//! Redacts secrets from configuration errors: values read from `DGATE_…_FILE`, and variables that contain malformed YAML.
+//! Redacts secrets from configuration errors: values read from `DGATE_…_FILE`, and variables that
+//! contain malformed YAML.
 
 use super::Config;
 use crate::input::validate::{schema_of, validate_hiding};
@@ -40,7 +41,8 @@ fn collect(node: &Node, secrets: &mut Vec<String>) {
     }
 }
 
-/// Redacts each backtick-quoted fragment that occurs in one of the secrets, even if it is truncated or escaped.
+/// Redacts each backtick-quoted fragment that occurs in one of the secrets, even if it is truncated
+/// or escaped.
 fn redact_quoted(detail: &str, secrets: &[String]) -> String {
     let is_secret = |quoted: &str| {
         let start = quoted.split(['…', '\\']).next().unwrap_or_default();

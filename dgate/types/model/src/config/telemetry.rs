@@ -1,4 +1,5 @@
-//! The `telemetry` section. Omitted fields are read from the `OTEL_*` environment variables when the exporter starts.
+//! The `telemetry` section. Omitted fields are read from the `OTEL_*` environment variables when
+//! the exporter starts.
 
 use super::{Duration, SecretText};
 use crate::input::{Diagnostic, Node, join};
@@ -14,7 +15,8 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TelemetryConfig {
-    /// The OTLP collector to export to. Omitted fields are taken from `OTEL_*` environment variables.
+    /// The OTLP collector to export to. Omitted fields are taken from `OTEL_*` environment
+    /// variables.
     pub otlp: OtlpConfig,
     /// Attributes that describe this gateway, such as `service.name`.
     pub resource: BTreeMap<String, String>,
@@ -32,11 +34,13 @@ impl TelemetryConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct OtlpConfig {
-    /// URL of the collector, without `/v1/traces`. Default `http://localhost:4318`, or port 4317 with `grpc`.
+    /// URL of the collector, without `/v1/traces`. Default `http://localhost:4318`, or port 4317
+    /// with `grpc`.
     pub endpoint: Option<String>,
     /// Protocol of the collector. Default `http/protobuf`.
     pub protocol: Option<OtlpProtocol>,
-    /// Headers to send with each export request, such as `authorization`. Their values are never shown.
+    /// Headers to send with each export request, such as `authorization`. Their values are never
+    /// shown.
     #[schemars(extend("writeOnly" = true))]
     pub headers: BTreeMap<String, SecretText>,
     /// Trace sampling rate for requests without a `traceparent` header. Default 1%.
@@ -49,8 +53,8 @@ pub struct OtlpConfig {
     pub timeout: Option<Duration>,
     /// Compression of exports. Default `none`.
     pub compression: Option<Compression>,
-    /// PEM file with the CA certificates to trust, relative to the configuration file. By default, the system trust
-    /// store is used.
+    /// PEM file with the CA certificates to trust, relative to the configuration file. By default,
+    /// the system trust store is used.
     pub ca_cert_file: Option<PathBuf>,
     /// PEM file with the client certificate chain.
     pub cert_file: Option<PathBuf>,
@@ -107,7 +111,8 @@ impl Signal {
 }
 
 impl OtlpConfig {
-    /// Parses a collector URL into its origin and full URI. Errors do not quote the URL, because it may contain an API key.
+    /// Parses a collector URL into its origin and full URI. Errors do not quote the URL, because it
+    /// may contain an API key.
     pub fn url(text: &str) -> Result<(Target, Uri), &'static str> {
         const FORM: &str = "expected a URL such as `http://collector:4318`";
         let uri: Uri = text.trim().parse().map_err(|_| FORM)?;
@@ -124,7 +129,8 @@ impl OtlpConfig {
         }
     }
 
-    /// Parses a header. Errors quote neither part, because a mistake can move the secret into the name.
+    /// Parses a header. Errors quote neither part, because a mistake can move the secret into the
+    /// name.
     pub fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
         let name = HeaderName::try_from(name).map_err(|_| "invalid header name")?;
         // A secret from a file often ends with a line break.

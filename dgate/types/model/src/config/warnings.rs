@@ -1,4 +1,5 @@
-//! Warnings about valid settings that are probably a mistake or a risk. The log and `dgate check` show them.
+//! Warnings about valid settings that are probably a mistake or a risk. The log and `dgate check`
+//! show them.
 
 use super::{AdminAuth, AdminConfig, Config, LimitsConfig, ProxyConfig};
 use dgate_core::internal::placeholder::foreign_variable;
@@ -93,7 +94,8 @@ impl LimitsConfig {
 }
 
 impl AdminConfig {
-    /// Returns warnings about the Admin API. `exposed` is whether it listens on a non-loopback address.
+    /// Returns warnings about the Admin API. `exposed` is whether it listens on a non-loopback
+    /// address.
     // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
     pub fn warnings(&self, exposed: bool) -> Vec<ConfigWarning> {

@@ -33,8 +33,9 @@ static NON_STRING_SCALAR: LazyLock<Regex> = LazyLock::new(|| {
 
 /// Writes a value as one YAML document, which [`super::parse`] parses to the same value.
 ///
-/// Multi-line strings are block scalars. Strings that a YAML 1.1 or 1.2 parser could interpret as another type (`yes`,
-/// `1e3`, `~`) are quoted. Values whose nesting exceeds [`super::MAX_DEPTH`] are written, but cannot be parsed again.
+/// Multi-line strings are block scalars. Strings that a YAML 1.1 or 1.2 parser could interpret as
+/// another type (`yes`, `1e3`, `~`) are quoted. Values whose nesting exceeds [`super::MAX_DEPTH`]
+/// are written, but cannot be parsed again.
 ///
 /// ```
 /// # use dgate_model as dgate;
@@ -59,14 +60,16 @@ pub fn to_yaml(value: &Value) -> String {
     out
 }
 
-/// Writes a value and a trailing newline, starting on the current line. Later lines are indented by `indent` spaces.
+/// Writes a value and a trailing newline, starting on the current line. Later lines are indented by
+/// `indent` spaces.
 fn write_value(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Array(items) if !items.is_empty() => write_list(out, items, indent),
         Value::Object(map) if !map.is_empty() => write_map(out, map, indent),
         Value::String(text) if can_use_block_scalar(text) => write_block(out, text, indent),
         Value::String(text) => {
-            // A string without line breaks stays on one line, which is better for `grep` and `diff`.
+            // A string without line breaks stays on one line, which is better for `grep` and
+            // `diff`.
             write_text(out, text, is_plain(text));
             out.push('\n');
         }
@@ -192,7 +195,8 @@ fn write_quoted(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Returns whether a string is multi-line and can be written as a block scalar, which does not support escapes.
+/// Returns whether a string is multi-line and can be written as a block scalar, which does not
+/// support escapes.
 fn can_use_block_scalar(text: &str) -> bool {
     let is_allowed = |character| matches!(character, '\n' | '\t') || !needs_escape(character);
     text.contains('\n') && !text.trim().is_empty() && text.chars().all(is_allowed)

@@ -32,11 +32,11 @@ pub(crate) const NAME_SERVER_FORMAT: &str = "dgate-name-server";
 #[error("{0}")]
 pub struct AddressError(String);
 
-/// The address of a listener: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080` (IPv4), or `:8080` for all IPv4
-/// addresses of the machine. Port 0 lets the system choose.
+/// The address of a listener: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080` (IPv4), or `:8080`
+/// for all IPv4 addresses of the machine. Port 0 lets the system choose.
 ///
-/// Other host names are rejected, because a listener should not depend on DNS. `proxy.listen` also takes a [unix
-/// socket](Self::unix).
+/// Other host names are rejected, because a listener should not depend on DNS. `proxy.listen` also
+/// takes a [unix socket](Self::unix).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ListenAddr(SocketAddr, Option<&'static Path>);
 

@@ -1,4 +1,5 @@
-//! Detects binary certificate and key formats from their first bytes, so that errors can explain how to convert them to PEM.
+//! Detects binary certificate and key formats from their first bytes, so that errors can explain
+//! how to convert them to PEM.
 
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
@@ -18,7 +19,8 @@ const PRIVATE_KEY: &str = "the file is a private key in DER: convert it to PEM w
 const PUBLIC_KEY: &str = "the file is a public key in DER: convert it to PEM with \
     `openssl pkey -pubin -inform der -in FILE -out key.pem`";
 
-/// Returns a message with the detected format and its conversion command, or `None` for unrecognized data.
+/// Returns a message with the detected format and its conversion command, or `None` for
+/// unrecognized data.
 pub(super) fn conversion_advice(bytes: &[u8]) -> Option<&'static str> {
     let content = sequence_content(bytes)?;
     match content {

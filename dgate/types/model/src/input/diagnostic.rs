@@ -1,4 +1,5 @@
-//! Diagnostics with source positions, for configuration files, bundles, Admin API requests and plugin configurations.
+//! Diagnostics with source positions, for configuration files, bundles, Admin API requests and
+//! plugin configurations.
 
 use std::cell::Cell;
 use std::fmt;
@@ -39,7 +40,8 @@ impl fmt::Display for Span {
 pub(crate) struct Lines<'a> {
     text: &'a str,
     starts: Vec<usize>,
-    /// The last requested offset and its position. The next lookup resumes there, which avoids quadratic time on very long lines.
+    /// The last requested offset and its position. The next lookup resumes there, which avoids
+    /// quadratic time on very long lines.
     last: Cell<(usize, Span)>,
 }
 
@@ -156,13 +158,16 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Maximum number of errors that are reported together. The others appear after these are corrected.
+/// Maximum number of errors that are reported together. The others appear after these are
+/// corrected.
 pub(crate) const MAX_REPORTED: usize = 100;
 
-/// The maximum number of characters in a message or pointer, either of which may quote arbitrarily long input.
+/// The maximum number of characters in a message or pointer, either of which may quote arbitrarily
+/// long input.
 const MAX_TEXT: usize = 1000;
 
-/// Limits diagnostics for a response or log: keeps the first hundred, truncates them, and appends a count of the rest.
+/// Limits diagnostics for a response or log: keeps the first hundred, truncates them, and appends a
+/// count of the rest.
 pub fn reportable(errors: &[Diagnostic]) -> Vec<Diagnostic> {
     let mut reported: Vec<_> = errors
         .iter()

@@ -1,8 +1,9 @@
 //! The kinds of [`Diagnostic`] that callers need to distinguish.
 //!
-//! `Diagnostic` cannot have a field for its kind: applications construct it with all of its public fields, and gateways of
-//! other releases send only its pointer and message. Each kind is therefore encoded as a fixed phrase in the message. The
-//! code that reports an error formats its [`DiagnosticKind`], and the code that handles it calls [`Diagnostic::is`].
+//! `Diagnostic` cannot have a field for its kind: applications construct it with all of its public
+//! fields, and gateways of other releases send only its pointer and message. Each kind is therefore
+//! encoded as a fixed phrase in the message. The code that reports an error formats its
+//! [`DiagnosticKind`], and the code that handles it calls [`Diagnostic::is`].
 //!
 //! The phrases are a wire format shared with released gateways and commands. Do not reword them.
 
@@ -24,7 +25,8 @@ pub enum DiagnosticKind {
     ChangeTooLarge,
     /// A cluster node is too old for a change. The node's ID follows the phrase.
     OlderNode,
-    /// An environment variable has no value and no default. The variable's name precedes the phrase.
+    /// An environment variable has no value and no default. The variable's name precedes the
+    /// phrase.
     UnsetVariable,
 }
 
@@ -44,7 +46,8 @@ impl DiagnosticKind {
     /// Whether an error message is of this kind.
     pub fn matches(self, message: &str) -> bool {
         match self {
-            // Search the whole message, because the compiler prepends the resource's name, but ignore quoted input.
+            // Search the whole message, because the compiler prepends the resource's name, but
+            // ignore quoted input.
             Self::UnknownImport
             | Self::ImportNotFound
             | Self::MissingHandler

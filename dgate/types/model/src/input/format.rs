@@ -30,7 +30,8 @@ impl Format {
 /// Parses a YAML, JSON or TOML string into a tree with source positions.
 ///
 /// # Errors
-/// Returns the first syntax error, or all duplicate keys and values that JSON cannot represent. Empty YAML input parses as null.
+/// Returns the first syntax error, or all duplicate keys and values that JSON cannot represent.
+/// Empty YAML input parses as null.
 pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
     // TOML keeps CRLF in multi-line strings, which may be secrets.
     let text = &*super::text::normalize_newlines(text, matches!(format, Format::Toml));
@@ -50,7 +51,8 @@ pub(crate) fn parse_json_into(
     super::json::parse_into(&super::text::normalize_newlines(text, false), Some(sink))
 }
 
-/// Like [`parse`], but accepts multiple YAML documents. Items of `documents` may be streamed to `sink` instead of added to the tree.
+/// Like [`parse`], but accepts multiple YAML documents. Items of `documents` may be streamed to
+/// `sink` instead of added to the tree.
 pub(crate) fn parse_all(
     text: &str,
     format: Format,
@@ -80,7 +82,8 @@ fn with_likely_cause(mut errors: Vec<Diagnostic>, text: &str, format: Format) ->
     errors
 }
 
-/// Looks for common copy-and-paste artifacts at a syntax error. The previous line is checked too, because the YAML parser can report errors one line late.
+/// Looks for common copy-and-paste artifacts at a syntax error. The previous line is checked too,
+/// because the YAML parser can report errors one line late.
 fn likely_cause(text: &str, format: Format, line: usize) -> Option<String> {
     let numbered = (1_usize..).zip(text.lines());
     let mut nearby_lines = numbered.take(line).skip(line.saturating_sub(2));

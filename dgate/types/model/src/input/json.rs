@@ -1,8 +1,8 @@
-//! Parses JSON to a [`Node`] tree. serde_json checks the syntax first, so the walk that finds the positions can only
-//! fail for duplicate keys and excessive depth.
+//! Parses JSON to a [`Node`] tree. serde_json checks the syntax first, so the walk that finds the
+//! positions can only fail for duplicate keys and excessive depth.
 //!
-//! JSON is not parsed as YAML, although YAML 1.2 is officially a superset, because the YAML parser rejects surrogate
-//! pairs and keys with more than 1024 characters.
+//! JSON is not parsed as YAML, although YAML 1.2 is officially a superset, because the YAML parser
+//! rejects surrogate pairs and keys with more than 1024 characters.
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
@@ -42,7 +42,8 @@ pub(super) fn check(text: &str) -> serde_json::Result<()> {
     serde_json::from_str(text).map(|Discarded| ())
 }
 
-/// Validates and discards any value. `IgnoredAny` would accept invalid escapes and out-of-range numbers.
+/// Validates and discards any value. `IgnoredAny` would accept invalid escapes and out-of-range
+/// numbers.
 struct Discarded;
 
 impl<'de> Deserialize<'de> for Discarded {
@@ -112,8 +113,8 @@ struct TreeBuilder<'a, 's> {
 }
 
 impl TreeBuilder<'_, '_> {
-    /// The next byte that is not white space, without consuming it. The text is valid JSON, so there always is one
-    /// where a token is expected.
+    /// The next byte that is not white space, without consuming it. The text is valid JSON, so
+    /// there always is one where a token is expected.
     fn peek(&mut self) -> u8 {
         let bytes = self.text.as_bytes();
         while bytes.get(self.offset).is_some_and(u8::is_ascii_whitespace) {

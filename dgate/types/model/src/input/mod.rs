@@ -1,5 +1,6 @@
-//! Reads input for configuration files, resources and plugins alike. YAML, JSON and TOML are parsed to one `tree` with
-//! positions, and `validate` checks it against a JSON Schema. [`config`](crate::config) exports the public items.
+//! Reads input for configuration files, resources and plugins alike. YAML, JSON and TOML are parsed
+//! to one `tree` with positions, and `validate` checks it against a JSON Schema.
+//! [`config`](crate::config) exports the public items.
 
 pub(crate) mod address;
 mod der;

@@ -1,6 +1,8 @@
-//! Reads and writes inline source maps (ECMA-426), which bundlers append as the last line of their output.
+//! Reads and writes inline source maps (ECMA-426), which bundlers append as the last line of their
+//! output.
 //!
-//! A source map is untrusted input, because it is part of a module's source. Invalid maps are ignored, and time and memory use are linear in the map's size.
+//! A source map is untrusted input, because it is part of a module's source. Invalid maps are
+//! ignored, and time and memory use are linear in the map's size.
 
 use data_encoding::BASE64_NOPAD;
 use serde::Deserialize;
@@ -28,7 +30,8 @@ pub struct InlineMap {
     files: Vec<Box<str>>,
     /// Indices into `files`, sorted by name.
     sorted: Vec<usize>,
-    /// For each block of [`ENTRIES_PER_BLOCK`] entries, its first position in the bundle and its offset in `data`.
+    /// For each block of [`ENTRIES_PER_BLOCK`] entries, its first position in the bundle and its
+    /// offset in `data`.
     blocks: Vec<((u32, u32), usize)>,
     /// The entries in bundle order, delta-encoded within each block at about six bytes per entry.
     data: Box<[u8]>,
@@ -112,7 +115,8 @@ impl InlineMap {
         })
     }
 
-    /// Maps a position in the bundle to its original file and position. Lines and columns start at 1.
+    /// Maps a position in the bundle to its original file and position. Lines and columns start
+    /// at 1.
     pub fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
         let target = (line.checked_sub(1)?, column.saturating_sub(1));
         let after = self.blocks.partition_point(|(first, _)| *first <= target);
@@ -148,7 +152,8 @@ impl InlineMap {
     }
 }
 
-/// Builds the source map comment for code generated from one file. `lines` contains each generated line's mappings as zero-based `[column, original line, original column]`.
+/// Builds the source map comment for code generated from one file. `lines` contains each generated
+/// line's mappings as zero-based `[column, original line, original column]`.
 pub fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> String {
     let mut mappings = Vec::new();
     let mut last = [0; 4];
@@ -176,7 +181,8 @@ pub fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> St
     format!("{COMMENT}application/json;base64,{encoded}\n")
 }
 
-/// Sanitizes a source URL so that it fits in a stack frame and cannot be confused with the engine's `./name`.
+/// Sanitizes a source URL so that it fits in a stack frame and cannot be confused with the engine's
+/// `./name`.
 fn file_name(url: &str) -> Box<str> {
     if url.starts_with("dataurl:") || url.starts_with("<data:") || url.starts_with("data:") {
         return Box::default();
@@ -189,7 +195,8 @@ fn file_name(url: &str) -> Box<str> {
 
 fn decode_mappings(mappings: &str, files: usize) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
-    // Each number is the difference from the previous one: column, file, original line, original column, name.
+    // Each number is the difference from the previous one: column, file, original line, original
+    // column, name.
     let mut values = [0_i64; 5];
     for (line, segments) in mappings.split(';').enumerate() {
         values[0] = 0;

@@ -2,7 +2,9 @@
 //!
 //! - A byte order mark (BOM) is removed.
 //! - UTF-16, which Windows PowerShell writes, is converted to UTF-8. Other encodings are rejected.
-//! - Line endings are preserved, because a secret or module may depend on them. Only YAML, JSON and TOML are normalized with `normalize_newlines`, and line-based files are read with [`numbered_lines`].
+//! - Line endings are preserved, because a secret or module may depend on them. Only YAML, JSON and
+//!   TOML are normalized with `normalize_newlines`, and line-based files are read with
+//!   [`numbered_lines`].
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,7 +16,8 @@ use super::diagnostic::{Lines, Span};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The error returned when bytes cannot be decoded as text. The message never quotes them, because they may be a secret.
+/// The error returned when bytes cannot be decoded as text. The message never quotes them, because
+/// they may be a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub struct DecodeError {
     /// The position of the first invalid character.
@@ -98,7 +101,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> 
     }
 }
 
-/// Detects UTF-16 without a BOM by two leading ASCII characters. Input with control characters is assumed to be binary.
+/// Detects UTF-16 without a BOM by two leading ASCII characters. Input with control characters is
+/// assumed to be binary.
 fn unmarked_utf16(bytes: &[u8]) -> Option<String> {
     let text = match bytes {
         [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
@@ -109,7 +113,8 @@ fn unmarked_utf16(bytes: &[u8]) -> Option<String> {
     text.ok().filter(|text| !text.contains(is_binary))
 }
 
-/// Converts text to UTF-8 without a BOM. Undecodable input is returned unchanged, so that its parser can report the error.
+/// Converts text to UTF-8 without a BOM. Undecodable input is returned unchanged, so that its
+/// parser can report the error.
 pub fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
     let mark_bytes = match decode(&bytes) {
         Ok(Cow::Owned(text)) => return text.into_bytes(),
@@ -120,7 +125,8 @@ pub fn clean(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Converts CR to LF, and CRLF too unless `keeps_crlf` is set. Also removes the BOMs that concatenating files leaves at the start of lines.
+/// Converts CR to LF, and CRLF too unless `keeps_crlf` is set. Also removes the BOMs that
+/// concatenating files leaves at the start of lines.
 pub(crate) fn normalize_newlines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
     let text = text.trim_start_matches(BYTE_ORDER_MARK);
     if !text.contains('\r') && !text.contains("\n\u{feff}") {
@@ -139,7 +145,8 @@ pub(crate) fn normalize_newlines(text: &str, keeps_crlf: bool) -> Cow<'_, str> {
     )
 }
 
-/// Iterates over lines, numbered from 1 and terminated by LF, CRLF or CR. A BOM marks where two files were concatenated, so it also splits a line, without changing its number.
+/// Iterates over lines, numbered from 1 and terminated by LF, CRLF or CR. A BOM marks where two
+/// files were concatenated, so it also splits a line, without changing its number.
 pub fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.split("\r\n").flat_map(|part| part.split(['\r', '\n']));
     let numbered = (1..).zip(lines);
@@ -178,7 +185,8 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(clean(bytes))
 }
 
-/// Strips the line ending from a single line. Returns `None` if there is no line ending or more than one line.
+/// Strips the line ending from a single line. Returns `None` if there is no line ending or more
+/// than one line.
 pub fn only_line(text: &str) -> Option<&str> {
     let mut breaks = ["\r\n", "\n", "\r"].into_iter();
     let line = breaks.find_map(|end| text.strip_suffix(end))?;

@@ -35,7 +35,8 @@ struct TreeBuilder<'a> {
 }
 
 impl TreeBuilder<'_> {
-    /// Returns the position of a range. Implicit tables, such as `a` in `a.b = 1`, use their parent's position.
+    /// Returns the position of a range. Implicit tables, such as `a` in `a.b = 1`, use their
+    /// parent's position.
     fn span(&self, range: Option<Range<usize>>, parent: Span) -> Span {
         range.map_or(parent, |range| self.lines.span(range.start))
     }

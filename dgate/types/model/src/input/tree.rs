@@ -1,4 +1,5 @@
-//! The syntax tree that YAML, JSON and TOML are parsed into before validation. Every key and value records its source position.
+//! The syntax tree that YAML, JSON and TOML are parsed into before validation. Every key and value
+//! records its source position.
 //!
 //! ```
 //! # use dgate_model as dgate;
@@ -93,7 +94,8 @@ impl Node {
             .map(|(k, node)| (k, node))
     }
 
-    /// The node at a JSON pointer (RFC 6901) relative to this one. The empty pointer means this node.
+    /// The node at a JSON pointer (RFC 6901) relative to this one. The empty pointer means this
+    /// node.
     pub fn at(&self, pointer: &str) -> Option<&Node> {
         steps(pointer).try_fold(self, |node, step| match &node.value {
             Value::List(items) => items.get(step.parse::<usize>().ok()?),
@@ -142,7 +144,8 @@ impl Node {
         }
     }
 
-    /// Sets the value at `path`. Missing parents and parents of another type are replaced with maps.
+    /// Sets the value at `path`. Missing parents and parents of another type are replaced with
+    /// maps.
     // Internal API, used by `dgate-admin` and other DGate crates.
     #[doc(hidden)]
     pub fn set(&mut self, path: &[&str], node: Node) {
@@ -199,7 +202,8 @@ impl Node {
 }
 
 impl Value {
-    /// Checks that a number written as an integer fits in 64 bits, because it would otherwise be rounded silently.
+    /// Checks that a number written as an integer fits in 64 bits, because it would otherwise be
+    /// rounded silently.
     ///
     /// # Errors
     /// Returns an error message if the integer is out of range.
@@ -226,12 +230,14 @@ impl Value {
     }
 }
 
-/// Whether a field at the top of a file is ignored: `$schema` is for editors, and `x-…` holds YAML anchors.
+/// Whether a field at the top of a file is ignored: `$schema` is for editors, and `x-…` holds YAML
+/// anchors.
 pub(crate) fn is_extension(name: &str) -> bool {
     name == "$schema" || name.starts_with("x-")
 }
 
-/// Receives each item of `documents` as soon as it is parsed, so that the whole list is never in memory.
+/// Receives each item of `documents` as soon as it is parsed, so that the whole list is never in
+/// memory.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Node);
 
 /// Whether the items of the list at `pointer` go to a [`Sink`].

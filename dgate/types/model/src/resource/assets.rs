@@ -1,6 +1,9 @@
-//! A module's static assets: a manifest that maps paths to hashes, and the file contents for each hash.
+//! A module's static assets: a manifest that maps paths to hashes, and the file contents for each
+//! hash.
 //!
-//! Only the manifest is serialized by default, which keeps responses, diffs and the input to the state hash small. The contents are included wherever a complete copy of the module is needed: in the cluster log, backups and exports.
+//! Only the manifest is serialized by default, which keeps responses, diffs and the input to the
+//! state hash small. The contents are included wherever a complete copy of the module is needed: in
+//! the cluster log, backups and exports.
 
 use super::{Spec, is_default};
 use data_encoding::{BASE64, HEXLOWER};
@@ -29,8 +32,8 @@ pub(crate) const MAX_RULES: Size = Size::mib(1);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Assets {
-    /// The assets directory, relative to the file that declares the module. Valid only in files. It populates `files`,
-    /// `contents`, `headers` and `redirects`.
+    /// The assets directory, relative to the file that declares the module. Valid only in files. It
+    /// populates `files`, `contents`, `headers` and `redirects`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
     /// Name of the `env` binding whose `fetch` method returns the assets.
@@ -42,8 +45,8 @@ pub struct Assets {
     /// How to respond when no file matches the path. Default `none`.
     #[serde(skip_serializing_if = "is_default")]
     pub not_found_handling: NotFoundHandling,
-    /// Which requests go to the module even if a file matches: `true` for all, or a list of path patterns such as
-    /// `/api/*` and `!/api/docs/*`. Default `false`.
+    /// Which requests go to the module even if a file matches: `true` for all, or a list of path
+    /// patterns such as `/api/*` and `!/api/docs/*`. Default `false`.
     #[serde(skip_serializing_if = "is_default")]
     pub run_worker_first: RunWorkerFirst,
     /// The contents of the `_headers` file.
@@ -55,8 +58,8 @@ pub struct Assets {
     /// Maps each file's path, such as `/index.html`, to its SHA-256 hash in hex.
     #[serde(skip_serializing_if = "is_default")]
     pub files: BTreeMap<String, String>,
-    /// Maps each hash to its base64-encoded content, at most 32MiB before encoding. Only exports and backups return
-    /// this field. An update can omit contents that the module already has.
+    /// Maps each hash to its base64-encoded content, at most 32MiB before encoding. Only exports
+    /// and backups return this field. An update can omit contents that the module already has.
     #[serde(skip_serializing)]
     #[schemars(with = "BTreeMap<String, String>", extend("writeOnly" = true))]
     pub contents: AssetContents,
@@ -163,7 +166,8 @@ impl AssetContents {
     }
 }
 
-/// Always equal, because the hashes in [`Assets::files`] already distinguish two versions, even if one was read without its contents.
+/// Always equal, because the hashes in [`Assets::files`] already distinguish two versions, even if
+/// one was read without its contents.
 impl PartialEq for AssetContents {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -184,7 +188,8 @@ impl<'de> Deserialize<'de> for AssetContents {
                 |why: &str| de::Error::custom(format!("`{hash}` in `assets.contents` {why}"));
             let content = BASE64.decode(text.as_bytes());
             let content = content.map_err(|_| invalid("has a value that is not base64"))?;
-            // Contents are stored by hash and shared between modules, so an unverified hash would let one author replace another's file.
+            // Contents are stored by hash and shared between modules, so an unverified hash would
+            // let one author replace another's file.
             if contents.insert(content) != hash {
                 return Err(invalid(
                     "is not the SHA-256 of its content in lower-case hex",
@@ -241,7 +246,8 @@ impl Assets {
         }
     }
 
-    /// Removes the contents that the stored version already contains, so an update need not carry them.
+    /// Removes the contents that the stored version already contains, so an update need not carry
+    /// them.
     pub fn omit_stored_contents(&mut self, stored: &Self) {
         self.contents
             .0
@@ -254,7 +260,8 @@ impl Assets {
         self.contents.0.retain(|hash, _| used.contains(hash));
     }
 
-    /// Returns an error message if a file's content is missing or the assets are too large. Call this after merging in the stored contents.
+    /// Returns an error message if a file's content is missing or the assets are too large. Call
+    /// this after merging in the stored contents.
     pub fn problem(&self) -> Option<String> {
         let mut files = self.files.iter();
         if let Some((path, _)) = files.find(|(_, hash)| self.contents.get(hash).is_none()) {

@@ -11,9 +11,11 @@ pub type Bundle = Vec<(Spec, String)>;
 /// Reads a bundle, and reports all errors with pointers from its root.
 ///
 /// # Errors
-/// Unknown kinds, values that are not lists, items that do not match their schema, and duplicate keys.
+/// Unknown kinds, values that are not lists, items that do not match their schema, and duplicate
+/// keys.
 pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
-    // Checks only the outline: known kinds, each with a list. The items are validated below with their own schemas.
+    // Checks only the outline: known kinds, each with a list. The items are validated below with
+    // their own schemas.
     let lists: Map<String, Json> = Kind::EVERY
         .iter()
         .map(|k| (k.plural().to_owned(), json!({"type": ["array", "null"]})))
@@ -38,14 +40,16 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
     if errors.is_empty() {
         return Ok(bundle);
     }
-    // The bundle will not be compiled, so the errors that the compiler would find in valid items are collected here.
+    // The bundle will not be compiled, so the errors that the compiler would find in valid items
+    // are collected here.
     for (kind, item, index) in valid {
         errors.extend(check::syntax_errors(kind, item, &pointer(kind, index)));
     }
     Err(errors)
 }
 
-/// Like [`read_bundle`], but parses JSON and converts documents one at a time, because a syntax tree of all documents would double memory use. Returns `None` on a syntax error.
+/// Like [`read_bundle`], but parses JSON and converts documents one at a time, because a syntax
+/// tree of all documents would double memory use. Returns `None` on a syntax error.
 pub fn read_json_bundle(text: &str) -> Option<Result<Bundle, Vec<Diagnostic>>> {
     let mut documents = ListReader::new(Kind::Document);
     let rest = crate::input::parse_json_into(text, &mut |item| {

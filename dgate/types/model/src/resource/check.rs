@@ -1,6 +1,8 @@
-//! Validates the syntax of resource fields that a schema cannot check: paths, hosts, matchers, methods and URLs.
+//! Validates the syntax of resource fields that a schema cannot check: paths, hosts, matchers,
+//! methods and URLs.
 //!
-//! Validation works on the syntax tree, so these errors can be reported together with schema errors.
+//! Validation works on the syntax tree, so these errors can be reported together with schema
+//! errors.
 
 use super::rollout::Percent;
 use super::{Key, Kind, Route, default_namespace};
@@ -13,7 +15,8 @@ use dgate_pattern::route::Pattern;
 use http::Method;
 use std::fmt::Display;
 
-/// Returns all syntax errors in a resource's string fields. Values of other types are skipped, because schema validation reports them.
+/// Returns all syntax errors in a resource's string fields. Values of other types are skipped,
+/// because schema validation reports them.
 pub(super) fn syntax_errors(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
     let mut check = SyntaxCheck {
         kind,

@@ -24,16 +24,17 @@ pub struct Collection {
     /// The collection's name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// JSON Schema for each document's `data`. `$schema` selects a draft from 4 to 2020-12, by default 2020-12.
-    /// External references are not allowed. Schema changes apply only to later writes.
+    /// JSON Schema for each document's `data`. `$schema` selects a draft from 4 to 2020-12, by
+    /// default 2020-12. External references are not allowed. Schema changes apply only to later
+    /// writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<Json>,
-    /// Which modules can read the collection: `private` for modules in the same namespace, `public` for all modules.
-    /// Default `private`.
+    /// Which modules can read the collection: `private` for modules in the same namespace, `public`
+    /// for all modules. Default `private`.
     #[serde(default)]
     pub visibility: Visibility,
-    /// How long a document lives after its last write, at least `1ms`. Each write can override this value. By default,
-    /// documents do not expire.
+    /// How long a document lives after its last write, at least `1ms`. Each write can override this
+    /// value. By default, documents do not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Duration>,
     /// Labels for filtering lists. Modules can also read them.

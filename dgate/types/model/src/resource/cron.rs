@@ -1,4 +1,5 @@
-//! Cron expressions for module and backup schedules. Times are Unix timestamps in seconds, evaluated in UTC.
+//! Cron expressions for module and backup schedules. Times are Unix timestamps in seconds,
+//! evaluated in UTC.
 
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;

@@ -1,4 +1,5 @@
-//! Preserves resources as the user declared them: `60s` stays `60s`, and `retry: {attempts: 1}` is stored without this release's defaults, so that the defaults of later releases apply.
+//! Preserves resources as the user declared them: `60s` stays `60s`, and `retry: {attempts: 1}` is
+//! stored without this release's defaults, so that the defaults of later releases apply.
 //!
 //! To save memory, a resource only remembers the fields that serde would serialize differently.
 
@@ -8,14 +9,17 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// The user's original form of each top-level field that serde serializes differently, sorted by name.
+/// The user's original form of each top-level field that serde serializes differently, sorted by
+/// name.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Declared(Option<Arc<[Field]>>);
 
 #[derive(PartialEq)]
 struct Field {
     name: Box<str>,
-    /// Serde's output when the resource was read, or `None` if serde omitted a default. If an application later modifies the field, the output no longer matches and the declared form is ignored.
+    /// Serde's output when the resource was read, or `None` if serde omitted a default. If an
+    /// application later modifies the field, the output no longer matches and the declared form is
+    /// ignored.
     serialized: Option<JsonText>,
     declared: JsonText,
 }
@@ -56,7 +60,8 @@ impl Declared {
         {
             fields.remove(last);
         }
-        // Earlier releases and the CLI only understand the long form of a plugin entry and the short form of a module entry.
+        // Earlier releases and the CLI only understand the long form of a plugin entry and the
+        // short form of a module entry.
         let plugins = json.get_mut("plugins").and_then(Json::as_array_mut);
         for name in plugins
             .into_iter()
@@ -129,7 +134,8 @@ impl Spec {
         json
     }
 
-    /// Returns the top-level fields whose values differ in `other`, ignoring sensitive fields and differences in notation.
+    /// Returns the top-level fields whose values differ in `other`, ignoring sensitive fields and
+    /// differences in notation.
     // Internal API, used by `dgate-control`.
     #[doc(hidden)]
     pub fn differing_fields(&self, other: &Self) -> Vec<String> {

@@ -1,4 +1,5 @@
-//! Limits the nesting depth of free-form data: documents, metadata, schemas and plugin configurations. The limit guarantees that exports and backups can be parsed again.
+//! Limits the nesting depth of free-form data: documents, metadata, schemas and plugin
+//! configurations. The limit guarantees that exports and backups can be parsed again.
 
 use super::{Document, Spec};
 use crate::input::{MAX_DATA_DEPTH, PluginUse};
@@ -14,7 +15,9 @@ impl Document {
 }
 
 impl Spec {
-    /// Returns a JSON pointer and an error message if a field is nested deeper than [`MAX_DATA_DEPTH`]. Documents are checked separately, so that writes by modules are covered too.
+    /// Returns a JSON pointer and an error message if a field is nested deeper than
+    /// [`MAX_DATA_DEPTH`]. Documents are checked separately, so that writes by modules are covered
+    /// too.
     // Internal API, used by `dgate-ledger`.
     #[doc(hidden)]
     pub fn too_deep(&self) -> Option<(String, String)> {
@@ -57,7 +60,8 @@ fn exceeds_limit(json: &Json) -> bool {
     nests_deeper(json, MAX_DATA_DEPTH)
 }
 
-/// Returns whether a value is more than `levels` deep, counting the value itself. Recursion stops at that depth.
+/// Returns whether a value is more than `levels` deep, counting the value itself. Recursion stops
+/// at that depth.
 fn nests_deeper(json: &Json, levels: usize) -> bool {
     let Some(below) = levels.checked_sub(1) else {
         return true;

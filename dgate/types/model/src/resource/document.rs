@@ -1,4 +1,5 @@
-//! A document: a JSON value in a collection. Documents are in the store, not in a [`State`](super::State).
+//! A document: a JSON value in a collection. Documents are in the store, not in a
+//! [`State`](super::State).
 
 use super::{default_namespace, field_error};
 use crate::input::{Diagnostic, NAME, Node};
@@ -28,7 +29,8 @@ pub struct Document {
     pub id: String,
     /// The document's value, which must match the collection's schema.
     pub data: Json,
-    /// When the document expires. By default, this is the time of the write plus the collection's `ttl`.
+    /// When the document expires. By default, this is the time of the write plus the collection's
+    /// `ttl`.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",

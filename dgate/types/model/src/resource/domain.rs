@@ -19,30 +19,32 @@ pub struct Domain {
     /// The name of this domain resource.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Host patterns: `api.example.com`, `*.example.com`, `api.*`, `*shop*`, `*` or `/regex/`. Case and port are
-    /// ignored.
+    /// Host patterns: `api.example.com`, `*.example.com`, `api.*`, `*shop*`, `*` or `/regex/`. Case
+    /// and port are ignored.
     #[schemars(length(min = 1))]
     pub patterns: Vec<String>,
-    /// Restricts `cert` and `mtls` to the listeners on these ports. A domain with `ports` only configures TLS and does
-    /// not affect routing. It must be in the `default` namespace. Default: all listeners.
+    /// Restricts `cert` and `mtls` to the listeners on these ports. A domain with `ports` only
+    /// configures TLS and does not affect routing. It must be in the `default` namespace. Default:
+    /// all listeners.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(inner(range(min = 1)))]
     pub ports: Vec<u16>,
-    /// If several domains match, the highest priority wins. Then exact patterns come before wildcards and regular
-    /// expressions, and longer patterns before shorter ones. Default 0.
+    /// If several domains match, the highest priority wins. Then exact patterns come before
+    /// wildcards and regular expressions, and longer patterns before shorter ones. Default 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: i32,
-    /// PEM-encoded certificate chain for this domain's hosts. In a configuration file, you can instead set `cert_file`
-    /// to a path relative to that file.
+    /// PEM-encoded certificate chain for this domain's hosts. In a configuration file, you can
+    /// instead set `cert_file` to a path relative to that file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-multiline" = true))]
     pub cert: Option<String>,
-    /// PEM-encoded private key for `cert`; configuration files can use `key_file` instead. It cannot be read back, and
-    /// an update that omits it keeps the stored key.
+    /// PEM-encoded private key for `cert`; configuration files can use `key_file` instead. It
+    /// cannot be read back, and an update that omits it keeps the stored key.
     #[serde(default, skip_serializing)]
     #[schemars(extend("writeOnly" = true, "x-multiline" = true))]
     pub key: Option<String>,
-    /// Whether `proxy.tls.acme` orders certificates for the domain's hostnames when `cert` is not set.
+    /// Whether `proxy.tls.acme` orders certificates for the domain's hostnames when `cert` is not
+    /// set.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     #[schemars(extend("default" = true))]
     pub acme: bool,
@@ -52,8 +54,8 @@ pub struct Domain {
     /// Redirects plain HTTP to the same URL under `https`, with 308.
     #[serde(default, skip_serializing_if = "is_default")]
     pub redirect_https: bool,
-    /// Applies only the certificate and `redirect_https`. The domain does not affect which namespace or `mtls` settings
-    /// its hosts use.
+    /// Applies only the certificate and `redirect_https`. The domain does not affect which
+    /// namespace or `mtls` settings its hosts use.
     #[serde(default, skip_serializing_if = "is_default")]
     pub certificate_only: bool,
     /// Labels for filtering lists. Modules can also read them.
@@ -72,12 +74,13 @@ pub struct Mtls {
     /// PEM-encoded CA certificates for verifying client certificates.
     #[schemars(extend("x-multiline" = true))]
     pub ca_cert: String,
-    /// Rejects plain HTTP and clients without a certificate. When disabled, a certificate is optional but is still
-    /// verified if presented.
+    /// Rejects plain HTTP and clients without a certificate. When disabled, a certificate is
+    /// optional but is still verified if presented.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     #[schemars(extend("default" = true))]
     pub required: bool,
-    /// Treats an invalid client certificate as if none had been presented. Requires `required: false`.
+    /// Treats an invalid client certificate as if none had been presented. Requires
+    /// `required: false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allow_invalid: bool,
     /// Maximum number of intermediate CAs between a client certificate and `ca_cert`. Default 6.

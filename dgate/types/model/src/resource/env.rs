@@ -1,4 +1,5 @@
-//! The variables and bindings in a module's `env`, which are set by the module resource and by the routes that use it.
+//! The variables and bindings in a module's `env`, which are set by the module resource and by the
+//! routes that use it.
 
 use super::{Key, Kind};
 use crate::input::NAME;

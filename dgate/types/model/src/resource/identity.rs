@@ -1,6 +1,11 @@
-//! The metadata that a backup stores alongside its resources, so that a restored gateway keeps its keys, ownership and authorship.
+//! The metadata that a backup stores alongside its resources, so that a restored gateway keeps its
+//! keys, ownership and authorship.
 //!
-//! A decrypted backup starts with a JSON bundle whose first member is `"documents": IDENTITY`. The actual documents follow in a second member with the same name. This keeps backups readable by earlier releases, which reject unknown keys but use the last of two duplicate keys. In a streamed backup, each document carries its ownership and authorship in read-only fields, which earlier releases also ignore.
+//! A decrypted backup starts with a JSON bundle whose first member is `"documents": IDENTITY`. The
+//! actual documents follow in a second member with the same name. This keeps backups readable by
+//! earlier releases, which reject unknown keys but use the last of two duplicate keys. In a
+//! streamed backup, each document carries its ownership and authorship in read-only fields, which
+//! earlier releases also ignore.
 
 use super::rollout::Rollout;
 use super::{Authorship, FileDigest, Key, KeyRing, Kind, Ownership, Spec, State};
@@ -9,10 +14,12 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
-/// The prefix of a decrypted backup that contains an identity. An ordinary bundle cannot match, because its `documents` member is an array.
+/// The prefix of a decrypted backup that contains an identity. An ordinary bundle cannot match,
+/// because its `documents` member is an array.
 const BACKUP_PREFIX: &str = r#"{"documents":{"#;
 
-/// A gateway's secret keys and resource metadata. The maps are indexed by the `Display` form of [`Key`].
+/// A gateway's secret keys and resource metadata. The maps are indexed by the `Display` form of
+/// [`Key`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {
     pub keys: KeyRing,
@@ -22,10 +29,12 @@ pub struct Identity {
     /// The ownership of each owned document.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub documents: BTreeMap<String, Ownership>,
-    /// Keys that the configuration file declares but that were deleted manually, encoded as in ledger entries.
+    /// Keys that the configuration file declares but that were deleted manually, encoded as in
+    /// ledger entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deleted: Vec<String>,
-    /// The creation times of each consumer's credentials, in credential order. Earlier releases would reject them inside the bundle.
+    /// The creation times of each consumer's credentials, in credential order. Earlier releases
+    /// would reject them inside the bundle.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub credentials: BTreeMap<String, Vec<CreationTime>>,
     #[serde(default, skip_serializing_if = "Past::is_empty")]
@@ -33,8 +42,8 @@ pub struct Identity {
     /// The current stage, if this request is part of a multi-stage restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<RestoreStage>,
-    /// The server settings of the backed-up gateway, without secrets. Only the command line reads them. They are plain
-    /// JSON, so that a later format cannot make a backup unreadable.
+    /// The server settings of the backed-up gateway, without secrets. Only the command line reads
+    /// them. They are plain JSON, so that a later format cannot make a backup unreadable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<serde_json::Value>,
     /// In a restore request, the hosts of the backup's `serve --domain` site.
@@ -48,7 +57,8 @@ pub struct Identity {
 pub struct History {
     /// The authorship of resources and documents.
     pub authors: BTreeMap<String, Authorship>,
-    /// Rollouts without their candidates and webhooks. Their version digests prevent the configuration file from reapplying a rejected change.
+    /// Rollouts without their candidates and webhooks. Their version digests prevent the
+    /// configuration file from reapplying a rejected change.
     pub rollouts: Vec<Rollout>,
     /// The configuration file's digests for the keys in [`Identity::deleted`].
     pub deleted_declarations: BTreeMap<String, FileDigest>,
@@ -93,7 +103,8 @@ impl Identity {
         }
     }
 
-    /// Returns whether the history and restore stage are unset, so that every release that supports identities can apply this one.
+    /// Returns whether the history and restore stage are unset, so that every release that supports
+    /// identities can apply this one.
     pub fn is_basic(&self) -> bool {
         self.past.is_empty() && self.stage.is_none()
     }
@@ -177,7 +188,8 @@ impl Identity {
 
     /// Returns the ownership that a restore should assign, or `None` to keep the `present` one.
     ///
-    /// The gateway's own configuration file is authoritative, so file ownership from a backup only applies to unowned resources.
+    /// The gateway's own configuration file is authoritative, so file ownership from a backup only
+    /// applies to unowned resources.
     pub fn restored_ownership(&self, key: &Key, present: &Ownership) -> Option<Ownership> {
         let ownership = self.ownership(key)?;
         let wins = matches!(ownership, Ownership::Pipeline(_)) || *present == Ownership::Nobody;
@@ -189,7 +201,8 @@ impl Identity {
         let identity = serde_json::to_string(self).expect("all maps have string keys");
         let mut head = format!(r#"{{"documents":{identity},"#);
         for kind in Kind::all() {
-            // Serialize one resource at a time, because a JSON tree of all resources is many times larger than the output.
+            // Serialize one resource at a time, because a JSON tree of all resources is many times
+            // larger than the output.
             let mut resources = state.of_kind(kind).peekable();
             if resources.peek().is_some() {
                 head += &format!("{}:[", json!(kind.plural()));
@@ -206,7 +219,8 @@ impl Identity {
         head + r#""documents":["#
     }
 
-    /// Reads the identity at the start of a decrypted backup. Returns `None` for backups from earlier releases.
+    /// Reads the identity at the start of a decrypted backup. Returns `None` for backups from
+    /// earlier releases.
     ///
     /// # Errors
     /// The identity is invalid.

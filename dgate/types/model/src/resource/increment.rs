@@ -9,7 +9,8 @@ use serde_json::{Map, Value as Json};
 /// The largest integer that JavaScript represents exactly.
 const MAX: i64 = (1 << 53) - 1;
 
-/// Adds an integer to the data of a document, or to one of its fields. A missing document or field counts as 0.
+/// Adds an integer to the data of a document, or to one of its fields. A missing document or field
+/// counts as 0.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -19,7 +20,8 @@ pub struct Increment {
     /// The field to increment. By default, the document's whole value is the counter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// Time until the document expires, if this increment creates it. Default: the `ttl` of its collection.
+    /// Time until the document expires, if this increment creates it. Default: the `ttl` of its
+    /// collection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Duration>,
 }
@@ -51,7 +53,8 @@ impl Increment {
         Ok(increment)
     }
 
-    /// Returns the updated document data and the counter's new value. `data` is the current JSON, or `None` if the document does not exist.
+    /// Returns the updated document data and the counter's new value. `data` is the current JSON,
+    /// or `None` if the document does not exist.
     pub fn apply(&self, data: Option<&str>) -> Result<(Json, i64), Diagnostic> {
         let invalid = |pointer: &str, detail| Diagnostic::new(pointer, Span::NONE, detail);
         let data = data.map(|text| serde_json::from_str::<Json>(text).unwrap_or_default());
@@ -93,7 +96,8 @@ impl Increment {
     }
 }
 
-/// Converts a value to a safe integer. `3.0` counts as an integer, as in JavaScript and JSON Schema.
+/// Converts a value to a safe integer. `3.0` counts as an integer, as in JavaScript and JSON
+/// Schema.
 fn integer(value: &Json) -> Option<i64> {
     let number = value.as_f64()?;
     (number.fract() == 0.0 && number.abs() <= MAX as f64).then_some(number as i64)

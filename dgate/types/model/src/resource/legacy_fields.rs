@@ -1,9 +1,11 @@
-//! Migration hints for fields that were renamed after DGate 1 and 2. The old names are rejected with an error that names the replacement.
+//! Migration hints for fields that were renamed after DGate 1 and 2. The old names are rejected
+//! with an error that names the replacement.
 
 use super::Kind;
 use crate::input::{Diagnostic, DiagnosticKind, join, steps};
 
-/// Each legacy field and its replacement. Legacy names are normalized to lower case, without underscores or version 2's `ms` suffix.
+/// Each legacy field and its replacement. Legacy names are normalized to lower case, without
+/// underscores or version 2's `ms` suffix.
 const FIELDS: [(Kind, &str, &str); 10] = [
     (Kind::Service, "retries", "`retry.attempts`"),
     (Kind::Service, "retrytimeout", "`retry.backoff.base`"),

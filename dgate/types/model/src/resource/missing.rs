@@ -1,6 +1,8 @@
 //! The error for a reference to a resource that does not exist.
 //!
-//! The Admin API only sends a diagnostic's message, and released CLI versions parse this one. Like the phrases of [`DiagnosticKind`](crate::input::DiagnosticKind), it is therefore a wire format and must not be reworded.
+//! The Admin API only sends a diagnostic's message, and released CLI versions parse this one. Like
+//! the phrases of [`DiagnosticKind`](crate::input::DiagnosticKind), it is therefore a wire format
+//! and must not be reworded.
 
 use super::{Key, Kind};
 use std::fmt;

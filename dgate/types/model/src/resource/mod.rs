@@ -1,8 +1,8 @@
-//! The resource types. Each kind has a struct with a JSON Schema. The comments on its fields appear in the
-//! manual.
+//! The resource types. Each kind has a struct with a JSON Schema. The comments on its fields appear
+//! in the manual.
 //!
-//! A [`Key`] identifies a resource, and [`Spec::read`] reads one from any format. Checks that involve other resources
-//! are in `snapshot::compile`.
+//! A [`Key`] identifies a resource, and [`Spec::read`] reads one from any format. Checks that
+//! involve other resources are in `snapshot::compile`.
 
 mod assets;
 mod bundle;
@@ -80,7 +80,8 @@ use std::sync::Arc;
 /// Read-only fields. They are ignored in input, so that a response can be sent back.
 pub const READ_ONLY: [&str; 4] = ["revision", "created_at", "updated_at", "warnings"];
 
-/// Additional read-only fields. The public [`READ_ONLY`] array cannot grow, because its length is part of its type.
+/// Additional read-only fields. The public [`READ_ONLY`] array cannot grow, because its length is
+/// part of its type.
 pub(crate) const ADDED_READ_ONLY: [&str; 2] = ["owner", "updated_by"];
 
 /// Whether a field is read-only in all kinds.
@@ -319,7 +320,8 @@ impl Spec {
         Err(errors)
     }
 
-    /// Deserializes a stored resource, which another release may have written. Syntax errors in its string fields are reported when it is compiled.
+    /// Deserializes a stored resource, which another release may have written. Syntax errors in its
+    /// string fields are reported when it is compiled.
     ///
     /// # Errors
     /// The resource does not match its schema.
@@ -329,7 +331,8 @@ impl Spec {
         Self::typed(kind, node, "").map(|(spec, _)| spec)
     }
 
-    /// Validates a resource against its schema and deserializes it. Also returns violations of constraints that the schema cannot express.
+    /// Validates a resource against its schema and deserializes it. Also returns violations of
+    /// constraints that the schema cannot express.
     fn typed(
         kind: Kind,
         node: &Node,
@@ -489,7 +492,8 @@ pub(crate) fn default_namespace() -> String {
     "default".to_owned()
 }
 
-/// Creates a diagnostic for a top-level field. `node` is the resource's syntax tree, and `prefix` is its JSON pointer.
+/// Creates a diagnostic for a top-level field. `node` is the resource's syntax tree, and `prefix`
+/// is its JSON pointer.
 fn field_error(node: &Node, prefix: &str, field: &str, detail: impl Into<String>) -> Diagnostic {
     let detail = format!("{field} {}", detail.into());
     node.diagnose(&join("", field), detail).below(prefix)

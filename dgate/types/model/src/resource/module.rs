@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 /// belongs in a collection.
 pub const MAX_SOURCE: Size = Size::mib(8);
 
-/// A TypeScript or JavaScript module. Its hooks run on the routes that list it, and modules of the same namespace can
-/// import it as `./name`.
+/// A TypeScript or JavaScript module. Its hooks run on the routes that list it, and modules of the
+/// same namespace can import it as `./name`.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -28,28 +28,29 @@ pub struct Module {
     /// Language of the source. Default `typescript`.
     #[serde(rename = "type", default, skip_serializing_if = "is_default")]
     pub language: Language,
-    /// Source code, at most 8MiB. In configuration files, `source_file` can name a file instead, relative to the
-    /// configuration file.
+    /// Source code, at most 8MiB. In configuration files, `source_file` can name a file instead,
+    /// relative to the configuration file.
     pub source: String,
-    /// Variables and bindings for `env` and `ctx.env`. Each value is a string, `{json: VALUE}`, `{secret: NAME}`,
-    /// `{collection: NAME}`, `{module: NAME}` or `{hyperdrive: SECRET}`. Bindings require no additional permissions.
+    /// Variables and bindings for `env` and `ctx.env`. Each value is a string, `{json: VALUE}`,
+    /// `{secret: NAME}`, `{collection: NAME}`, `{module: NAME}` or `{hyperdrive: SECRET}`. Bindings
+    /// require no additional permissions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, EnvValue>,
-    /// Static files that take precedence over the module's request handler. A module with assets can have an empty
-    /// source.
+    /// Static files that take precedence over the module's request handler. A module with assets
+    /// can have an empty source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assets: Option<Box<Assets>>,
-    /// Cron expressions, in UTC, that trigger the module's `scheduled` function. Each has five fields, or six with
-    /// seconds first.
+    /// Cron expressions, in UTC, that trigger the module's `scheduled` function. Each has five
+    /// fields, or six with seconds first.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(length(max = 100))]
     pub schedule: Vec<String>,
-    /// What happens when a scheduled run is due while the previous one is still running: `allow` starts it, and `skip`
-    /// omits it. In a cluster, `skip` is best effort. Default `allow`.
+    /// What happens when a scheduled run is due while the previous one is still running: `allow`
+    /// starts it, and `skip` omits it. In a cluster, `skip` is best effort. Default `allow`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overlap: Overlap,
-    /// The API that the source uses. `workers` makes `fetch` the request handler even if the module exports hooks. `v1`
-    /// runs code written for DGate 1 or 2. Default `auto`.
+    /// The API that the source uses. `workers` makes `fetch` the request handler even if the module
+    /// exports hooks. `v1` runs code written for DGate 1 or 2. Default `auto`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub api: ModuleApi,
     /// Resource limits for each hook call. A call that exceeds a limit fails with `module_limit`.
@@ -61,11 +62,13 @@ pub struct Module {
     /// How the module's execution is isolated from other requests. Default `shared`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub isolation: Isolation,
-    /// Isolates the module from the others in its namespace. A private module cannot import other modules or choose a
-    /// service, cannot be imported or bound, and has its own cache. Default `false`.
+    /// Isolates the module from the others in its namespace. A private module cannot import other
+    /// modules or choose a service, cannot be imported or bound, and has its own cache. Default
+    /// `false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub private: bool,
-    /// What happens when a hook fails: `fail` ends the request, and `continue` skips the hook. Default `fail`.
+    /// What happens when a hook fails: `fail` ends the request, and `continue` skips the hook.
+    /// Default `fail`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_error: OnError,
     /// Labels for filtering lists. Modules can also read them.
@@ -95,7 +98,8 @@ pub enum Language {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ModuleApi {
-    /// Uses the exported hooks. If there are none, the default export's `fetch` method handles requests.
+    /// Uses the exported hooks. If there are none, the default export's `fetch` method handles
+    /// requests.
     #[default]
     Auto,
     /// The default export's `fetch` method always handles requests.
@@ -112,8 +116,8 @@ pub struct ModuleLimits {
     /// Maximum JavaScript CPU time, excluding time spent waiting: `1ms` to `1m`. Default 500ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Duration>,
-    /// Maximum wall-clock time for a call, including waiting and work after the response: `1ms` to `1h`. Default 30s,
-    /// excluding time spent waiting for `ctx.next` or for a forwarded stream.
+    /// Maximum wall-clock time for a call, including waiting and work after the response: `1ms` to
+    /// `1h`. Default 30s, excluding time spent waiting for `ctx.next` or for a forwarded stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wall: Option<Duration>,
     /// Maximum memory for the JavaScript engine: `4MiB` to `2GiB`. Default 128MiB.
@@ -149,7 +153,8 @@ impl ModuleLimits {
 }
 
 fn default_cpu_limit() -> Duration {
-    // The test suites run a debug build, which is about ten times slower. Release builds ignore the variable.
+    // The test suites run a debug build, which is about ten times slower. Release builds ignore the
+    // variable.
     if cfg!(debug_assertions) && std::env::var_os("DGATE_TEST_LIMITS").is_some() {
         return Duration::from_secs(5);
     }
@@ -162,9 +167,10 @@ fn default_cpu_limit() -> Duration {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Permissions {
-    /// Allowlist of hosts for `fetch` and `fetchUpstream`: `host`, `host:port` or `*.host`, with IPv6 addresses in
-    /// brackets. By default, and with `*`, all public addresses are allowed. Loopback, link-local and private addresses
-    /// always require an entry. `*.host` never matches loopback or link-local addresses.
+    /// Allowlist of hosts for `fetch` and `fetchUpstream`: `host`, `host:port` or `*.host`, with
+    /// IPv6 addresses in brackets. By default, and with `*`, all public addresses are allowed.
+    /// Loopback, link-local and private addresses always require an entry. `*.host` never matches
+    /// loopback or link-local addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub net: Option<Vec<String>>,
     /// The collections that the module may access. By default, all collections in its namespace.
@@ -241,7 +247,8 @@ impl Module {
         }
     }
 
-    /// Validates the constraints that the schema cannot express. `node` is the module's syntax tree, and `prefix` is its JSON pointer.
+    /// Validates the constraints that the schema cannot express. `node` is the module's syntax
+    /// tree, and `prefix` is its JSON pointer.
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         let mut report = |path: &[&str], detail: String| {

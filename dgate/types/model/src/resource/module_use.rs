@@ -1,6 +1,7 @@
 //! Reads and writes the long form, `{name, env}`, of an entry in a route's `modules`.
 //!
-//! [`Route::modules`] only stores names, so the derived serde implementations only handle the short form.
+//! [`Route::modules`] only stores names, so the derived serde implementations only handle the short
+//! form.
 
 use super::Route;
 use super::env::Env;

@@ -6,7 +6,8 @@ use crate::input::{NAME, PluginUse};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A group of services, routes and other resources. A resource can refer only to others in its namespace.
+/// A group of services, routes and other resources. A resource can refer only to others in its
+/// namespace.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

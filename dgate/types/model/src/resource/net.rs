@@ -40,8 +40,8 @@ enum Host {
 pub struct NetPermissionError(String);
 
 impl NetPermission {
-    /// Whether the entry is a wildcard. Wildcards never match names that resolve to loopback or link-local addresses,
-    /// which need an entry of their own.
+    /// Whether the entry is a wildcard. Wildcards never match names that resolve to loopback or
+    /// link-local addresses, which need an entry of their own.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host, Host::Below(_) | Host::Public)
     }
@@ -53,7 +53,8 @@ impl NetPermission {
         self.host == Host::Public
     }
 
-    /// Whether the entry allows a connection to this host and port. IPv6 addresses may have brackets, as in URLs.
+    /// Whether the entry allows a connection to this host and port. IPv6 addresses may have
+    /// brackets, as in URLs.
     pub fn allows(&self, host: &str, port: u16) -> bool {
         if self.port.is_some_and(|own| own != port) {
             return false;

@@ -1,6 +1,8 @@
 //! Lists the configuration fields of built-in plugins that contain file paths.
 //!
-//! Plugins normally declare their paths with `Setup::path`, so a new plugin needs no entry here. Two callers cannot use that mechanism: the ledger, because all releases must reject the same entries in a cluster log, and the controller, because it does not link any plugins.
+//! Plugins normally declare their paths with `Setup::path`, so a new plugin needs no entry here.
+//! Two callers cannot use that mechanism: the ledger, because all releases must reject the same
+//! entries in a cluster log, and the controller, because it does not link any plugins.
 
 use serde_json::Value as Json;
 

@@ -1,11 +1,13 @@
-//! Identifies the records that plugins and ACME store. A record is a document in a reserved namespace, in a collection named after its plugin.
+//! Identifies the records that plugins and ACME store. A record is a document in a reserved
+//! namespace, in a collection named after its plugin.
 
 use super::{Key, Kind};
 
 /// The reserved namespace. It is a valid resource name, so that a bundle can restore the records.
 pub const PLUGIN_RECORDS: &str = "plugins.dgate.internal";
 
-/// The name suffix of collections with encrypted records. Plugin names cannot contain dots, so it is unambiguous.
+/// The name suffix of collections with encrypted records. Plugin names cannot contain dots, so it
+/// is unambiguous.
 const SEALED: &str = ".sealed";
 
 /// Returns whether a key identifies a plugin record.

@@ -23,16 +23,18 @@ pub struct Route {
     /// The route's name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Host patterns, as in a domain: `blog.example.com`, `*.example.com`. Default: all hosts of the namespace.
+    /// Host patterns, as in a domain: `blog.example.com`, `*.example.com`. Default: all hosts of
+    /// the namespace.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hosts: Vec<String>,
-    /// Path patterns: `/users/{id}`, `/users/{id:[0-9]+}`, `/{month}-{year}`, `/files/{*path}`, `/*` (one segment),
-    /// `/api/**` (the prefix and everything below), `~regex`. Required unless `hosts` is set, in which case the default
-    /// is `/**`.
+    /// Path patterns: `/users/{id}`, `/users/{id:[0-9]+}`, `/{month}-{year}`, `/files/{*path}`,
+    /// `/*` (one segment), `/api/**` (the prefix and everything below), `~regex`. Required unless
+    /// `hosts` is set, in which case the default is `/**`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(length(min = 1))]
     pub paths: Vec<String>,
-    /// How to handle a request for `/app` when the route's path is `/app/`, and vice versa. Default `strict`.
+    /// How to handle a request for `/app` when the route's path is `/app/`, and vice versa. Default
+    /// `strict`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trailing_slash: TrailingSlash,
     /// HTTP methods that the route matches. Default: all.
@@ -47,12 +49,13 @@ pub struct Route {
     /// Matches the entire raw query string, without the `?`, against an exact value or `/regex/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub query_string: Option<String>,
-    /// Listener ports on which the route matches, regardless of the port in the `Host` header. Default: all.
+    /// Listener ports on which the route matches, regardless of the port in the `Host` header.
+    /// Default: all.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(inner(range(min = 1)))]
     pub ports: Vec<u16>,
-    /// Client IP addresses and CIDR ranges that the route matches, such as `10.0.0.0/8`. Other clients fall through to
-    /// the next route. Default: all.
+    /// Client IP addresses and CIDR ranges that the route matches, such as `10.0.0.0/8`. Other
+    /// clients fall through to the next route. Default: all.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(schema_with = "address::networks_schema")]
     pub clients: Vec<String>,
@@ -62,32 +65,33 @@ pub struct Route {
     /// The service (upstream) that receives the requests. It must be in the same namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// Modules from the same namespace to run inside the plugins, outermost first. Each entry is a name, or
-    /// `{name, env}` to set variables for this route.
+    /// Modules from the same namespace to run inside the plugins, outermost first. Each entry is a
+    /// name, or `{name, env}` to set variables for this route.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(with = "Vec<ModuleUse>")]
     pub modules: Vec<String>,
-    /// The `env` of entries in `modules`, by the name of the module. Serde skips it: use [`Spec::read`](super::Spec::read)
-    /// and [`Spec::to_json`](super::Spec::to_json).
+    /// The `env` of entries in `modules`, by the name of the module. Serde skips it: use
+    /// [`Spec::read`](super::Spec::read) and [`Spec::to_json`](super::Spec::to_json).
     #[serde(skip)]
     pub module_env: BTreeMap<String, BTreeMap<String, EnvValue>>,
     /// The route's plugins, which run after namespace and service plugins.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
-    /// Strips the fixed path prefix, up to the first parameter or wildcard, before forwarding. The upstream receives
-    /// the prefix in `X-Forwarded-Prefix`.
+    /// Strips the fixed path prefix, up to the first parameter or wildcard, before forwarding. The
+    /// upstream receives the prefix in `X-Forwarded-Prefix`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strip_path: bool,
-    /// Rewrites the path sent to the upstream, with placeholders as in `/v2/users/{id}`. Cannot be combined with
-    /// `strip_path`.
+    /// Rewrites the path sent to the upstream, with placeholders as in `/v2/users/{id}`. Cannot be
+    /// combined with `strip_path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream_path: Option<String>,
-    /// Normalizes the path for plugins, placeholders and the upstream as nginx does: removes dot segments, duplicate
-    /// slashes, unnecessary escapes and a bare `?`, and decodes `%2F` to a slash.
+    /// Normalizes the path for plugins, placeholders and the upstream as nginx does: removes dot
+    /// segments, duplicate slashes, unnecessary escapes and a bare `?`, and decodes `%2F` to a
+    /// slash.
     #[serde(default, skip_serializing_if = "is_default")]
     pub normalize_path: bool,
-    /// Forwards a path with `..` segments even if a hook has read the resolved path, instead of responding with 400.
-    /// For object stores whose keys contain `..`.
+    /// Forwards a path with `..` segments even if a hook has read the resolved path, instead of
+    /// responding with 400. For object stores whose keys contain `..`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allow_dot_segments: bool,
     /// Forwards the client's `Host` header to the upstream. Overrides the service's setting.
@@ -101,8 +105,8 @@ pub struct Route {
     #[serde(deserialize_with = "read_limit", serialize_with = "write_limit")]
     #[schemars(with = "Option<Limit<Size>>")]
     pub max_body: Option<Size>,
-    /// Trace sampling rate for this route, regardless of a request's `traceparent`. `0%` disables tracing. Default: as
-    /// in `telemetry`.
+    /// Trace sampling rate for this route, regardless of a request's `traceparent`. `0%` disables
+    /// tracing. Default: as in `telemetry`.
     // Internal API, used by `dgate-control` and other DGate crates.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -10,8 +10,8 @@ use std::fmt;
 /// Maximum size of a secret in bytes.
 pub const MAX_SECRET: usize = 64 * 1024;
 
-/// A sensitive string that modules read with `dgate/secrets` and plugins reference as `${secret:NAME}`. It is encrypted
-/// on disk and cannot be read back.
+/// A sensitive string that modules read with `dgate/secrets` and plugins reference as
+/// `${secret:NAME}`. It is encrypted on disk and cannot be read back.
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -23,8 +23,8 @@ pub struct Secret {
     /// The secret's name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The secret's value, from 1 byte to 64KiB. It cannot be read back, and an update that omits it keeps the stored
-    /// value.
+    /// The secret's value, from 1 byte to 64KiB. It cannot be read back, and an update that omits
+    /// it keeps the stored value.
     #[serde(default, skip_serializing)]
     #[schemars(extend("writeOnly" = true))]
     pub data: Option<String>,

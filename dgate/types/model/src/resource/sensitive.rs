@@ -1,4 +1,5 @@
-//! Access to write-only resource fields, such as secret data and private keys, which the Admin API never returns.
+//! Access to write-only resource fields, such as secret data and private keys, which the Admin API
+//! never returns.
 
 use super::{Domain, Secret, Service, Spec};
 use serde_json::Value as Json;
@@ -50,7 +51,8 @@ impl Spec {
         json
     }
 
-    /// Copies the stored sensitive field or asset contents if the new version omits them, because clients cannot read these values to send them back.
+    /// Copies the stored sensitive field or asset contents if the new version omits them, because
+    /// clients cannot read these values to send them back.
     pub fn keep_sensitive(&mut self, stored: &Self) {
         match (self, stored) {
             (Self::Secret(new), Self::Secret(old)) if new.data.is_none() => {

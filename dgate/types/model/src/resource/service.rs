@@ -27,9 +27,10 @@ pub struct Service {
     /// The service's name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Endpoints: `http://`, `https://` or `h2c://` URLs, `unix:/run/app.sock`, or `{url, weight, backup}`. A URL's
-    /// path is prepended to each request path. Without endpoints, requests get 503 `no_endpoint`, unless a module
-    /// selects the upstream with `fetchUpstream`. A service for streams accepts only `tcp://host:port`.
+    /// Endpoints: `http://`, `https://` or `h2c://` URLs, `unix:/run/app.sock`, or
+    /// `{url, weight, backup}`. A URL's path is prepended to each request path. Without endpoints,
+    /// requests get 503 `no_endpoint`, unless a module selects the upstream with `fetchUpstream`. A
+    /// service for streams accepts only `tcp://host:port`.
     pub urls: Vec<Endpoint>,
     /// How requests are load balanced across the endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -43,7 +44,8 @@ pub struct Service {
     /// The retry policy. Retries are enabled by default; `{attempts: 0}` disables them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryConfig>,
-    /// A circuit breaker, which temporarily stops sending requests to failing endpoints. Disabled by default.
+    /// A circuit breaker, which temporarily stops sending requests to failing endpoints. Disabled
+    /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<BreakerConfig>,
     /// Active and passive health checks for the endpoints. Disabled by default.
@@ -55,50 +57,58 @@ pub struct Service {
     /// TLS for `https://` endpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsConfig>,
-    /// The upstream HTTP version: `auto` (HTTP/1.1, or negotiated with TLS), `http1`, `http2` (with TLS) or `h2c`.
-    /// WebSockets and other upgrades require `auto` or `http1`.
+    /// The upstream HTTP version: `auto` (HTTP/1.1, or negotiated with TLS), `http1`, `http2` (with
+    /// TLS) or `h2c`. WebSockets and other upgrades require `auto` or `http1`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub protocol: Protocol,
     /// Translates gRPC-Web from browsers to gRPC. The service must speak HTTP/2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub grpc_web: bool,
-    /// Sends the client's IP address in a PROXY protocol header on each connection: `none`, `v1` or `v2`.
+    /// Sends the client's IP address in a PROXY protocol header on each connection: `none`, `v1` or
+    /// `v2`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub proxy_protocol: ProxyProtocol,
-    /// Forwards the client's `Host` header instead of using the endpoint's host. Most web applications require this.
+    /// Forwards the client's `Host` header instead of using the endpoint's host. Most web
+    /// applications require this.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preserve_host: bool,
-    /// Rewrites the endpoint's address in `Location`, `Content-Location` and `Refresh` to the address that the client
-    /// requested. For HTTPS clients, `http://` URLs for the requested host also become `https://`. Default true.
+    /// Rewrites the endpoint's address in `Location`, `Content-Location` and `Refresh` to the
+    /// address that the client requested. For HTTPS clients, `http://` URLs for the requested host
+    /// also become `https://`. Default true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewrite_location: Option<bool>,
-    /// Rewrites the `Path` attribute in `Set-Cookie`, as `{from: to}`. Also applies to paths below `from`.
+    /// Rewrites the `Path` attribute in `Set-Cookie`, as `{from: to}`. Also applies to paths below
+    /// `from`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cookie_path: BTreeMap<String, String>,
-    /// Rewrites the `Domain` attribute in `Set-Cookie`, as `{from: to}`. An empty `to` removes the attribute.
+    /// Rewrites the `Domain` attribute in `Set-Cookie`, as `{from: to}`. An empty `to` removes the
+    /// attribute.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cookie_domain: BTreeMap<String, String>,
-    /// Capitalization of header names in HTTP/1 requests. Use `title` (`Content-Length`) for legacy upstreams. Default
-    /// `lower`.
+    /// Capitalization of header names in HTTP/1 requests. Use `title` (`Content-Length`) for legacy
+    /// upstreams. Default `lower`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub header_case: HeaderCase,
-    /// Stops the gateway from adding `Via` to requests and responses. Requests carry `CDN-Loop` instead, for loop
-    /// detection.
+    /// Stops the gateway from adding `Via` to requests and responses. Requests carry `CDN-Loop`
+    /// instead, for loop detection.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hide_dgate_headers: bool,
-    /// Withholds the client's IP address, consumer, credentials and cookies from the upstream, as well as the request
-    /// ID and trace context. Headers set by this service's plugins are still sent.
+    /// Withholds the client's IP address, consumer, credentials and cookies from the upstream, as
+    /// well as the request ID and trace context. Headers set by this service's plugins are still
+    /// sent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hide_client: bool,
     /// Removes the query string from requests to the upstream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disable_query_params: bool,
-    /// Rejects unauthenticated requests with 403, whichever route they took: `true`, or a list of path prefixes such as
-    /// `["/admin"]`. The routes still need an authentication plugin, a required client certificate or an IP allowlist.
+    /// Rejects unauthenticated requests with 403, whichever route they took: `true`, or a list of
+    /// path prefixes such as `["/admin"]`. The routes still need an authentication plugin, a
+    /// required client certificate or an IP allowlist.
     #[serde(default, skip_serializing_if = "is_default")]
     pub require_auth: RequireAuth,
-    /// Buffers request bodies of unknown length up to this size, and sends them with `Content-Length`; larger ones get 413.
-    /// For applications that cannot read chunked requests, such as Django. Off by default.
+    /// Buffers request bodies of unknown length up to this size, and sends them with
+    /// `Content-Length`; larger ones get 413. For applications that cannot read chunked requests,
+    /// such as Django. Off by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_buffer: Option<Size>,
     /// Plugins that run on every route that uses this service.
@@ -178,7 +188,8 @@ pub struct WeightedEndpoint {
     #[serde(default = "default_weight")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
-    /// Makes this a failover endpoint, which receives requests only while no other endpoint is available.
+    /// Makes this a failover endpoint, which receives requests only while no other endpoint is
+    /// available.
     #[serde(default, skip_serializing_if = "is_default")]
     pub backup: bool,
 }

@@ -1,6 +1,7 @@
 //! A sorted copy-on-write map, in which the state and the compiler store their resources.
 //!
-//! Clones share unchanged chunks, so a modification copies only about a hundred entries, and [`SharedMap::differences`] can skip the shared chunks.
+//! Clones share unchanged chunks, so a modification copies only about a hundred entries, and
+//! [`SharedMap::differences`] can skip the shared chunks.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -128,7 +129,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         };
         match at {
             Ok(at) => entries[at].1 = value,
-            // Start a new chunk instead of splitting, so that sequential inserts produce full chunks.
+            // Start a new chunk instead of splitting, so that sequential inserts produce full
+            // chunks.
             Err(CHUNK) if is_last => self.chunks.push(Arc::new(vec![(key, value)])),
             Err(at) => {
                 if entries.len() == entries.capacity() {
@@ -160,7 +162,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     /// Retains the keys for which `keep` returns `true`.
     ///
-    /// The keys of a group must be contiguous, and `keep` must return the same result for all of them. A chunk that lies within one group then needs only one call.
+    /// The keys of a group must be contiguous, and `keep` must return the same result for all of
+    /// them. A chunk that lies within one group then needs only one call.
     pub(crate) fn retain_groups(
         &mut self,
         is_same_group: impl Fn(&K, &K) -> bool,

@@ -1,6 +1,8 @@
 //! A fast path for deserializing stored resources.
 //!
-//! Startup may read hundreds of thousands of routes and consumers. They were validated when they were written, and validating them against the schema again would take three times as long as serde alone.
+//! Startup may read hundreds of thousands of routes and consumers. They were validated when they
+//! were written, and validating them against the schema again would take three times as long as
+//! serde alone.
 
 use super::{Kind, Spec};
 use crate::input::{Diagnostic, Node};
@@ -8,7 +10,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 impl Spec {
-    /// Like [`Self::stored`], but skips schema validation where possible. Only use this for JSON that a gateway has written.
+    /// Like [`Self::stored`], but skips schema validation where possible. Only use this for JSON
+    /// that a gateway has written.
     ///
     /// # Errors
     /// The resource has a field or a value that this release cannot read.
@@ -23,7 +26,8 @@ impl Spec {
     }
 }
 
-/// Deserializes with serde alone. Returns `None` if the slow path is needed, for example for a route's module `env` or to locate an error.
+/// Deserializes with serde alone. Returns `None` if the slow path is needed, for example for a
+/// route's module `env` or to locate an error.
 fn without_schema(kind: Kind, json: &Json) -> Option<Spec> {
     match kind {
         // The schema determines where `null` is equivalent to an omitted field.

@@ -23,10 +23,12 @@ pub struct Stream {
     /// The stream's name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The service that receives the connections. It must be in the same namespace and use `tcp://` URLs.
+    /// The service that receives the connections. It must be in the same namespace and use `tcp://`
+    /// URLs.
     pub service: String,
-    /// Ports from `proxy.streams.listen`. With `hosts`, ports from `proxy.tls.listen` are also allowed. Required unless
-    /// `hosts` is set. Default: all TLS listeners, plus the stream listeners not taken by a stream without `hosts`.
+    /// Ports from `proxy.streams.listen`. With `hosts`, ports from `proxy.tls.listen` are also
+    /// allowed. Required unless `hosts` is set. Default: all TLS listeners, plus the stream
+    /// listeners not taken by a stream without `hosts`.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(inner(range(min = 1)))]
     pub ports: Vec<u16>,
@@ -42,13 +44,16 @@ pub struct Stream {
     /// Closes a connection after this long without traffic in either direction. Default `1h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<Limit<Duration>>,
-    /// Maximum number of open connections per node. Additional connections are closed. Default: no limit.
+    /// Maximum number of open connections per node. Additional connections are closed. Default: no
+    /// limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_connections: Option<NonZeroU32>,
-    /// Closes existing connections when health checks mark their endpoint unhealthy. Default: they stay open.
+    /// Closes existing connections when health checks mark their endpoint unhealthy. Default: they
+    /// stay open.
     #[serde(default, skip_serializing_if = "is_default")]
     pub close_unhealthy: bool,
-    /// Closes existing connections when a configuration or DNS change removes their endpoint. Default: they stay open.
+    /// Closes existing connections when a configuration or DNS change removes their endpoint.
+    /// Default: they stay open.
     #[serde(default, skip_serializing_if = "is_default")]
     pub close_removed: bool,
     /// Labels for filtering lists.
@@ -68,8 +73,9 @@ pub enum StreamTls {
     /// The upstream terminates TLS, and the gateway forwards all bytes unchanged.
     #[default]
     Passthrough,
-    /// The gateway terminates TLS with the matching domain's certificate and forwards plaintext. Requires `hosts`. If
-    /// no other stream lists the port in `ports`, a client without SNI gets the first host.
+    /// The gateway terminates TLS with the matching domain's certificate and forwards plaintext.
+    /// Requires `hosts`. If no other stream lists the port in `ports`, a client without SNI gets
+    /// the first host.
     Terminate,
 }
 

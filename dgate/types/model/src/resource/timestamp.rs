@@ -2,7 +2,8 @@
 
 use time::{OffsetDateTime, UtcOffset};
 
-/// Formats a time as RFC 3339 with milliseconds. All results have the same length, so they sort chronologically as strings.
+/// Formats a time as RFC 3339 with milliseconds. All results have the same length, so they sort
+/// chronologically as strings.
 pub fn rfc3339(time: OffsetDateTime) -> String {
     let time = time.to_offset(UtcOffset::UTC);
     let (year, month, day) = time.to_calendar_date();

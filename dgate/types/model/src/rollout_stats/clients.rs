@@ -1,6 +1,9 @@
 //! Per-client rollout statistics, which prevent one busy client from deciding the outcome.
 //!
-//! Each client hashes to a point on a ring, and the candidate serves one arc of that ring. The ring is divided into 500 equal slots, and all clients in a slot are counted together. This bounds memory use, avoids storing IP addresses, and makes slots comparable between versions: if both behave alike, their slots are statistically interchangeable.
+//! Each client hashes to a point on a ring, and the candidate serves one arc of that ring. The ring
+//! is divided into 500 equal slots, and all clients in a slot are counted together. This bounds
+//! memory use, avoids storing IP addresses, and makes slots comparable between versions: if both
+//! behave alike, their slots are statistically interchangeable.
 
 use super::Fault;
 use crate::resource::rollout::Percent;
@@ -37,7 +40,8 @@ impl ClientPoint {
     }
 }
 
-/// Statistics for one slot of a route and version. Serialized as an array to keep messages between nodes small.
+/// Statistics for one slot of a route and version. Serialized as an array to keep messages between
+/// nodes small.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "[u64; 7]", into = "[u64; 7]")]
 pub struct Client {

@@ -1,18 +1,21 @@
-//! Cache miss statistics for rollouts, which account for the candidate's cold cache. Nodes on older releases neither send nor read them.
+//! Cache miss statistics for rollouts, which account for the candidate's cold cache. Nodes on older
+//! releases neither send nor read them.
 
 use super::Latencies;
 use dgate_core::internal::exchange::Miss;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
-/// The latency multiplier for misses from before the current step, when the upstream may have been under less load.
+/// The latency multiplier for misses from before the current step, when the upstream may have been
+/// under less load.
 const EARLIER_MISS_FACTOR: u32 = 2;
 
 /// Counts the requests that a warm cache would have served.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissCounts {
-    /// The number of latency samples on nodes that count misses. Their miss ratio is extrapolated to all nodes.
+    /// The number of latency samples on nodes that count misses. Their miss ratio is extrapolated
+    /// to all nodes.
     timed: u64,
     missed: u64,
 }
@@ -37,7 +40,8 @@ impl MissCounts {
     }
 }
 
-/// A route's most recent cache misses on the live version. They may predate the current step, because a warm cache may not miss at all.
+/// A route's most recent cache misses on the live version. They may predate the current step,
+/// because a warm cache may not miss at all.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissSample {

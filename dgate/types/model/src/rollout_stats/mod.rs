@@ -1,4 +1,5 @@
-//! Request statistics for one round of a rollout, comparing the live version with the candidate in total, per route and per client.
+//! Request statistics for one round of a rollout, comparing the live version with the candidate in
+//! total, per route and per client.
 
 mod clients;
 mod misses;
@@ -14,7 +15,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The total number of client slots above which only a sample is retained, with at least [`MIN_SAMPLE`] per route and version.
+/// The total number of client slots above which only a sample is retained, with at least
+/// [`MIN_SAMPLE`] per route and version.
 const MAX_SLOTS: usize = 20_000;
 const MIN_SAMPLE: usize = 16;
 
@@ -65,7 +67,8 @@ pub struct Counts {
     client_errors: u64,
     /// The number of requests in which a module has exceeded a limit.
     module_limits: u64,
-    /// The latencies of successful responses, plus the elapsed time of in-flight and abandoned requests.
+    /// The latencies of successful responses, plus the elapsed time of in-flight and abandoned
+    /// requests.
     pub latency: Latencies,
     #[serde(skip_serializing_if = "MissCounts::is_empty")]
     pub misses: MissCounts,
@@ -103,7 +106,8 @@ pub struct Event<'a> {
     pub abandoned: bool,
     pub latency: Option<Duration>,
     pub fault: Option<Fault>,
-    /// Whether a warm cache would have served the request, or `None` if the live route has no cache.
+    /// Whether a warm cache would have served the request, or `None` if the live route has no
+    /// cache.
     pub is_miss: Option<bool>,
 }
 
@@ -239,7 +243,8 @@ impl Counts {
         }
     }
 
-    /// Retains the lowest slots. Slots are assigned by hash, so the sample is unbiased and identical on all nodes.
+    /// Retains the lowest slots. Slots are assigned by hash, so the sample is unbiased and
+    /// identical on all nodes.
     fn sample(&mut self, slots: usize) {
         while self.clients.len() > slots {
             self.clients.pop_last();
@@ -312,7 +317,8 @@ impl RolloutStats {
         }
     }
 
-    /// Serializes the statistics for the Admin API, listing the routes with the most candidate errors first.
+    /// Serializes the statistics for the Admin API, listing the routes with the most candidate
+    /// errors first.
     pub fn to_json(&self) -> Json {
         let mut routes: Vec<_> = self.routes.iter().collect();
         routes.sort_by_key(|(_, [live, candidate])| {

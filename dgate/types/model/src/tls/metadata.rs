@@ -13,7 +13,8 @@ pub struct CertificateInfo {
 }
 
 impl CertificateInfo {
-    /// Parses a DER certificate chain, which expires with its earliest-expiring certificate. Roots are ignored, because clients use their own copies.
+    /// Parses a DER certificate chain, which expires with its earliest-expiring certificate. Roots
+    /// are ignored, because clients use their own copies.
     pub fn from_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
         let (leaf, rest) = chain.split_first()?;
         let mut facts = Self::from_der(leaf.as_ref())?;

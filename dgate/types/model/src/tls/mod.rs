@@ -1,4 +1,5 @@
-//! TLS certificate types for listeners. The snapshot and ACME crates provide the certificates, and the server uses them for handshakes.
+//! TLS certificate types for listeners. The snapshot and ACME crates provide the certificates, and
+//! the server uses them for handshakes.
 
 #[cfg(feature = "tls")]
 mod metadata;

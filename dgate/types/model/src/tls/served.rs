@@ -1,4 +1,5 @@
-//! Loads server certificates and builds their rustls configurations. Every handshake configuration is created here, so all use the same settings.
+//! Loads server certificates and builds their rustls configurations. Every handshake configuration
+//! is created here, so all use the same settings.
 
 use super::ClientAuth;
 use super::metadata::CertificateInfo;
@@ -95,7 +96,8 @@ impl Served {
             .is_none_or(CertificateInfo::is_current)
     }
 
-    /// Returns whether the certificate is valid for a hostname. `*` matches one label (RFC 9525 §6.3).
+    /// Returns whether the certificate is valid for a hostname. `*` matches one label (RFC 9525
+    /// §6.3).
     pub fn is_for(&self, name: &str) -> bool {
         let leaf = self.cert.cert.first().map(ParsedCertificate::try_from);
         let Some(Ok(leaf)) = leaf else {
@@ -117,7 +119,8 @@ pub struct Handshake {
     pub client_auth: Option<Arc<ClientAuth>>,
 }
 
-/// Builds a server configuration with its own session ticket keys. With a `verifier`, it requests a client certificate.
+/// Builds a server configuration with its own session ticket keys. With a `verifier`, it requests a
+/// client certificate.
 pub fn server_config(
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     cert: Option<Arc<CertifiedKey>>,
@@ -129,7 +132,8 @@ pub fn server_config(
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(Arc::new(FixedCertificate(cert)));
-    // rustls rejects a client that offers none of these, and `curl --http1.0` may offer only the last.
+    // rustls rejects a client that offers none of these, and `curl --http1.0` may offer only the
+    // last.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     // All cipher suites are safe, and the client knows which one its hardware computes fastest.
     config.ignore_client_order = false;
@@ -137,10 +141,12 @@ pub fn server_config(
     config.max_early_data_size = 0;
     // Older TLS 1.2 clients have no extended master secret, and nginx accepts them.
     config.require_ems = false;
-    // Send two tickets, as OpenSSL does, because each is single-use and clients often open two connections.
+    // Send two tickets, as OpenSSL does, because each is single-use and clients often open two
+    // connections.
     config.send_tls13_tickets = 2;
-    // Only TLS 1.2 clients without tickets need rustls's cache of 256 sessions, so it stays that small.
-    // Stateless tickets need only one pair of keys per domain, regardless of the number of clients.
+    // Only TLS 1.2 clients without tickets need rustls's cache of 256 sessions, so it stays that
+    // small. Stateless tickets need only one pair of keys per domain, regardless of the number of
+    // clients.
     config.ticketer = Ticketer::new()?;
     Ok(Arc::new(config))
 }

@@ -1,4 +1,5 @@
-//! Matches path segments that mix literals and parameters, such as `img-{id}.png`, or that constrain a parameter with a regex.
+//! Matches path segments that mix literals and parameters, such as `img-{id}.png`, or that
+//! constrain a parameter with a regex.
 
 use std::cmp::Reverse;
 
@@ -10,7 +11,8 @@ use super::super::path_regex::{PathRegex, RegexInput};
 /// A segment of literal parts and parameters. Equality ignores the names of the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MixedSegment {
-    /// The literals before, between and after the parameters. Only the first and the last may be empty.
+    /// The literals before, between and after the parameters. Only the first and the last may be
+    /// empty.
     pub(super) literals: Vec<String>,
     /// A regex for the whole segment, if any parameter has a regex constraint.
     pub(super) regex: Option<PathRegex>,
@@ -40,12 +42,15 @@ impl MixedSegment {
         self.regex.as_ref()
     }
 
-    /// Builds an example segment with `value` for every parameter. It may not satisfy regex constraints.
+    /// Builds an example segment with `value` for every parameter. It may not satisfy regex
+    /// constraints.
     pub fn example(&self, value: &str) -> String {
         self.literals.join(value)
     }
 
-    /// Returns whether this segment takes precedence over `other`. The criteria are more literal characters, fewer parameters, more regex constraints, a longer regex, and finally lexical order. The result is therefore independent of declaration order.
+    /// Returns whether this segment takes precedence over `other`. The criteria are more literal
+    /// characters, fewer parameters, more regex constraints, a longer regex, and finally lexical
+    /// order. The result is therefore independent of declaration order.
     pub fn precedes(&self, other: &Self) -> bool {
         self.rank() < other.rank()
     }
@@ -66,11 +71,12 @@ impl MixedSegment {
         }
     }
 
-    /// Matches a segment and appends the parameter values. `values` is unchanged if there is no match.
+    /// Matches a segment and appends the parameter values. `values` is unchanged if there is no
+    /// match.
     ///
-    /// The literals at both ends are matched first. Between them, each literal is matched at its first occurrence,
-    /// which leaves the most text for the others. This finds every match without backtracking, so the time is at most
-    /// the product of both lengths.
+    /// The literals at both ends are matched first. Between them, each literal is matched at its
+    /// first occurrence, which leaves the most text for the others. This finds every match without
+    /// backtracking, so the time is at most the product of both lengths.
     pub fn capture<'p>(&self, segment: &'p str, values: &mut SmallVec<[&'p str; 4]>) -> bool {
         let mark = values.len();
         let matched = self.try_capture(segment, values).is_some();

@@ -1,4 +1,5 @@
-//! Tests of a service's `require_auth` setting: what satisfies it, and on which paths to the service it is enforced.
+//! Tests of a service's `require_auth` setting: what satisfies it, and on which paths to the
+//! service it is enforced.
 
 mod audit;
 mod paths;

@@ -1,4 +1,5 @@
-//! The spellings of a path that a prefix covers. `ACCESS_SEEDS=100` runs more random configurations.
+//! The spellings of a path that a prefix covers. `ACCESS_SEEDS=100` runs more random
+//! configurations.
 
 use super::super::random::pick;
 use super::*;

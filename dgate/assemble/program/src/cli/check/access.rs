@@ -1,4 +1,5 @@
-//! Loads the files for `dgate access FILE…`, the offline access audit. The files are audited together, because a route in one file may bypass the authentication of a route in another.
+//! Loads the files for `dgate access FILE…`, the offline access audit. The files are audited
+//! together, because a route in one file may bypass the authentication of a route in another.
 
 use super::{Report, check_alone, check_together};
 use crate::start::Builder;
@@ -6,7 +7,8 @@ use dgate_model::config::Environment;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// Returns the items that `GET /api/v1/access` would list for a gateway built from these files, or the errors in the files.
+/// Returns the items that `GET /api/v1/access` would list for a gateway built from these files, or
+/// the errors in the files.
 pub(in crate::cli) fn audit(
     builder: &Builder,
     files: &[PathBuf],

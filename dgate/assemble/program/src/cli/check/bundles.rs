@@ -15,7 +15,8 @@ use dgate_model::resource::{Bundle, Kind, Spec, read_bundle};
 /// Number of documents applied per change. Applying them all together would use too much memory.
 const BATCH_SIZE: usize = 1000;
 
-/// Validates the bundles collected by `reader`. `configured` is the target gateway, if its configuration file was provided.
+/// Validates the bundles collected by `reader`. `configured` is the target gateway, if its
+/// configuration file was provided.
 pub(super) fn check(
     builder: Builder,
     reader: BundleReader<'_>,
@@ -92,7 +93,8 @@ fn apply_resources(gateway: &Gateway, joined: &JoinedBundle) -> bool {
     gateway.control().apply(change, &Options::default()).is_ok()
 }
 
-/// Applies the resources together with the first batch of documents, then the remaining batches. Returns any errors.
+/// Applies the resources together with the first batch of documents, then the remaining batches.
+/// Returns any errors.
 fn apply(gateway: &Gateway, joined: &JoinedBundle) -> Vec<Diagnostic> {
     let commit = |batch: Bundle| {
         let applied = gateway

@@ -38,8 +38,8 @@ const BUNDLE_SUFFIX: &str = " (a bundle, for dgate apply)";
 /// Arguments of `dgate check`.
 #[derive(clap::Args)]
 pub(super) struct Check {
-    /// Configuration files, bundles, folders of bundles, or modules (.ts, .js). If you pass a folder or an overlay, all
-    /// bundles are checked together
+    /// Configuration files, bundles, folders of bundles, or modules (.ts, .js). If you pass a
+    /// folder or an overlay, all bundles are checked together
     #[arg(required = true, value_name = "FILE|DIR", value_hint = clap::ValueHint::AnyPath)]
     files: Vec<PathBuf>,
     /// File of merge patches to apply to the resources in the other files; can be repeated
@@ -76,7 +76,8 @@ struct Report {
 }
 
 impl Report {
-    /// Records and prints the result for `name`. `kind` is an optional suffix describing the file type.
+    /// Records and prints the result for `name`. `kind` is an optional suffix describing the file
+    /// type.
     fn add(&mut self, name: &Path, kind: &str, result: Result<Findings, Vec<StartError>>) {
         match result {
             Ok(findings) => {
@@ -177,7 +178,8 @@ struct JoinedFiles<'e> {
     configured: Option<Gateway>,
 }
 
-/// Reads the files as `dgate apply` does. An explicitly named configuration file is also checked on its own.
+/// Reads the files as `dgate apply` does. An explicitly named configuration file is also checked on
+/// its own.
 fn read_together<'e>(
     builder: &Builder,
     named: &[PathBuf],
@@ -218,7 +220,8 @@ fn read_together<'e>(
     })
 }
 
-/// Checks an in-memory configuration or bundle and returns its warnings. Paths in it are resolved relative to `file`.
+/// Checks an in-memory configuration or bundle and returns its warnings. Paths in it are resolved
+/// relative to `file`.
 pub(super) fn in_memory(
     builder: &Builder,
     file: &Path,
@@ -272,7 +275,8 @@ fn check_alone(builder: &Builder, file: &Path, environment: &Environment, report
     }
 }
 
-/// Reads a file, rejecting encrypted backups. Call this only once per file, because the file may be a pipe.
+/// Reads a file, rejecting encrypted backups. Call this only once per file, because the file may be
+/// a pipe.
 fn read_file(file: &Path) -> Result<Vec<u8>, StartError> {
     let bytes = config::read_file(file)?;
     if is_backup(&bytes) {
@@ -339,7 +343,8 @@ fn check_config(
     })
 }
 
-/// Collects the warnings about a configuration file's settings. Variable warnings are moved out of `loaded`.
+/// Collects the warnings about a configuration file's settings. Variable warnings are moved out of
+/// `loaded`.
 fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic> {
     let warning =
         |pointer: &str, detail: &str| tree.diagnose(pointer, format!("warning: {detail}"));
@@ -369,7 +374,8 @@ fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic
     warnings
 }
 
-/// Returns the snapshot compiler's warnings, with their positions in a configuration file or bundle.
+/// Returns the snapshot compiler's warnings, with their positions in a configuration file or
+/// bundle.
 fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec<Diagnostic> {
     let snapshot = gateway.control().snapshot().load();
     let pointers = pointers(file);
@@ -402,7 +408,8 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
     diagnostics.collect()
 }
 
-/// Returns a warning for each authentication bypass, located at the public route or stream in `file`.
+/// Returns a warning for each authentication bypass, located at the public route or stream in
+/// `file`.
 fn auth_bypasses(gateway: &Gateway, file: &Node) -> Vec<Diagnostic> {
     let snapshot = gateway.control().snapshot().load_full();
     let audit = snapshot.side_doors();

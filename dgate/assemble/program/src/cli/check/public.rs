@@ -4,7 +4,8 @@ use dgate_model::config::{Config, Diagnostic, Limit, Node, PluginUse, join};
 use dgate_model::resource::{Spec, read_bundle};
 use ipnet::IpNet;
 
-/// Returns the warnings for a configuration file. `tree` is the parsed file, and `resources` is its embedded bundle.
+/// Returns the warnings for a configuration file. `tree` is the parsed file, and `resources` is its
+/// embedded bundle.
 pub(super) fn config_warnings(
     config: &Config,
     tree: &Node,
@@ -119,7 +120,8 @@ fn proxy_warnings(config: &Config, specs: &[(Spec, String)]) -> Vec<Warning> {
     warnings
 }
 
-/// Detects a list that covers all IPv4 or all IPv6 addresses. Returns the JSON pointer of the catch-all network, or an empty pointer if only several networks combined cover the range.
+/// Detects a list that covers all IPv4 or all IPv6 addresses. Returns the JSON pointer of the
+/// catch-all network, or an empty pointer if only several networks combined cover the range.
 fn catch_all_pointer(networks: &[IpNet]) -> Option<String> {
     let all = |net: &IpNet| net.prefix_len() == 0;
     match networks.iter().position(all) {

@@ -1,4 +1,6 @@
-//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler file, or its module files. In the last case, each module with a request handler gets a route, and the other modules run on requests proxied to `--upstream`.
+//! Loads the folder served by `dgate dev` from its `dgate.yaml`, its wrangler file, or its module
+//! files. In the last case, each module with a request handler gets a route, and the other modules
+//! run on requests proxied to `--upstream`.
 
 use crate::cli::module::{config_file, module_resources, problem};
 use dgate_cli::bundler::{
@@ -33,7 +35,8 @@ type ModuleFiles = BTreeMap<String, (PathBuf, Module)>;
 /// Maps each skipped file to the reason it is not served.
 type SkippedFiles = BTreeMap<PathBuf, String>;
 
-/// Returns the default configuration with environment overrides, for a folder without a configuration file.
+/// Returns the default configuration with environment overrides, for a folder without a
+/// configuration file.
 pub(super) fn empty(dir: &Path) -> Result<Loaded, ConfigError> {
     config::load_environment(dir, &Environment::of_process())
 }
@@ -129,7 +132,8 @@ fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Whether an error in this file skips it instead of failing the load. Files such as `main.jsx` often belong to a front end or a tool.
+/// Whether an error in this file skips it instead of failing the load. Files such as `main.jsx`
+/// often belong to a front end or a tool.
 fn is_optional(path: &Path) -> bool {
     !matches!(extension(path), "ts" | "js")
 }
@@ -146,7 +150,8 @@ fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
         }
         let module = match read_module(&path) {
             Ok(module) => module,
-            // Editors replace files when they save, so the file will be there again at the next attempt.
+            // Editors replace files when they save, so the file will be there again at the next
+            // attempt.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) if is_optional(&path) => {
                 skipped.insert(path, error.to_string());
@@ -192,7 +197,8 @@ pub(super) fn needs_bundling(dir: &Path) -> bool {
     find(dir).is_ok_and(|(found, _)| found.values().any(needs))
 }
 
-/// Bundles the modules that need it, and removes the files that cannot be served. Returns further files to watch.
+/// Bundles the modules that need it, and removes the files that cannot be served. Returns further
+/// files to watch.
 fn bundle(
     found: &mut ModuleFiles,
     skipped: &mut SkippedFiles,
@@ -247,7 +253,8 @@ fn bundle(
     }
 }
 
-/// Skips optional files that are broken or export no hook, unless a served module imports them. `failed` maps module names to bundling errors.
+/// Skips optional files that are broken or export no hook, unless a served module imports them.
+/// `failed` maps module names to bundling errors.
 fn skip_unusable_optional_files(
     found: &mut ModuleFiles,
     failed: &BTreeMap<String, Vec<Problem>>,
@@ -303,7 +310,8 @@ fn with_imports<'a>(
     names
 }
 
-/// Returns the reason a module cannot be served, if any. `import_closure` contains the module and its transitive imports.
+/// Returns the reason a module cannot be served, if any. `import_closure` contains the module and
+/// its transitive imports.
 fn reason_to_skip(
     found: &ModuleFiles,
     name: &str,

@@ -1,7 +1,8 @@
 //! `dgate dev`: serves a folder and applies saved changes.
 //!
-//! Each save has the same effect as SIGHUP: the folder is loaded as a configuration, and either applied completely or
-//! not at all. An error is reported once, and the last valid version keeps running.
+//! Each save has the same effect as SIGHUP: the folder is loaded as a configuration, and either
+//! applied completely or not at all. An error is reported once, and the last valid version keeps
+//! running.
 
 mod folder;
 mod watch;
@@ -35,7 +36,8 @@ use watch::Watch;
 
 const LOG_TARGET: &str = "dgate::cli::dev";
 
-/// How long requests are held if the first load fails, because a concurrent build may still be writing to the folder.
+/// How long requests are held if the first load fails, because a concurrent build may still be
+/// writing to the folder.
 const MAX_HOLD: Duration = Duration::from_secs(5);
 
 /// Arguments of `dgate dev`.
@@ -44,8 +46,8 @@ pub(super) struct Dev {
     /// Folder that contains the modules
     #[arg(value_name = "DIR", default_value = ".", value_hint = clap::ValueHint::DirPath)]
     dir: PathBuf,
-    /// Upstream for requests that no requestHandler handles: a URL, HOST:PORT or a port. These requests run through the
-    /// other modules' hooks
+    /// Upstream for requests that no requestHandler handles: a URL, HOST:PORT or a port. These
+    /// requests run through the other modules' hooks
     #[arg(short, long, value_name = "URL", value_parser = upstream_url)]
     upstream: Option<String>,
     /// Proxy listen address [default: proxy.listen, or 127.0.0.1:8080]
@@ -95,7 +97,8 @@ impl Dev {
         }
     }
 
-    /// Starts the development server. The settings must be valid because they contain the listen addresses, but errors in resources are only reported later.
+    /// Starts the development server. The settings must be valid because they contain the listen
+    /// addresses, but errors in resources are only reported later.
     async fn start(self, builder: Builder) -> Result<(), StartError> {
         let signals = Signals::new().map_err(StartError::io("signal handlers"))?;
         let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
@@ -110,7 +113,8 @@ impl Dev {
             .await
     }
 
-    /// Whether the folder is a Cloudflare Worker project. A DGate configuration file takes precedence over a wrangler file.
+    /// Whether the folder is a Cloudflare Worker project. A DGate configuration file takes
+    /// precedence over a wrangler file.
     fn serves_worker(&self) -> bool {
         config_file(&self.dir).is_none() && wrangler::find(&self.dir).is_some()
     }
@@ -159,7 +163,8 @@ impl Dev {
         watch.renew();
         loop {
             let loaded = self.load();
-            // An invalid configuration or bundle may refer to files in any folder, which may not exist yet.
+            // An invalid configuration or bundle may refer to files in any folder, which may not
+            // exist yet.
             let may_have_unknown_inputs =
                 || self.is_configured() || folder::needs_bundling(&self.dir);
             watch.incomplete = !watch.has_folder() || loaded.is_err() && may_have_unknown_inputs();
@@ -288,7 +293,8 @@ struct FolderReloader<'a> {
     is_serving: bool,
     /// The error after the last change.
     last_error: Option<String>,
-    /// Whether modules use standalone stores, which ignore a configuration file added later. Cleared once the user has been warned.
+    /// Whether modules use standalone stores, which ignore a configuration file added later.
+    /// Cleared once the user has been warned.
     uses_standalone_stores: bool,
     /// The skipped files after the last change.
     skipped: Vec<String>,
@@ -377,7 +383,8 @@ fn declares_stores(loaded: &Loaded) -> bool {
         || resources.is_some_and(|resources| resources.get("collections").is_some())
 }
 
-/// Returns the error message to send to clients. Only errors in module sources are exposed, because other errors may quote the configuration and its variables.
+/// Returns the error message to send to clients. Only errors in module sources are exposed, because
+/// other errors may quote the configuration and its variables.
 fn client_error_message(error: &StartError) -> String {
     match error {
         StartError::Config(ConfigError::Invalid { problems, .. })

@@ -1,4 +1,5 @@
-//! The file watcher for `dgate dev`. It watches folders rather than files, because editors often save by replacing the file.
+//! The file watcher for `dgate dev`. It watches folders rather than files, because editors often
+//! save by replacing the file.
 
 use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::collections::BTreeSet;
@@ -51,7 +52,8 @@ impl Watch {
         Ok(watch)
     }
 
-    /// Recreates the watches for all known paths. A watch follows the folder's inode, so it goes stale when a build deletes or renames the folder and creates a new one.
+    /// Recreates the watches for all known paths. A watch follows the folder's inode, so it goes
+    /// stale when a build deletes or renames the folder and creates a new one.
     pub(super) fn renew(&mut self) {
         self.renewed = Instant::now();
         if let Some(working_dir) = &self.working_dir {
@@ -114,7 +116,8 @@ impl Watch {
         Ok(true)
     }
 
-    /// Waits for a change, with debouncing. An incomplete watch can miss changes, so in that case this also returns after a polling delay.
+    /// Waits for a change, with debouncing. An incomplete watch can miss changes, so in that case
+    /// this also returns after a polling delay.
     pub(super) async fn changed(&mut self) {
         // Loads that run esbuild are slow, so scale the delay to keep polling cheap.
         let poll_delay = MIN_POLL_DELAY

@@ -113,7 +113,8 @@ impl Build {
         Ok(())
     }
 
-    /// Adds the bundle marker and an inline source map to transpiled code, so that errors report their original positions.
+    /// Adds the bundle marker and an inline source map to transpiled code, so that errors report
+    /// their original positions.
     fn with_map(&self, code: &str, map: &SourceMap) -> String {
         let entries = |(text, line): (&str, u32)| {
             let positions = token_starts(text)

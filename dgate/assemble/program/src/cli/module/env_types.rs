@@ -1,4 +1,5 @@
-//! Generates the `WranglerEnv` interface in `dgate.d.ts` from a wrangler file's variables and bindings. `Env` extends this interface unless that could break the project's existing types.
+//! Generates the `WranglerEnv` interface in `dgate.d.ts` from a wrangler file's variables and
+//! bindings. `Env` extends this interface unless that could break the project's existing types.
 
 use super::project::{describe, find_project_root};
 use dgate_cli::bundler::extension;
@@ -9,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 const TYPED_ENV: &str = "interface Env extends WranglerEnv {}";
 
-/// Returns the contents of `dgate.d.ts` for a folder. `previous` is the existing file's contents, if any.
+/// Returns the contents of `dgate.d.ts` for a folder. `previous` is the existing file's contents,
+/// if any.
 pub(super) fn declarations(folder: &Path, previous: Option<&str>) -> String {
     let Some(project) = find_project_root(folder) else {
         return TYPES.to_owned();

@@ -27,37 +27,43 @@ use std::process::ExitCode;
 pub(super) enum Module {
     /// Create a function or a ready-made plugin, with a test and type declarations
     ///
-    /// Creates NAME.ts and NAME.test.ts, plus dgate.d.ts, tsconfig.json and package.json if they are missing. Files are
-    /// never overwritten: if the name is taken, nothing is written and the exit code is 1.
+    /// Creates NAME.ts and NAME.test.ts, plus dgate.d.ts, tsconfig.json and package.json if they
+    /// are missing. Files are never overwritten: if the name is taken, nothing is written and the
+    /// exit code is 1.
     New(new::New),
     /// Print dgate.d.ts, the type declarations for modules
     ///
-    /// With --out, the declarations are written to a folder, along with a tsconfig.json if it is missing, so that your
-    /// editor or `tsc` can check the modules there. In a Worker project, `Env` is generated from the wrangler file.
+    /// With --out, the declarations are written to a folder, along with a tsconfig.json if it is
+    /// missing, so that your editor or `tsc` can check the modules there. In a Worker project,
+    /// `Env` is generated from the wrangler file.
     Types(types::Types),
     /// Bundle a module with the files and npm packages that it imports
     ///
-    /// The output is one JavaScript file with an inline source map, for use as `source_file` in the `dgate serve`
-    /// configuration. Other commands bundle automatically. Requires esbuild in node_modules/.bin or on the PATH.
+    /// The output is one JavaScript file with an inline source map, for use as `source_file` in the
+    /// `dgate serve` configuration. Other commands bundle automatically. Requires esbuild in
+    /// node_modules/.bin or on the PATH.
     ///
     /// The exit code is 78 if the module has errors.
     Build(build::Build),
     /// Send one request through a module and print the response
     ///
-    /// Runs an in-process gateway with no listener and a single route for this module. The module can import files and
-    /// npm packages. Without --upstream, requests that the module does not handle go to an echo server. In a Worker
-    /// project, the module gets the same variables, secrets and bindings as in `dgate dev`.
+    /// Runs an in-process gateway with no listener and a single route for this module. The module
+    /// can import files and npm packages. Without --upstream, requests that the module does not
+    /// handle go to an echo server. In a Worker project, the module gets the same variables,
+    /// secrets and bindings as in `dgate dev`.
     ///
-    /// The response goes to stdout, log lines and exceptions go to stderr. The exit code is 1 if the module failed, and
-    /// 78 if it does not compile.
+    /// The response goes to stdout, log lines and exceptions go to stderr. The exit code is 1 if
+    /// the module failed, and 78 if it does not compile.
     Run(Box<run::Run>),
     /// Run module tests: *.test.ts and *.test.js
     ///
-    /// Tests import `test`, `expect`, `gateway`, `upstream` and `mockFetch` from `dgate/test`. They use real gateways
-    /// and have no network access, except for sockets to the hosts in --permit-net. In a Worker project, modules get
-    /// the same variables, secrets and bindings as in `dgate dev`.
+    /// Tests import `test`, `expect`, `gateway`, `upstream` and `mockFetch` from `dgate/test`. They
+    /// use real gateways and have no network access, except for sockets to the hosts in
+    /// --permit-net. In a Worker project, modules get the same variables, secrets and bindings as
+    /// in `dgate dev`.
     ///
-    /// The exit code is 1 if a test fails or no tests are found, and 78 if a test file does not compile.
+    /// The exit code is 1 if a test fails or no tests are found, and 78 if a test file does not
+    /// compile.
     Test(test::Test),
 }
 

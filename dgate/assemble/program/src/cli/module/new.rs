@@ -60,7 +60,8 @@ pub(in crate::cli) struct New {
     template: Option<Template>,
 }
 
-/// Validates a module name. Dots are rejected, because `a.test.ts`, `a.d.ts` and `a.config.ts` are not served.
+/// Validates a module name. Dots are rejected, because `a.test.ts`, `a.d.ts` and `a.config.ts` are
+/// not served.
 fn module_name(text: &str) -> Result<String, &'static str> {
     if text == "dgate" {
         return Err("`tsc` would ignore dgate.d.ts beside dgate.ts: choose another name");
@@ -149,7 +150,8 @@ fn check_paths_are_free(folder: &Path, files: &[NewFile]) -> Result<(), String> 
     Ok(())
 }
 
-/// Writes a `package.json` that selects the Node builds of packages. Does nothing inside an existing project, because its bundles must not change.
+/// Writes a `package.json` that selects the Node builds of packages. Does nothing inside an
+/// existing project, because its bundles must not change.
 fn write_manifest(folder: &Path) -> std::io::Result<()> {
     let absolute = Path::new(".").join(folder).canonicalize()?;
     let is_project =

@@ -1,6 +1,8 @@
-//! Loads the Cloudflare Worker project that contains a module, for `dgate module run` and `dgate module test`.
+//! Loads the Cloudflare Worker project that contains a module, for `dgate module run` and
+//! `dgate module test`.
 //!
-//! The resources are the same as in `dgate dev`. The wrangler file's `main` entry point runs as the complete Worker, and any other module in the project inherits the Worker's `env`.
+//! The resources are the same as in `dgate dev`. The wrangler file's `main` entry point runs as the
+//! complete Worker, and any other module in the project inherits the Worker's `env`.
 
 use dgate_cli::bundler;
 use dgate_cli::wrangler::{self, LocalProjects, LocalResources};
@@ -40,8 +42,8 @@ fn parse_env(text: &str) -> Result<EnvArgument, &'static str> {
 #[derive(Clone, clap::Args)]
 #[group(id = "project")]
 pub(super) struct Options {
-    /// Set an `env` variable, unless a test overrides it; repeatable. A name without a value selects an environment
-    /// from the wrangler file
+    /// Set an `env` variable, unless a test overrides it; repeatable. A name without a value
+    /// selects an environment from the wrangler file
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_env)]
     env: Vec<EnvArgument>,
     /// Folder of another Worker, for service bindings; repeatable
@@ -84,7 +86,8 @@ pub(in crate::cli) fn config_file(dir: &Path) -> Option<PathBuf> {
     files.find(|path| path.is_file())
 }
 
-/// Finds the nearest ancestor folder that contains a wrangler file. The search stops at a DGate configuration file, which takes precedence as in `dgate dev`.
+/// Finds the nearest ancestor folder that contains a wrangler file. The search stops at a DGate
+/// configuration file, which takes precedence as in `dgate dev`.
 pub(super) fn find_project_root(path: &Path) -> Option<PathBuf> {
     let path = Path::new(".").join(path).canonicalize().ok()?;
     let mut candidates = path
@@ -115,7 +118,8 @@ pub(super) struct Project {
     /// The same bundle that `dgate dev` would apply. The first module is the Worker.
     resources: Value,
     is_main: bool,
-    /// Errors from building the Worker, such as missing assets. If there are any, `main` runs as an ordinary module.
+    /// Errors from building the Worker, such as missing assets. If there are any, `main` runs as an
+    /// ordinary module.
     pub(super) build_problems: Vec<Problem>,
 }
 
@@ -128,7 +132,8 @@ impl Projects {
         }
     }
 
-    /// Returns the project containing `path`, which is a module's file or, for an inline module, its folder.
+    /// Returns the project containing `path`, which is a module's file or, for an inline module,
+    /// its folder.
     pub(super) fn containing(&self, path: &Path) -> Result<Option<Arc<Project>>, String> {
         let Some(folder) = find_project_root(path) else {
             return Ok(None);
@@ -228,7 +233,8 @@ impl Project {
         self.worker()["source"].as_str().filter(|_| is_built)
     }
 
-    /// Merges the project's resources into a bundle in which the module is called `name`. Existing resources and fields take precedence.
+    /// Merges the project's resources into a bundle in which the module is called `name`. Existing
+    /// resources and fields take precedence.
     pub(super) fn add_to(&self, bundle: &mut Value, name: &str) {
         let mut resources = self.resources.clone();
         for module in items_mut(&mut resources["modules"]) {
@@ -252,7 +258,8 @@ impl Project {
         }
     }
 
-    /// Redirects service bindings from the Worker's name to `name`, because the module is named after its file.
+    /// Redirects service bindings from the Worker's name to `name`, because the module is named
+    /// after its file.
     fn rename_bindings(&self, module: &mut Value, name: &str) {
         let to_worker = json!({"module": self.worker()["name"]});
         let env = module["env"].as_object_mut().into_iter().flatten();
@@ -284,7 +291,8 @@ impl Project {
         }
     }
 
-    /// Returns the `env` for a test's own code. That code runs outside a gateway, so secrets are resolved to plain strings.
+    /// Returns the `env` for a test's own code. That code runs outside a gateway, so secrets are
+    /// resolved to plain strings.
     pub(super) fn env_outside_gateway(&self) -> Env {
         let declared = serde_json::from_value(self.worker()["env"].clone());
         let mut env: Env = declared.unwrap_or_default();

@@ -50,17 +50,19 @@ pub(in crate::cli) struct Run {
     /// Path pattern of the route, such as /users/{id}
     #[arg(short, long, value_name = "PATTERN", default_value = "/**")]
     path: String,
-    /// Run the module as the plugin module/NAME, which calls `authenticate` and sets `ctx.config`. This is
-    /// the default if it exports `configSchema` or `credentials`, or has only plugin hooks
+    /// Run the module as the plugin module/NAME, which calls `authenticate` and sets `ctx.config`.
+    /// This is the default if it exports `configSchema` or `credentials`, or has only plugin hooks
     #[arg(long, conflicts_with = "scheduled")]
     plugin: bool,
     /// Run the module as an entry of a route's `modules`, regardless of its exports
     #[arg(long, conflicts_with_all = ["plugin", "config"])]
     no_plugin: bool,
-    /// The plugin's configuration as JSON or YAML, or @FILE to read it from a file; implies --plugin
+    /// The plugin's configuration as JSON or YAML, or @FILE to read it from a file; implies
+    /// --plugin
     #[arg(long, value_name = "JSON|@FILE", conflicts_with = "scheduled", value_parser = parse_config)]
     config: Option<Value>,
-    /// Host or host:port that `fetch` and sockets can reach, as in permissions.net; repeatable. By default, every public address
+    /// Host or host:port that `fetch` and sockets can reach, as in permissions.net; repeatable. By
+    /// default, every public address
     #[arg(long = "permit-net", value_name = "HOST")]
     permit_net: Vec<String>,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! The `--secret` option of `dgate module run` and `dgate module test`. Values come from files or the environment, so that they do not appear in the shell history or the process list.
+//! The `--secret` option of `dgate module run` and `dgate module test`. Values come from files or
+//! the environment, so that they do not appear in the shell history or the process list.
 
 use dgate_model::config::is_name;
 use dgate_model::config::text::read_argument;
@@ -9,8 +10,8 @@ pub(super) type Secrets = Vec<(String, String)>;
 /// The `--secret` option.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// Secret for `dgate/secrets`: NAME=@FILE from a file (`-` for stdin), or NAME=env:VARIABLE from the environment;
-    /// repeatable
+    /// Secret for `dgate/secrets`: NAME=@FILE from a file (`-` for stdin), or NAME=env:VARIABLE
+    /// from the environment; repeatable
     #[arg(long = "secret", value_name = "NAME=@FILE|NAME=env:VARIABLE")]
     secrets: Vec<String>,
 }
@@ -19,7 +20,8 @@ impl Options {
     /// Reads the secrets.
     ///
     /// # Errors
-    /// Fails if an argument is invalid or cannot be read. The message never includes the secret's value.
+    /// Fails if an argument is invalid or cannot be read. The message never includes the secret's
+    /// value.
     pub(super) fn read(&self) -> Result<Secrets, String> {
         self.secrets.iter().map(|argument| read(argument)).collect()
     }

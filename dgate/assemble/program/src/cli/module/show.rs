@@ -15,7 +15,8 @@ static FRAME_POSITION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)([^\s()]+\.[cm]?[jt]sx?):(\d+):(\d+)\)?$").expect("the regex is valid")
 });
 
-/// Module source files, used to resolve stack frames. A frame contains either a module's file name or, for bundled code, a path relative to that file.
+/// Module source files, used to resolve stack frames. A frame contains either a module's file name
+/// or, for bundled code, a path relative to that file.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct SourceFiles(Vec<PathBuf>);
 
@@ -24,7 +25,8 @@ impl SourceFiles {
         Self(files.into_iter().collect())
     }
 
-    /// Resolves a stack frame's file name. Frames in npm packages are ignored, because they rarely explain an error.
+    /// Resolves a stack frame's file name. Frames in npm packages are ignored, because they rarely
+    /// explain an error.
     fn file(&self, name: &str) -> Option<PathBuf> {
         if name.contains("node_modules/") {
             return None;
@@ -36,7 +38,8 @@ impl SourceFiles {
             .or_else(|| self.with_other_extension(name))
     }
 
-    /// The extension in a frame comes from the module's `type`, so `orders.ts` may stand for `orders.js` or `orders.mts`.
+    /// The extension in a frame comes from the module's `type`, so `orders.ts` may stand for
+    /// `orders.js` or `orders.mts`.
     fn with_other_extension(&self, name: &str) -> Option<PathBuf> {
         let names = ["js", "mjs", "ts", "mts"].map(|end| Path::new(name).with_extension(end));
         self.0
@@ -45,7 +48,8 @@ impl SourceFiles {
             .cloned()
     }
 
-    /// Finds the first stack frame in a known file. Returns its `path:line:column` and a source excerpt.
+    /// Finds the first stack frame in a known file. Returns its `path:line:column` and a source
+    /// excerpt.
     pub(in crate::cli) fn locate(&self, trace: &str) -> Option<(String, String)> {
         FRAME_POSITION.captures_iter(trace).find_map(|found| {
             let path = self.file(&found[1])?;

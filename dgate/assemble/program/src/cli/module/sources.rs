@@ -1,4 +1,5 @@
-//! Reads module files and their sibling imports, and converts them to resources for an in-process gateway.
+//! Reads module files and their sibling imports, and converts them to resources for an in-process
+//! gateway.
 
 use super::project::{Project, Projects};
 use super::show::SourceFiles;
@@ -53,7 +54,8 @@ impl Sources {
         Ok(name)
     }
 
-    /// Adds a Worker's bundled source. Falls back to the Worker's name if the file name, such as `_worker.js`, is not a valid module name.
+    /// Adds a Worker's bundled source. Falls back to the Worker's name if the file name, such as
+    /// `_worker.js`, is not a valid module name.
     fn add_worker(
         &mut self,
         project: &Project,
@@ -86,7 +88,8 @@ impl Sources {
         self.projects.get(name).map(Arc::as_ref)
     }
 
-    /// Merges the projects' resources into a bundle that already contains the modules. Returns the projects' KV bindings.
+    /// Merges the projects' resources into a bundle that already contains the modules. Returns the
+    /// projects' KV bindings.
     pub(super) fn add_projects_to(&self, bundle: &mut Value) -> Vec<KvBinding> {
         let mut bindings = Vec::new();
         for (name, project) in &self.projects {
@@ -96,7 +99,8 @@ impl Sources {
         bindings
     }
 
-    /// Adds a file and its imports. Returns the name of the module, which defaults to the name of the file.
+    /// Adds a file and its imports. Returns the name of the module, which defaults to the name of
+    /// the file.
     fn add(&mut self, file: &Path, mut name: Option<String>) -> Result<String, ModuleFilesError> {
         let mut first = None;
         for ModuleFile { path, mut module } in module_with_imports(file)? {
@@ -148,7 +152,8 @@ impl Sources {
         SourceFiles::new(entries)
     }
 
-    /// Returns a bundle's `modules` list, with `extra_fields` merged into each module, and the source file paths.
+    /// Returns a bundle's `modules` list, with `extra_fields` merged into each module, and the
+    /// source file paths.
     pub(super) fn modules(&self, extra_fields: impl Fn(&str) -> Value) -> (Vec<Value>, Files) {
         let entries = self
             .modules

@@ -6,8 +6,8 @@ use dgate_model::config::text;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// Settings that match the gateway: no DOM and Node types, legacy decorators, and each file compiled on its own.
-/// `skipLibCheck` is needed because packages such as Hono reference DOM types.
+/// Settings that match the gateway: no DOM and Node types, legacy decorators, and each file
+/// compiled on its own. `skipLibCheck` is needed because packages such as Hono reference DOM types.
 const TSCONFIG: &str = r#"{
   "compilerOptions": {
     "strict": true,

@@ -1,4 +1,5 @@
-//! `dgate serve --demo`: runs an echo upstream in this process, with routes and modules in namespace `demo`.
+//! `dgate serve --demo`: runs an echo upstream in this process, with routes and modules in
+//! namespace `demo`.
 
 use axum::Json;
 use axum::extract::Request;
@@ -44,7 +45,8 @@ async fn respond(req: Request) -> impl IntoResponse {
     }))
 }
 
-/// Whether the state contains demo resources persisted by an older release. Their upstream no longer exists.
+/// Whether the state contains demo resources persisted by an older release. Their upstream no
+/// longer exists.
 pub(crate) fn has_stale_resources(state: &State) -> bool {
     let get = |kind, name| state.get(&Key::new(kind, "demo", name)).map(|s| &s.spec);
     let everything = matches!(

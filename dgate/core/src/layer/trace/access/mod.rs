@@ -1,6 +1,8 @@
 //! Builds and emits access log records.
 //!
-//! By default, a record is a `tracing` event with the target `dgate::access`. The binary receives records directly through [`divert`] instead, because a general-purpose subscriber takes almost as long to format a record as the gateway takes to serve the request.
+//! By default, a record is a `tracing` event with the target `dgate::access`. The binary receives
+//! records directly through [`divert`] instead, because a general-purpose subscriber takes almost
+//! as long to format a record as the gateway takes to serve the request.
 //!
 //! This module is public only for DGate's own crates.
 
@@ -32,7 +34,8 @@ type Sink = Box<dyn Fn(Box<AccessRecord>) + Send + Sync>;
 
 static SINK: OnceLock<Sink> = OnceLock::new();
 
-/// Sends all access records of the process to `sink` instead of `tracing`. Only the first call has an effect.
+/// Sends all access records of the process to `sink` instead of `tracing`. Only the first call has
+/// an effect.
 pub fn divert(sink: impl Fn(Box<AccessRecord>) + Send + Sync + 'static) {
     let _ = SINK.set(Box::new(sink));
 }
@@ -66,7 +69,9 @@ const TEXT_COUNT: usize = Text::Endpoint as usize + 1;
 /// One request's access log record.
 #[derive(Debug, Default)]
 pub struct AccessRecord {
-    /// All string fields, concatenated. They are copied because a slice of the request head would keep the connection's whole read buffer alive. UTF-8 validation is skipped because it costs more than the copy.
+    /// All string fields, concatenated. They are copied because a slice of the request head would
+    /// keep the connection's whole read buffer alive. UTF-8 validation is skipped because it costs
+    /// more than the copy.
     texts: Vec<u8>,
     /// The byte range of each [`Text`] field. An empty range means that the field is absent.
     ranges: [(u32, u32); TEXT_COUNT],
@@ -233,7 +238,8 @@ impl AccessRecord {
         self.upload_micros = (upload_micros >= MIN_UPLOAD_MICROS).then_some(upload_micros);
     }
 
-    /// Omits built-in fields that a custom field overrides. These names are not reserved, because existing modules may use them.
+    /// Omits built-in fields that a custom field overrides. These names are not reserved, because
+    /// existing modules may use them.
     #[inline]
     fn omit_overridden_fields(&mut self) {
         for (name, _) in &self.added {
@@ -309,7 +315,8 @@ impl AccessRecord {
         self.emit();
     }
 
-    /// Redacts plugin [secrets]. The sink passed to [`divert`] must call this, and may do so on another thread.
+    /// Redacts plugin [secrets]. The sink passed to [`divert`] must call this, and may do so on
+    /// another thread.
     pub fn hide_secrets(&mut self) {
         const FREE_TEXTS: [Text; 6] = [
             Text::Path,
@@ -337,7 +344,8 @@ impl AccessRecord {
         }
     }
 
-    /// Emits the record as a `tracing` event. A test checks that it has the same fields as [`Self::fields`].
+    /// Emits the record as a `tracing` event. A test checks that it has the same fields as
+    /// [`Self::fields`].
     fn emit(&self) {
         let text = |field| self.text(field);
         tracing::info!(
@@ -380,7 +388,8 @@ impl AccessRecord {
         );
     }
 
-    /// Serializes the custom fields as one JSON object, because `tracing` field names must be constants.
+    /// Serializes the custom fields as one JSON object, because `tracing` field names must be
+    /// constants.
     fn added_as_json(&self) -> Option<String> {
         if self.added.is_empty() {
             return None;
@@ -539,7 +548,8 @@ impl AccessRecord {
         }
     }
 
-    /// Assigns the bytes from `start` onward to a field. `u32` offsets suffice because request heads are limited to far less than 4 GiB. An overflow would garble the field but not panic.
+    /// Assigns the bytes from `start` onward to a field. `u32` offsets suffice because request
+    /// heads are limited to far less than 4 GiB. An overflow would garble the field but not panic.
     #[inline(always)]
     fn set_range(&mut self, field: Text, start: usize) {
         self.ranges[field as usize] = (start as u32, self.texts.len() as u32);

@@ -99,7 +99,8 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     }
 }
 
-/// Truncates a long line at a token boundary, because redaction would not recognize a partial credential.
+/// Truncates a long line at a token boundary, because redaction would not recognize a partial
+/// credential.
 fn bounded(line: &str) -> String {
     if line.len() <= MAX_LINE_BYTES {
         return line.to_owned();

@@ -1,4 +1,5 @@
-//! Identifies the headers and query parameters that carry credentials, so that live traces can redact them.
+//! Identifies the headers and query parameters that carry credentials, so that live traces can
+//! redact them.
 //!
 //! A name that a plugin declares counts in the plugin's whole namespace, because clients also send
 //! their credentials in requests that never reach the plugin, such as those without a route.
@@ -21,7 +22,8 @@ const PUBLIC_HEADERS: [&str; 4] = [
     "x-credential-identifier",
 ];
 
-/// The number of plugins that declare each name, by namespace. Global plugins use the empty namespace.
+/// The number of plugins that declare each name, by namespace. Global plugins use the empty
+/// namespace.
 type Counts = BTreeMap<String, BTreeMap<String, usize>>;
 
 static DECLARED: Mutex<Counts> = Mutex::new(BTreeMap::new());

@@ -29,7 +29,8 @@ impl TryFrom<String> for ClientNetwork {
     }
 }
 
-/// The conditions that a request must meet to be traced. A node rejects unknown conditions from newer releases, because ignoring them would reveal unrelated requests.
+/// The conditions that a request must meet to be traced. A node rejects unknown conditions from
+/// newer releases, because ignoring them would reveal unrelated requests.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[allow(missing_docs, reason = "the Admin API documents the filters")]
@@ -53,7 +54,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Checks the conditions that can be evaluated when a request arrives. A request without a namespace may still match, because an application layer can route it to one.
+    /// Checks the conditions that can be evaluated when a request arrives. A request without a
+    /// namespace may still match, because an application layer can route it to one.
     pub(super) fn may_match(
         &self,
         namespace: Option<&str>,

@@ -99,8 +99,8 @@ impl<'a> Redactor<'a> {
         }
     }
 
-    /// Recognizes the values of cookies such as `user=acme-corp` and `return_to=/orders`. The access
-    /// log shows them anyway, and searching for them would make filters miss the request.
+    /// Recognizes the values of cookies such as `user=acme-corp` and `return_to=/orders`. The
+    /// access log shows them anyway, and searching for them would make filters miss the request.
     fn repeats_consumer_or_path(&self, value: &str) -> bool {
         let path = self
             .captured

@@ -1,4 +1,5 @@
-//! Builds a live trace record from a captured request, by diffing the request and response heads before and after each step.
+//! Builds a live trace record from a captured request, by diffing the request and response heads
+//! before and after each step.
 
 use super::capture::{CapturedRequest, CapturedStep, Phase, Reply};
 use super::record::{HeaderChanges, TraceRecord, TraceStep};

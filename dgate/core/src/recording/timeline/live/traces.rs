@@ -112,8 +112,8 @@ impl Traces {
         self.is_active.load(Relaxed)
     }
 
-    /// Starts a trace, or renews its lease. The trace ends when the lease expires, so that it cannot
-    /// outlive a reader on a node that has crashed. `node` is this node's ID in its cluster.
+    /// Starts a trace, or renews its lease. The trace ends when the lease expires, so that it
+    /// cannot outlive a reader on a node that has crashed. `node` is this node's ID in its cluster.
     ///
     /// # Errors
     /// The trace is new, and the limit is reached.
@@ -257,7 +257,8 @@ impl Subscribers {
             if !has_module || !filter.matches_summary(summary) {
                 continue;
             }
-            // Check before counting a dropped record, because that count could also confirm a guessed credential.
+            // Check before counting a dropped record, because that count could also confirm a
+            // guessed credential.
             let reads_values = !filter.path_prefix.is_empty()
                 || !filter.headers.is_empty()
                 || filter.consumer.is_some();

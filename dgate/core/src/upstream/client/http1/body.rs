@@ -1,4 +1,5 @@
-//! The HTTP/1.1 response body. Polling it drives the connection, which returns to the pool when the body ends.
+//! The HTTP/1.1 response body. Polling it drives the connection, which returns to the pool when the
+//! body ends.
 
 use super::super::early_response::HeldResponseEnd;
 use super::super::transfer::{HeadReceived, IdleTimer, TransferContext};
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 
-/// Creates the body for a response whose head arrived at `now`. `upload_rejected` means that a request with a body received a non-2xx response.
+/// Creates the body for a response whose head arrived at `now`. `upload_rejected` means that a
+/// request with a body received a non-2xx response.
 pub(super) fn new(
     mut h1: Box<Http1Connection>,
     framing: Framing,
@@ -70,7 +72,8 @@ fn reset_error(cause: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::UpstreamReset).with_cause(cause)
 }
 
-/// Returns whether the error is a normal end of a close-delimited body. Many TLS servers omit `close_notify`, and closing a socket with an unread upload resets the connection.
+/// Returns whether the error is a normal end of a close-delimited body. Many TLS servers omit
+/// `close_notify`, and closing a socket with an unread upload resets the connection.
 fn is_close(error: &Error, upload_rejected: bool) -> bool {
     let cause = std::error::Error::source(error).and_then(|e| e.downcast_ref::<io::Error>());
     match cause.map(io::Error::kind) {
@@ -81,7 +84,8 @@ fn is_close(error: &Error, upload_rejected: bool) -> bool {
 }
 
 impl StreamedBody {
-    /// Decodes the result of one read into body data, which may be empty. `more` is `Ok(false)` at EOF.
+    /// Decodes the result of one read into body data, which may be empty. `more` is `Ok(false)` at
+    /// EOF.
     fn decode_read(&mut self, mut h1: Box<Http1Connection>, more: Result<bool, Error>) -> Bytes {
         let (mut data, ended) = match (more, &mut self.framing) {
             (Err(error), Framing::Close) if is_close(&error, self.upload_rejected) => {

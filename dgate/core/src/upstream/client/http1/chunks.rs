@@ -1,4 +1,5 @@
-//! Decodes a chunked body (RFC 9112 §7.1). All chunks from one read are merged into one frame, which reduces the per-frame overhead of body wrappers.
+//! Decodes a chunked body (RFC 9112 §7.1). All chunks from one read are merged into one frame,
+//! which reduces the per-frame overhead of body wrappers.
 
 use super::head;
 use crate::body::BoxError;
@@ -32,7 +33,8 @@ enum Expected {
 }
 
 impl ChunkedDecoder {
-    /// Returns whether the body is complete, or why it is invalid. `decode` still returns the data that precedes an error.
+    /// Returns whether the body is complete, or why it is invalid. `decode` still returns the data
+    /// that precedes an error.
     pub(super) fn has_ended(&self) -> Result<bool, &'static str> {
         match self.expected {
             Expected::Invalid(reason) => Err(reason),
@@ -40,7 +42,8 @@ impl ChunkedDecoder {
         }
     }
 
-    /// Consumes `input` and returns the decoded data. Any bytes after the end of the body remain in `input`.
+    /// Consumes `input` and returns the decoded data. Any bytes after the end of the body remain in
+    /// `input`.
     pub(super) fn decode(&mut self, input: &mut Bytes) -> Bytes {
         // The data of a single chunk is not copied.
         let mut first = Bytes::new();
@@ -70,7 +73,8 @@ impl ChunkedDecoder {
             };
         }
         if input.is_empty() {
-            // An empty slice would keep the read buffer while the joined copy waits for a slow client.
+            // An empty slice would keep the read buffer while the joined copy waits for a slow
+            // client.
             *input = Bytes::new();
         }
         if joined.is_empty() {

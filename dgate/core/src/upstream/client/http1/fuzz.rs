@@ -85,7 +85,8 @@ fn parts(heads: &[Response<()>]) -> Vec<(StatusCode, Version, Option<&ReasonPhra
     .collect()
 }
 
-/// Checks that the framing follows RFC 9112 §6.3 and that a connection is reused only if the body length is unambiguous.
+/// Checks that the framing follows RFC 9112 §6.3 and that a connection is reused only if the body
+/// length is unambiguous.
 fn check_framing(head: &Response<()>) {
     let list = |name| -> Vec<String> {
         let values = head.headers().get_all(name).iter();

@@ -44,7 +44,8 @@ impl HeadReader {
         Self { max_size, partial }
     }
 
-    /// Parses the next head, leaving any following bytes in `input`. Returns `None` if more input is needed.
+    /// Parses the next head, leaving any following bytes in `input`. Returns `None` if more input
+    /// is needed.
     pub(super) fn read(
         &mut self,
         input: &mut Bytes,
@@ -95,7 +96,8 @@ fn invalid_value(input: &[u8]) -> BoxError {
     httparse::Error::HeaderValue.into()
 }
 
-/// Returns the head and its length in bytes, or `None` if it is incomplete. Obsolete line folding is rare, so it is enabled only after a first parse fails.
+/// Returns the head and its length in bytes, or `None` if it is incomplete. Obsolete line folding
+/// is rare, so it is enabled only after a first parse fails.
 fn parse<'a>(
     input: &'a Bytes,
     lines: &mut [MaybeUninit<Header<'a>>],
@@ -138,8 +140,8 @@ fn parse<'a>(
     Ok(Some((head, length)))
 }
 
-/// Converts the header lines of `text`. It leaves out `Connection: keep-alive` where that is the default, because it
-/// would only be removed again.
+/// Converts the header lines of `text`. It leaves out `Connection: keep-alive` where that is the
+/// default, because it would only be removed again.
 pub(super) fn header_map(
     text: &HeadText<'_>,
     lines: &[Header<'_>],
@@ -203,7 +205,8 @@ pub(super) fn framing(
     let status = head.status();
     let max_codings = if is_http_10 { 0 } else { 1 };
     let (framing, has_clear_end) = match length {
-        // Some upstreams send a body with a 204, so the connection is reusable only if none is declared.
+        // Some upstreams send a body with a 204, so the connection is reusable only if none is
+        // declared.
         _ if status == StatusCode::NO_CONTENT => (
             Framing::Length(0),
             codings == 0 && !has_invalid_length && length <= Some(0),

@@ -1,6 +1,8 @@
 //! The HTTP/1.1 client. `httparse` parses the heads, and this module frames the messages.
 //!
-//! A connection has no task or permanent buffers of its own. The request's task drives it, first through [`send`] until the response head arrives, and then through the response body. Both also write any remaining request body.
+//! A connection has no task or permanent buffers of its own. The request's task drives it, first
+//! through [`send`] until the response head arrives, and then through the response body. Both also
+//! write any remaining request body.
 
 mod body;
 mod chunks;
@@ -41,7 +43,8 @@ pub(super) struct Http1Connection {
     stream: Stream,
     /// Set until the whole request is written.
     writer: Option<RequestWriter>,
-    /// A deferred write error. Reading continues because the upstream may have responded before closing the connection.
+    /// A deferred write error. Reading continues because the upstream may have responded before
+    /// closing the connection.
     write_error: Option<io::Error>,
     /// Bytes that were read, but not used yet.
     unread: Bytes,
@@ -64,8 +67,8 @@ impl Http1Connection {
         })
     }
 
-    /// Unless there are unread bytes, writes as much of the request as possible and reads. Returns false at the end of
-    /// the stream.
+    /// Unless there are unread bytes, writes as much of the request as possible and reads. Returns
+    /// false at the end of the stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, Error>> {
         let reset = |error| Error::new(ErrorKind::UpstreamReset).with_cause(error);
         if self.unread.is_empty()
@@ -106,7 +109,8 @@ impl Http1Connection {
         self.writer.is_some() && self.write_error.is_none()
     }
 
-    /// [Finishes the upload](early_response) in the background and holds back the `last` response frame in the meantime.
+    /// [Finishes the upload](early_response) in the background and holds back the `last` response
+    /// frame in the meantime.
     #[cold]
     fn finish(
         mut self: Box<Self>,
@@ -116,7 +120,8 @@ impl Http1Connection {
     ) -> Box<HeldResponseEnd> {
         let (hold, held) = HeldResponseEnd::new(last);
         tokio::spawn(async move {
-            // Release the frame only after pooling the connection, so that the client's next request can reuse it.
+            // Release the frame only after pooling the connection, so that the client's next
+            // request can reuse it.
             let mut hold = Some(hold);
             early_response::finish(&mut *self, &mut hold, idle).await;
             self.release(&pools, Instant::now());
@@ -124,7 +129,8 @@ impl Http1Connection {
         held
     }
 
-    /// Returns the connection to the pool if the request was fully written and no extra bytes followed the response.
+    /// Returns the connection to the pool if the request was fully written and no extra bytes
+    /// followed the response.
     fn release(mut self: Box<Self>, pools: &Arc<Pools>, now: Instant) {
         if self.writer.is_some() || !std::mem::take(&mut self.unread).is_empty() {
             return;
@@ -174,7 +180,8 @@ impl PendingUpload for Http1Connection {
         {
             return true;
         }
-        // A socket accepts writes only after a third of its buffer is free, which can take a slow reader a minute.
+        // A socket accepts writes only after a third of its buffer is free, which can take a slow
+        // reader a minute.
         if !self.is_blocked() {
             return false;
         }

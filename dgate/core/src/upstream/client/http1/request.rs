@@ -1,4 +1,5 @@
-//! Serializes and writes HTTP/1.1 requests. Body framing is decided only here, so the framing headers always match the body.
+//! Serializes and writes HTTP/1.1 requests. Body framing is decided only here, so the framing
+//! headers always match the body.
 
 use super::super::connect::Stream;
 use super::super::outgoing::OutgoingRequest;

@@ -1,12 +1,15 @@
 //! A per-worker pool of multiplexed HTTP/2 connections to one endpoint.
 //!
-//! A request takes a [`Slot`] on the first connection that is below the upstream's concurrent stream limit. If all are full, a new connection is opened. Requests that arrive in the meantime wait for that connection, up to its expected stream limit, and fail if it fails. A connection is ready when the upstream's `SETTINGS` have arrived,
-//! as in gRPC. Before that, it is unknown whether the upstream speaks HTTP/2 and how many streams it accepts.
+//! A request takes a [`Slot`] on the first connection that is below the upstream's concurrent
+//! stream limit. If all are full, a new connection is opened. Requests that arrive in the meantime
+//! wait for that connection, up to its expected stream limit, and fail if it fails. A connection is
+//! ready when the upstream's `SETTINGS` have arrived, as in gRPC. Before that, it is unknown
+//! whether the upstream speaks HTTP/2 and how many streams it accepts.
 //!
 //! A request that could disrupt other streams [uses a connection exclusively](sharing).
 //!
-//! Each connection runs in its own task. It ends when the upstream closes it, or when neither the [`Connections`] nor a request
-//! uses it.
+//! Each connection runs in its own task. It ends when the upstream closes it, or when neither the
+//! [`Connections`] nor a request uses it.
 
 mod replay;
 mod sharing;
@@ -34,24 +37,29 @@ use tokio::time::Instant;
 pub(super) use sharing::Sharing;
 pub(super) use stream::send;
 
-/// The receive window per stream, which bounds buffering for a slow client. Enough for 20 MB/s at a round-trip time of 50 ms.
+/// The receive window per stream, which bounds buffering for a slow client. Enough for 20 MB/s at a
+/// round-trip time of 50 ms.
 const STREAM_WINDOW: u32 = 1024 * 1024;
-/// Total buffer for all responses of a connection. It is so large that only the limit per stream applies. Otherwise, a
-/// few clients that do not read could block the responses of all others. Go uses the same value.
+/// Total buffer for all responses of a connection. It is so large that only the limit per stream
+/// applies. Otherwise, a few clients that do not read could block the responses of all others. Go
+/// uses the same value.
 const CONNECTION_WINDOW: u32 = 1024 * 1024 * 1024;
 /// Buffer for an upload, in addition to the upstream's windows.
 const SEND_BUFFER: usize = 128 * 1024;
-/// Number of streams with a protocol error after which a connection ends. The limit stops a flood (RUSTSEC-2024-0003).
-/// It counts for the life of a connection that all clients share, so it is above h2's own 1,024.
+/// Number of streams with a protocol error after which a connection ends. The limit stops a flood
+/// (RUSTSEC-2024-0003). It counts for the life of a connection that all clients share, so it is
+/// above h2's own 1,024.
 const MAX_BROKEN_STREAMS: usize = 16 * 1024;
-/// Number of cancelled or failed streams after which a connection is retired. Servers treat many resets as a
-/// flood and close the connection: Netty at 200 in 30 s, and nghttp2 at 1,000.
+/// Number of cancelled or failed streams after which a connection is retired. Servers treat many
+/// resets as a flood and close the connection: Netty at 200 in 30 s, and nghttp2 at 1,000.
 const MAX_UNFINISHED_STREAMS: usize = 100;
-/// h2 closes the whole connection when a response head slightly exceeds its limit, so that limit is set to this multiple of the configured one.
+/// h2 closes the whole connection when a response head slightly exceeds its limit, so that limit is
+/// set to this multiple of the configured one.
 const HEAD_TOLERANCE: usize = 4;
 /// The value of [`ConnectionUsage::streams`] while one request uses the connection exclusively.
 const ALL_STREAMS: usize = usize::MAX;
-/// The stream limit assumed until the upstream announces one (RFC 9113 §6.5.2 recommends at least 100).
+/// The stream limit assumed until the upstream announces one (RFC 9113 §6.5.2 recommends at least
+/// 100).
 const DEFAULT_MAX_STREAMS: usize = 100;
 
 /// One worker's HTTP/2 connections to an endpoint.
@@ -61,12 +69,14 @@ pub(super) struct Connections(Mutex<ConnectionList>);
 struct ConnectionList {
     /// Maximum size of response headers.
     max_head: usize,
-    /// Oldest first. The oldest connection is filled first, so that additional connections become idle after a burst.
+    /// Oldest first. The oldest connection is filled first, so that additional connections become
+    /// idle after a burst.
     open: Vec<PooledConnection>,
     opening: Option<Opening>,
     /// The concurrent stream limit of the most recent connection.
     streams: Option<usize>,
-    /// Whether the most recent connection negotiated HTTP/1.1, in which case each request opens its own.
+    /// Whether the most recent connection negotiated HTTP/1.1, in which case each request opens its
+    /// own.
     http1: bool,
 }
 
@@ -115,7 +125,8 @@ impl Reuse {
     pub(super) fn next(self) -> Option<Self> {
         match self {
             Self::Any => Some(Self::New),
-            // Some upstreams close each connection after one request, and all other requests on it fail.
+            // Some upstreams close each connection after one request, and all other requests on it
+            // fail.
             Self::New => Some(Self::Dedicated),
             Self::Dedicated => None,
         }
@@ -157,8 +168,9 @@ impl Connections {
         None
     }
 
-    /// Takes a slot on a new connection from `connect`, which this request or another one opens. Each attempt to
-    /// connect ends after `limit`, so that new requests do not keep a hanging attempt alive.
+    /// Takes a slot on a new connection from `connect`, which this request or another one opens.
+    /// Each attempt to connect ends after `limit`, so that new requests do not keep a hanging
+    /// attempt alive.
     ///
     /// # Errors
     /// Fails if the awaited connection cannot be established.
@@ -207,7 +219,8 @@ impl Connections {
         }
     }
 
-    /// Closes connections without a request for `idle_timeout`. Returns the number of remaining ones.
+    /// Closes connections without a request for `idle_timeout`. Returns the number of remaining
+    /// ones.
     pub(super) fn sweep(&self, idle_timeout: Duration) -> usize {
         let now = Instant::now();
         let mut state = self.0.lock();
@@ -225,7 +238,8 @@ impl Connections {
         self.0.lock().open.is_empty()
     }
 
-    /// Waits for the connection that is being opened if it is expected to have a free slot, and otherwise opens another.
+    /// Waits for the connection that is being opened if it is expected to have a free slot, and
+    /// otherwise opens another.
     fn join<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
@@ -331,7 +345,8 @@ struct ConnectionUsage {
 }
 
 impl ConnectionUsage {
-    /// Reserves the connection for a request that is about to send trailers. Returns false if other streams are active.
+    /// Reserves the connection for a request that is about to send trailers. Returns false if other
+    /// streams are active.
     #[cold]
     fn reserve_for_trailers(&self) -> bool {
         match self.streams.load(Relaxed) {
@@ -356,8 +371,9 @@ impl Connection {
     /// Performs the handshake and waits for the upstream's `SETTINGS`.
     async fn new(stream: Stream, max_head: usize) -> Result<Self, BoxError> {
         let stream = TolerantStream::to_server(stream.prepare_for_sharing()?);
-        // Three settings keep h2's defaults. Frames of 16 KiB interleave streams fairly, and a header table of 4 KiB is what
-        // all servers expect. Small unread frames may take as much memory as half the connection's window.
+        // Three settings keep h2's defaults. Frames of 16 KiB interleave streams fairly, and a
+        // header table of 4 KiB is what all servers expect. Small unread frames may take as much
+        // memory as half the connection's window.
         let (send, mut task) = Builder::new()
             // Pushed responses cannot be forwarded to clients.
             .enable_push(false)
@@ -402,7 +418,8 @@ impl Connection {
         self.send.current_max_send_streams()
     }
 
-    /// Whether the connection accepts no more requests, because it has ended or one side is closing it.
+    /// Whether the connection accepts no more requests, because it has ended or one side is closing
+    /// it.
     fn is_closed(&mut self) -> bool {
         let mut cx = Context::from_waker(Waker::noop());
         self.used.is_retired.load(Relaxed)

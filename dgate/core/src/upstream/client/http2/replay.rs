@@ -1,6 +1,9 @@
-//! Buffers the start of a request body so that it can be resent if the upstream refuses the HTTP/2 stream.
+//! Buffers the start of a request body so that it can be resent if the upstream refuses the HTTP/2
+//! stream.
 //!
-//! An upstream never extends the flow control window of a refused stream, so at most the initial window is sent: 64 KiB for most servers and 1 MiB for some. The refusal arrives within a round trip, so a large buffer is needed only briefly.
+//! An upstream never extends the flow control window of a refused stream, so at most the initial
+//! window is sent: 64 KiB for most servers and 1 MiB for some. The refusal arrives within a round
+//! trip, so a large buffer is needed only briefly.
 
 use crate::body::{Body, size_hint_with_prefix};
 use bytes::Bytes;
@@ -21,7 +24,8 @@ const LARGE_WINDOW_TIME: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct ReplayBuffer {
     chunks: Vec<Bytes>,
-    /// The size of all chunks except the last, which is retained regardless of its size because it may still be waiting for send capacity.
+    /// The size of all chunks except the last, which is retained regardless of its size because it
+    /// may still be waiting for send capacity.
     earlier_bytes: usize,
     is_discarded: bool,
     /// Runs while more than [`SMALL_WINDOW`] bytes are buffered.
@@ -36,7 +40,8 @@ impl ReplayBuffer {
         }
     }
 
-    /// Applies the size limits once the upstream has granted capacity for part of the last chunk, and thus for all earlier chunks.
+    /// Applies the size limits once the upstream has granted capacity for part of the last chunk,
+    /// and thus for all earlier chunks.
     pub(super) fn on_capacity_granted(&mut self, cx: &mut Context<'_>) {
         if self.earlier_bytes > LARGE_WINDOW {
             self.discard();
@@ -62,7 +67,8 @@ impl ReplayBuffer {
         };
     }
 
-    /// Rebuilds the full body from the buffer and the unread `rest`. Returns `None` if the buffer was discarded.
+    /// Rebuilds the full body from the buffer and the unread `rest`. Returns `None` if the buffer
+    /// was discarded.
     pub(super) fn into_body(self, rest: Option<Body>) -> Option<Body> {
         if self.is_discarded {
             return None;

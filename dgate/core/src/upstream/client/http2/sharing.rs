@@ -1,6 +1,9 @@
 //! Decides whether a request may share an HTTP/2 connection with the requests of other clients.
 //!
-//! Some requests can break a whole connection. Servers close it when headers exceed their limits, and nginx also closes it on any trailer. An upload that the application does not read exhausts the connection's flow control window. Few servers announce their limits, so the thresholds here are the lowest common defaults.
+//! Some requests can break a whole connection. Servers close it when headers exceed their limits,
+//! and nginx also closes it on any trailer. An upload that the application does not read exhausts
+//! the connection's flow control window. Few servers announce their limits, so the thresholds here
+//! are the lowest common defaults.
 
 use crate::body::Body;
 use crate::upstream::client::outgoing::OutgoingRequest;
@@ -62,14 +65,16 @@ fn is_shareable_head(head: &OutgoingRequest) -> bool {
 }
 
 fn is_shareable_field(text: &[u8]) -> bool {
-    // Surrounding whitespace is malformed (RFC 9113 §8.2.1), which some servers treat as a connection error.
+    // Surrounding whitespace is malformed (RFC 9113 §8.2.1), which some servers treat as a
+    // connection error.
     if text.trim_ascii().len() != text.len() {
         return false;
     }
     text.len() <= MAX_FIELD_BYTES / LONGEST_CODE_BYTES || max_encoded_size(text) <= MAX_FIELD_BYTES
 }
 
-/// Returns an upper bound for the HPACK size. h2 always uses Huffman coding, which expands rare characters.
+/// Returns an upper bound for the HPACK size. h2 always uses Huffman coding, which expands rare
+/// characters.
 fn max_encoded_size(text: &[u8]) -> usize {
     text.iter()
         .map(|byte| match byte {
@@ -87,7 +92,8 @@ fn is_shareable_body(head: &OutgoingRequest, body: &Body, is_grpc: bool) -> bool
     if head.headers.contains_key(TRAILER) {
         return false;
     }
-    // gRPC requests never declare a length, and gRPC servers expect many streams on few connections.
+    // gRPC requests never declare a length, and gRPC servers expect many streams on few
+    // connections.
     is_grpc
         || body
             .size_hint()

@@ -1,8 +1,9 @@
 //! Sends one request over an HTTP/2 connection and reads the response body.
 //!
-//! The request's own task sends the request body until the response head arrives. The rest, for example of a
-//! bidirectional stream, is sent by another task that ends with the response. A client that does not read the response
-//! therefore does not block its own upload. After a 2xx response, the task [finishes the upload](early_response).
+//! The request's own task sends the request body until the response head arrives. The rest, for
+//! example of a bidirectional stream, is sent by another task that ends with the response. A client
+//! that does not read the response therefore does not block its own upload. After a 2xx response,
+//! the task [finishes the upload](early_response).
 
 use super::replay::ReplayBuffer;
 use super::sharing::{Sharing, header_list_size};
@@ -29,7 +30,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The amount of body data that may be queued together with the head. It is HTTP/2's default window.
+/// The amount of body data that may be queued together with the head. It is HTTP/2's default
+/// window.
 const MAX_BYTES_WITH_HEAD: usize = 65_535;
 
 /// Sends a request and returns when the response head arrives.
@@ -90,7 +92,8 @@ pub(in crate::upstream::client) async fn send(
     let response = match head_received.await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => return Err(classify_stream_error(error, slot, upload)),
-        // Dropping the stream resets it. Before the head is written, `send_reset` would wait behind the queued data.
+        // Dropping the stream resets it. Before the head is written, `send_reset` would wait behind
+        // the queued data.
         Err(error) => {
             return Err(Failure::Failed(request_body_error(
                 BodyError::classify(&error),
@@ -149,7 +152,8 @@ pub(in crate::upstream::client) async fn send(
 /// Classifies the error of a stream that has no response.
 #[cold]
 fn classify_stream_error(mut error: h2::Error, mut slot: Slot, upload: Upload) -> Failure {
-    // A stream at or below a GOAWAY's last stream ID sees only an I/O error, so get the reason from the connection.
+    // A stream at or below a GOAWAY's last stream ID sees only an I/O error, so get the reason from
+    // the connection.
     let mut noop_cx = Context::from_waker(std::task::Waker::noop());
     let mut is_rejection = rejects_request(&error);
     if error.is_io()
@@ -194,7 +198,9 @@ fn unsent_error(error: h2::Error) -> Error {
     Error::new(ErrorKind::UpstreamConnect).with_cause(error)
 }
 
-/// Returns whether the error could be a healthy upstream's reaction to this particular request. gRPC servers reset every non-gRPC stream, and nginx closes the connection on an oversized header.
+/// Returns whether the error could be a healthy upstream's reaction to this particular request.
+/// gRPC servers reset every non-gRPC stream, and nginx closes the connection on an oversized
+/// header.
 fn rejects_request(error: &h2::Error) -> bool {
     match error.reason() {
         _ if !error.is_remote() => false,
@@ -226,11 +232,12 @@ struct Upload {
     body: Body,
     ended: bool,
     stream: SendStream<Bytes>,
-    /// Body data that is waiting for flow control capacity. Capacity is reserved only after the data is
-    /// available, because other streams need it too.
+    /// Body data that is waiting for flow control capacity. Capacity is reserved only after the
+    /// data is available, because other streams need it too.
     next: Option<Bytes>,
-    /// The amount of data that the first poll queues without waiting for capacity. h2 assigns capacity only when it
-    /// writes the head, so a body that has already arrived would otherwise need a second send.
+    /// The amount of data that the first poll queues without waiting for capacity. h2 assigns
+    /// capacity only when it writes the head, so a body that has already arrived would otherwise
+    /// need a second send.
     initial_send_budget: usize,
     /// A copy of the body data for resending, retained until the response arrives.
     replay: ReplayBuffer,
@@ -265,7 +272,8 @@ impl PendingUpload for Upload {
 }
 
 impl Upload {
-    /// Resolves when the body is fully sent or the upstream stops accepting it. The response future reports which.
+    /// Resolves when the body is fully sent or the upstream stops accepting it. The response future
+    /// reports which.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), axum_core::Error>> {
         self.replay.poll_expiry(cx);
         let mut initial_send_budget = std::mem::take(&mut self.initial_send_budget);
@@ -316,11 +324,13 @@ impl Upload {
                 self.stream.reserve_capacity(1);
                 self.next = Some(data);
             }
-            // Drop undeclared trailers on a shared connection, because they could make the upstream close it.
+            // Drop undeclared trailers on a shared connection, because they could make the upstream
+            // close it.
             Err(_) if !self.connection.reserve_for_trailers() => {}
             Err(frame) => {
                 if let Ok(mut trailers) = frame.into_trailers() {
-                    // A hook may have added connection-specific fields. h2 would reject them, and the stream would never end.
+                    // A hook may have added connection-specific fields. h2 would reject them, and
+                    // the stream would never end.
                     crate::trailers::remove_connection_fields(&mut trailers);
                     self.ended = true;
                     self.replay.discard();
@@ -358,10 +368,12 @@ impl BackgroundUpload {
         Self(sender)
     }
 
-    /// Lets the upload outlive the response, and holds back the `last` response frame in the meantime.
+    /// Lets the upload outlive the response, and holds back the `last` response frame in the
+    /// meantime.
     fn finish(self, slot: Slot, last: Option<Frame<Bytes>>) -> Box<HeldResponseEnd> {
         let (hold, held) = HeldResponseEnd::new(last);
-        // If the upload has already ended, the send fails and drops `hold`, which releases the frame.
+        // If the upload has already ended, the send fails and drops `hold`, which releases the
+        // frame.
         let _ = self.0.send((hold, slot));
         held
     }

@@ -1,6 +1,8 @@
-//! Turns TLS errors into actionable `cause: remedy` messages. rustls's own messages are mostly enum variant names and cannot refer to DGate's settings.
+//! Turns TLS errors into actionable `cause: remedy` messages. rustls's own messages are mostly enum
+//! variant names and cannot refer to DGate's settings.
 //!
-//! A remedy mentions only settings that are available to the caller. For example, `fetch` in a module has no `skip_verify`.
+//! A remedy mentions only settings that are available to the caller. For example, `fetch` in a
+//! module has no `skip_verify`.
 
 use super::verify::InvalidHandshakeSignature;
 use crate::upstream::config::{TlsConfig, TlsFields};
@@ -41,7 +43,8 @@ impl TlsErrorExplainer {
         }
     }
 
-    /// Rewrites a handshake error's message, preserving its kind. Errors unrelated to TLS are returned unchanged.
+    /// Rewrites a handshake error's message, preserving its kind. Errors unrelated to TLS are
+    /// returned unchanged.
     #[cold]
     pub(super) fn in_handshake(self, error: io::Error) -> io::Error {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
@@ -318,7 +321,8 @@ impl TlsErrorExplainer {
     }
 }
 
-/// Formats up to `MAX_NAMES` of a certificate's names, which webpki reports as `DnsName("shop.test")` or `IpAddress(10.0.0.7)`.
+/// Formats up to `MAX_NAMES` of a certificate's names, which webpki reports as
+/// `DnsName("shop.test")` or `IpAddress(10.0.0.7)`.
 fn list_names(presented: &[String]) -> String {
     let mut names = Vec::new();
     for written in presented.iter().take(MAX_NAMES) {

@@ -1,4 +1,5 @@
-//! Builds a rustls client configuration from a service's TLS settings and performs handshakes with it.
+//! Builds a rustls client configuration from a service's TLS settings and performs handshakes with
+//! it.
 
 use super::failure::TlsErrorExplainer;
 use super::stream::SecureStream;
@@ -16,7 +17,8 @@ use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// A service's TLS connector. With default settings, the configuration is built lazily on a blocking thread, because loading the system trust store takes milliseconds.
+/// A service's TLS connector. With default settings, the configuration is built lazily on a
+/// blocking thread, because loading the system trust store takes milliseconds.
 #[derive(Debug)]
 pub(crate) struct Tls {
     settings: TlsConfig,
@@ -27,7 +29,8 @@ pub(crate) struct Tls {
 type BuildResult = Result<Arc<ClientConfig>, String>;
 
 impl Tls {
-    /// Validates the settings. PEM data is parsed immediately so that errors are reported when the service is saved.
+    /// Validates the settings. PEM data is parsed immediately so that errors are reported when the
+    /// service is saved.
     pub(crate) fn new(settings: TlsConfig, fields: TlsFields) -> Result<Self, BoxError> {
         let client_config = if settings == TlsConfig::default() {
             OnceCell::new()
@@ -123,7 +126,8 @@ pub(super) fn build_with_verifier(
             return Err(format!("{cert} and {key} belong together: give both or none").into());
         }
     };
-    // Enough sessions for 32 host names. The cache is per service, so a session is never resumed with another service's certificate.
+    // Enough sessions for 32 host names. The cache is per service, so a session is never resumed
+    // with another service's certificate.
     config.resumption = rustls::client::Resumption::in_memory_sessions(256);
     // Early data can be replayed, and the gateway does not know which requests are harmless.
     config.enable_early_data = false;
@@ -134,7 +138,8 @@ pub(super) fn build_with_verifier(
     Ok(config)
 }
 
-/// Loads the client certificate and key. rustls's own loader would reject X.509 version 1, but that decision belongs to the upstream.
+/// Loads the client certificate and key. rustls's own loader would reject X.509 version 1, but that
+/// decision belongs to the upstream.
 fn client_identity(
     cert: &str,
     key: &str,

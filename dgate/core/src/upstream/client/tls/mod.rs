@@ -1,4 +1,6 @@
-//! TLS for upstream connections, based on rustls. `handshake` opens connections, `verify` checks certificates, and `failure` builds error messages. `socket` applies them to module sockets. Without the `tls` feature, only stubs are compiled.
+//! TLS for upstream connections, based on rustls. `handshake` opens connections, `verify` checks
+//! certificates, and `failure` builds error messages. `socket` applies them to module sockets.
+//! Without the `tls` feature, only stubs are compiled.
 
 #[cfg(feature = "tls")]
 mod failure;

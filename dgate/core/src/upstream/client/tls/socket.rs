@@ -1,6 +1,7 @@
 //! TLS handshakes for module sockets, which have per-connection settings.
 //!
-//! Certificate errors are reported to the caller even with `skip_verify`. Session resumption is disabled so that the server presents its certificate on every connection.
+//! Certificate errors are reported to the caller even with `skip_verify`. Session resumption is
+//! disabled so that the server presents its certificate on every connection.
 
 use super::super::dial_types::{CertificateFault, DialError, SocketTls, TlsConnection};
 use super::failure::TlsErrorExplainer;

@@ -1,5 +1,5 @@
-//! A TLS stream wrapper that gives errors actionable messages. In TLS 1.3, an upstream rejects a client certificate only after the
-//! handshake, so that error comes from a read or a write.
+//! A TLS stream wrapper that gives errors actionable messages. In TLS 1.3, an upstream rejects a
+//! client certificate only after the handshake, so that error comes from a read or a write.
 
 use super::failure::{TlsErrorExplainer, tls_error};
 use crate::wire::batch::BatchedStream;
@@ -28,7 +28,8 @@ impl SecureStream {
         self.stream.get_mut().0
     }
 
-    /// Explains a write error. If the upstream sent a TLS alert before closing the connection, the alert is reported instead.
+    /// Explains a write error. If the upstream sent a TLS alert before closing the connection, the
+    /// alert is reported instead.
     #[cold]
     fn write_error(&mut self, error: io::Error, cx: &mut Context<'_>) -> io::Error {
         let cause = match Pin::new(&mut self.stream).poll_fill_buf(cx) {

@@ -1,4 +1,5 @@
-//! Verifies upstream certificates. The handshake signature is always checked, even with `skip_verify`.
+//! Verifies upstream certificates. The handshake signature is always checked, even with
+//! `skip_verify`.
 
 use crate::body::BoxError;
 use crate::pem;
@@ -21,7 +22,9 @@ pub(super) struct Verifier {
     trusted: Option<TrustPolicy>,
 }
 
-/// Accepts certificates signed by the roots, and also the roots themselves. `openssl req -x509` creates CA certificates, which webpki rejects as server certificates although OpenSSL, curl and nginx accept them.
+/// Accepts certificates signed by the roots, and also the roots themselves. `openssl req -x509`
+/// creates CA certificates, which webpki rejects as server certificates although OpenSSL, curl and
+/// nginx accept them.
 #[derive(Debug)]
 struct TrustPolicy {
     roots: RootCertStore,
@@ -58,7 +61,8 @@ fn has_name(cert: &webpki::EndEntityCert<'_>, name: &str) -> bool {
             .any(|own| own.eq_ignore_ascii_case(name))
 }
 
-/// The upstream failed to prove possession of its certificate's private key. rustls uses the same error for a bad signature in the chain, but the two cases need different advice.
+/// The upstream failed to prove possession of its certificate's private key. rustls uses the same
+/// error for a bad signature in the chain, but the two cases need different advice.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid signature of the handshake")]
 pub(super) struct InvalidHandshakeSignature;
@@ -69,7 +73,8 @@ impl From<InvalidHandshakeSignature> for rustls::Error {
     }
 }
 
-/// Extracts a certificate's public key. The certificate is parsed as a trust anchor, because webpki otherwise rejects X.509 version 1 and unknown critical extensions.
+/// Extracts a certificate's public key. The certificate is parsed as a trust anchor, because webpki
+/// otherwise rejects X.509 version 1 and unknown critical extensions.
 pub(super) fn public_key(cert: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
     let anchor = webpki::anchor_from_trusted_cert(cert).ok()?;
     Some(webpki::spki_for_anchor(&anchor))
@@ -140,7 +145,8 @@ impl ServerCertVerifier for Verifier {
             now,
             self.algorithms.all,
         ) {
-            // Accept a trusted root as the server certificate. Its validity period is checked earlier and fails with different errors.
+            // Accept a trusted root as the server certificate. Its validity period is checked
+            // earlier and fails with different errors.
             Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
                 if pem::is_root(cert, &trusted.roots) => {}
             verified => verified?,

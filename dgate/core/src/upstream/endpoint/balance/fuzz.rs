@@ -1,4 +1,5 @@
-//! Fuzz target for cookie joining and cookie hash keys. The first input line is a cookie name, and the remaining lines are `Cookie` headers.
+//! Fuzz target for cookie joining and cookie hash keys. The first input line is a cookie name, and
+//! the remaining lines are `Cookie` headers.
 
 use super::HashKey;
 use crate::exchange::{Client, Exchange};

@@ -1,7 +1,9 @@
 //! Consistent hashing: a key maps to the same endpoint when other endpoints are added or removed.
 //!
-//! This is weighted rendezvous hashing (C. Schindelhauer, G. Schomaker, "Weighted distributed hash tables", 2005). Each
-//! endpoint is scored from the key and the endpoint's URL, and the highest score wins. No hash ring is needed, all requests with the same key have the same second choice, and separate gateways choose the same endpoint.
+//! This is weighted rendezvous hashing (C. Schindelhauer, G. Schomaker, "Weighted distributed hash
+//! tables", 2005). Each endpoint is scored from the key and the endpoint's URL, and the highest
+//! score wins. No hash ring is needed, all requests with the same key have the same second choice,
+//! and separate gateways choose the same endpoint.
 
 use crate::authenticate::{shown, shown_target};
 use crate::exchange::Exchange;
@@ -118,8 +120,8 @@ fn hash_value(value: &KeyValue<'_>) -> u64 {
     }
 }
 
-/// FNV-1a. `mix` spreads its bits evenly. The result must not depend on the process or version, because several
-/// gateways must agree.
+/// FNV-1a. `mix` spreads its bits evenly. The result must not depend on the process or version,
+/// because several gateways must agree.
 fn hash(bytes: &[u8]) -> u64 {
     let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, fnv))

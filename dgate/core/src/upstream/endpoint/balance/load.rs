@@ -1,8 +1,8 @@
 //! Endpoint load tracking and "power of two choices" selection.
 //!
-//! Choosing the better one of two random endpoints is nearly as good as choosing the best of all. It also avoids
-//! sending all requests to the endpoint that looked best a moment ago (M. Mitzenmacher, "The power of two choices",
-//! 2001).
+//! Choosing the better one of two random endpoints is nearly as good as choosing the best of all.
+//! It also avoids sending all requests to the endpoint that looked best a moment ago (M.
+//! Mitzenmacher, "The power of two choices", 2001).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 /// The time constant with which a measured latency decays.
 const DECAY_SECONDS: f64 = 10.0;
-/// The assumed latency of an unmeasured endpoint, in seconds. It is high enough to keep a new endpoint from being flooded.
+/// The assumed latency of an unmeasured endpoint, in seconds. It is high enough to keep a new
+/// endpoint from being flooded.
 const DEFAULT_LATENCY: f32 = 0.03;
 /// The assumed latency of a failure, because a fast failure must not look like a fast endpoint.
 const FAILURE_LATENCY: f32 = 1.0;
@@ -22,7 +23,8 @@ const TIMESTAMP_SHIFT: u32 = 4;
 #[derive(Debug)]
 pub(crate) struct Load {
     in_flight: AtomicU32,
-    /// The latency in seconds as `f32` in the upper half, and the time of its measurement in the lower half.
+    /// The latency in seconds as `f32` in the upper half, and the time of its measurement in the
+    /// lower half.
     latency: AtomicU64,
     epoch: Instant,
 }
@@ -120,7 +122,9 @@ pub(super) fn pick_weighted(candidates: &[usize], weights: &[u32], except: Optio
     last
 }
 
-/// Picks two random candidates and returns the one with the lower cost. The first pick wins ties, so idle endpoints receive traffic in proportion to their weights. Requires at least two candidates.
+/// Picks two random candidates and returns the one with the lower cost. The first pick wins ties,
+/// so idle endpoints receive traffic in proportion to their weights. Requires at least two
+/// candidates.
 pub(super) fn better_of_two(
     candidates: &[usize],
     weights: &[u32],

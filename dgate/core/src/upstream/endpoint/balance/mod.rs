@@ -1,7 +1,8 @@
 //! Load balancing policies and their configuration.
 //!
-//! A policy chooses among the endpoints that are healthy, that this request has not tried yet, and whose circuit is not
-//! open. It uses atomics only. Endpoints record their load only for policies that need it.
+//! A policy chooses among the endpoints that are healthy, that this request has not tried yet, and
+//! whose circuit is not open. It uses atomics only. Endpoints record their load only for policies
+//! that need it.
 
 #[cfg(any(test, dgate_fuzz))]
 pub(crate) mod fuzz;
@@ -33,23 +34,23 @@ use std::sync::Arc;
 pub struct LoadBalancerConfig {
     /// Load balancing policy. Default `round_robin`.
     pub policy: Balancing,
-    /// Key for the `hash` policy: `client_ip`, `header:NAME`, `cookie:NAME`, `path`, `query:NAME` or `consumer`.
-    /// Requests without the key can go to any endpoint. Default `client_ip`.
+    /// Key for the `hash` policy: `client_ip`, `header:NAME`, `cookie:NAME`, `path`, `query:NAME`
+    /// or `consumer`. Requests without the key can go to any endpoint. Default `client_ip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<HashKey>,
-    /// Cookie name for sticky sessions (session affinity), which keep a client on one endpoint while that endpoint is
-    /// healthy. Cannot be combined with the `hash` policy.
+    /// Cookie name for sticky sessions (session affinity), which keep a client on one endpoint
+    /// while that endpoint is healthy. Cannot be combined with the `hash` policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sticky: Option<String>,
     /// Attributes of the sticky session cookie.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sticky_cookie: Option<Box<StickyCookieConfig>>,
-    /// A string from which the sticky cookie's key is derived. Separate gateways with the same value accept each
-    /// other's cookies.
+    /// A string from which the sticky cookie's key is derived. Separate gateways with the same
+    /// value accept each other's cookies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sticky_key: Option<String>,
-    /// Time over which a new or recovered endpoint ramps up from a tenth of its weight to its full weight. Has no
-    /// effect with the `hash` policy. Default none.
+    /// Time over which a new or recovered endpoint ramps up from a tenth of its weight to its full
+    /// weight. Has no effect with the `hash` policy. Default none.
     #[serde(skip_serializing_if = "is_off")]
     pub slow_start: Limit<Duration>,
 }
@@ -132,7 +133,8 @@ impl LoadBalancerConfig {
                 .map_or(Ok(()), StickyCookieConfig::check),
         }
     }
-    /// Returns the slow start duration, or `None` if slow start does not apply. Used by `dgate-snapshot`.
+    /// Returns the slow start duration, or `None` if slow start does not apply. Used by
+    /// `dgate-snapshot`.
     #[doc(hidden)]
     pub fn slow_start_time(&self) -> Option<std::time::Duration> {
         let time = self.slow_start.get().map(Duration::get);
@@ -161,13 +163,14 @@ pub enum Balancing {
     RoundRobin,
     /// Selects an endpoint at random, in proportion to its weight.
     Random,
-    /// Compares two random endpoints and selects the one with fewer active requests relative to its weight.
+    /// Compares two random endpoints and selects the one with fewer active requests relative to its
+    /// weight.
     LeastRequest,
-    /// Compares two random endpoints and selects the one with the lower product of latency and active requests. A
-    /// latency spike counts immediately and decays over ten seconds.
+    /// Compares two random endpoints and selects the one with the lower product of latency and
+    /// active requests. A latency spike counts immediately and decays over ten seconds.
     PeakEwma,
-    /// Consistent hashing: the same key always selects the same endpoint. When an endpoint is removed, only its keys
-    /// move.
+    /// Consistent hashing: the same key always selects the same endpoint. When an endpoint is
+    /// removed, only its keys move.
     Hash,
 }
 
@@ -188,8 +191,8 @@ enum Policy {
 }
 
 impl Balancer {
-    /// `urls` identify the endpoints, and `weights` are in the same order. An endpoint with weight 0 gets no requests
-    /// unless all weights are 0.
+    /// `urls` identify the endpoints, and `weights` are in the same order. An endpoint with weight
+    /// 0 gets no requests unless all weights are 0.
     pub(super) fn new(config: &LoadBalancerConfig, weights: &[u32], urls: &[String]) -> Self {
         let policy = match config.policy {
             Balancing::RoundRobin => Policy::RoundRobin(RoundRobin::new(weights)),
@@ -226,7 +229,8 @@ impl Balancer {
 
     /// Chooses among the endpoints for which `is_eligible` returns true.
     ///
-    /// Retries set `is_out_of_turn` so that they do not advance the round robin. Otherwise the failing endpoint would also be the next request's first choice.
+    /// Retries set `is_out_of_turn` so that they do not advance the round robin. Otherwise the
+    /// failing endpoint would also be the next request's first choice.
     pub(super) fn pick(
         &self,
         ctx: &Exchange,

@@ -1,8 +1,8 @@
 //! Lock-free smooth weighted round robin.
 //!
-//! The order is computed once, with the algorithm of nginx's `ngx_http_upstream_round_robin`, and each request takes
-//! the next slot in it. Weights are divided by their greatest common divisor. The order is limited to 4,096 slots;
-//! larger weights are rounded to fit.
+//! The order is computed once, with the algorithm of nginx's `ngx_http_upstream_round_robin`, and
+//! each request takes the next slot in it. Weights are divided by their greatest common divisor.
+//! The order is limited to 4,096 slots; larger weights are rounded to fit.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -16,14 +16,16 @@ pub(super) struct RoundRobin {
 }
 
 impl RoundRobin {
-    /// Computes the order for these weights. An endpoint with weight 0 gets no slot unless all weights are 0.
+    /// Computes the order for these weights. An endpoint with weight 0 gets no slot unless all
+    /// weights are 0.
     pub(super) fn new(weights: &[u32]) -> Self {
         let order = if weights.len() < 2 {
             Vec::new()
         } else {
             smooth_order(&reduce_weights(weights))
         };
-        // Start at a random slot so that processes that start together do not all choose the first endpoint.
+        // Start at a random slot so that processes that start together do not all choose the first
+        // endpoint.
         Self {
             next: AtomicUsize::new(fastrand::usize(..order.len().max(1))),
             order,
@@ -36,7 +38,8 @@ impl RoundRobin {
             return is_eligible(0).then_some(0);
         }
         let rotation = (0..self.order.len()).map(|_| self.advance());
-        // Concurrent requests also advance the cursor and may make this one skip an endpoint, so fall back to a full scan.
+        // Concurrent requests also advance the cursor and may make this one skip an endpoint, so
+        // fall back to a full scan.
         let all = self.order.iter().map(|index| usize::from(*index));
         rotation.chain(all).find(|index| is_eligible(*index))
     }
@@ -46,7 +49,8 @@ impl RoundRobin {
     }
 }
 
-/// Scales the weights down proportionally, rounding them if their sum would exceed [`MAX_ORDER_LENGTH`].
+/// Scales the weights down proportionally, rounding them if their sum would exceed
+/// [`MAX_ORDER_LENGTH`].
 fn reduce_weights(weights: &[u32]) -> Vec<u64> {
     let sum: u64 = weights.iter().map(|w| u64::from(*w)).sum();
     if sum == 0 {

@@ -22,14 +22,15 @@ pub struct StickyCookieConfig {
     /// Lifetime of the cookie. Default: until the browser closes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age: Option<Duration>,
-    /// The `SameSite` attribute, which controls whether cross-site requests include the cookie. Default `lax`.
+    /// The `SameSite` attribute, which controls whether cross-site requests include the cookie.
+    /// Default `lax`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub same_site: Option<StickySameSite>,
     /// Whether to set the cookie's `Secure` attribute. Default: only over HTTPS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secure: Option<bool>,
-    /// Up to 8 hexadecimal digits that prefix this service's part of the cookie value, so that `traffic-split` can
-    /// recognize the service's clients.
+    /// Up to 8 hexadecimal digits that prefix this service's part of the cookie value, so that
+    /// `traffic-split` can recognize the service's clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_prefix: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! Loads `/etc/hosts` and `/etc/resolv.conf`, and reloads them when they change, which is common with containers, VPNs and laptops.
+//! Loads `/etc/hosts` and `/etc/resolv.conf`, and reloads them when they change, which is common
+//! with containers, VPNs and laptops.
 
 use super::servers::Server;
 use hickory_resolver::Hosts;
@@ -110,7 +111,8 @@ impl SystemConfig {
     }
 }
 
-/// Reads a file, replacing invalid UTF-8. Comments may use any encoding, which would make hickory reject the whole file.
+/// Reads a file, replacing invalid UTF-8. Comments may use any encoding, which would make hickory
+/// reject the whole file.
 fn read_lossy(path: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
 }
@@ -133,7 +135,8 @@ fn lists_other_sources(text: &str) -> bool {
 }
 
 impl DnsConfig {
-    /// Uses the given servers without search domains, because only the system's own servers accept queries for the system's search domains.
+    /// Uses the given servers without search domains, because only the system's own servers accept
+    /// queries for the system's search domains.
     fn with_servers(addresses: &[SocketAddr]) -> Result<Self, String> {
         let server = |address: &SocketAddr| {
             let mut config = NameServerConfig::udp_and_tcp(address.ip());

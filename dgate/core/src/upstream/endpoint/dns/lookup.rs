@@ -1,6 +1,7 @@
 //! Performs address, TXT and SRV lookups.
 //!
-//! Addresses are looked up in the same order as `getaddrinfo`: the hosts file, then DNS with the search domains, then other system sources such as mDNS.
+//! Addresses are looked up in the same order as `getaddrinfo`: the hosts file, then DNS with the
+//! search domains, then other system sources such as mDNS.
 
 use super::files::{DnsConfig, SystemConfig};
 use super::{Family, RETRY_DELAY, Records, servers};
@@ -85,7 +86,8 @@ pub(super) async fn txt(
     Ok(records)
 }
 
-/// Looks up a name's SRV records, applying the search domains. Returns no records for a name in the hosts file.
+/// Looks up a name's SRV records, applying the search domains. Returns no records for a name in the
+/// hosts file.
 pub(super) async fn srv(
     system_config: &SystemConfig,
     host: &str,
@@ -106,7 +108,9 @@ pub(super) async fn srv(
     failure.map_or(Ok(Vec::new()), |reason| Err(reason.into()))
 }
 
-/// Looks up the SRV records of a fully qualified name, following CNAMEs. A recursive server returns the CNAME chain together with the records. Other servers return only the CNAME, which requires another query.
+/// Looks up the SRV records of a fully qualified name, following CNAMEs. A recursive server returns
+/// the CNAME chain together with the records. Other servers return only the CNAME, which requires
+/// another query.
 async fn srv_following_cnames(dns: &DnsConfig, mut name: Name) -> Result<Vec<SrvRecord>, String> {
     let mut aliases = 0;
     let mut max_ttl = u32::MAX;
@@ -155,7 +159,8 @@ fn reason(error: &NetError) -> String {
     }
 }
 
-/// Extracts a name's SRV records from a response, with any IP addresses from the additional section.
+/// Extracts a name's SRV records from a response, with any IP addresses from the additional
+/// section.
 fn srv_records(answer: &Lookup, name: &Name, max_ttl: u32) -> Vec<SrvRecord> {
     let mut extras: HashMap<&Name, Vec<&Record>> = HashMap::new();
     for extra in answer.additionals() {

@@ -1,8 +1,10 @@
-//! A DNS resolver that follows the system configuration, with one cache for all upstreams and for `fetch` in modules.
+//! A DNS resolver that follows the system configuration, with one cache for all upstreams and for
+//! `fetch` in modules.
 //!
-//! IPv4 and IPv6 addresses are requested at the same time. If one family has arrived, the other gets only a short
-//! additional time ([RFC 8305 §3](https://www.rfc-editor.org/rfc/rfc8305#section-3)). If a family cannot be resolved,
-//! its previous addresses stay in use. Concurrent requests for a name share one lookup.
+//! IPv4 and IPv6 addresses are requested at the same time. If one family has arrived, the other
+//! gets only a short additional time ([RFC 8305
+//! §3](https://www.rfc-editor.org/rfc/rfc8305#section-3)). If a family cannot be resolved, its
+//! previous addresses stay in use. Concurrent requests for a name share one lookup.
 
 mod files;
 mod lookup;
@@ -26,8 +28,8 @@ use tokio::time::Instant;
 
 /// Lower bound for the lifetime of a DNS response.
 pub(super) const MIN_TTL: Duration = Duration::from_secs(1);
-/// Upper bound for the lifetime of a DNS response. Docker's DNS server returns 600 s for containers, although
-/// a recreated container may have a new address at any time.
+/// Upper bound for the lifetime of a DNS response. Docker's DNS server returns 600 s for
+/// containers, although a recreated container may have a new address at any time.
 pub(super) const MAX_TTL: Duration = Duration::from_secs(60);
 /// The delay before a failed lookup is retried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -35,13 +37,16 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RESOLUTION_DELAY: Duration = Duration::from_millis(50);
 /// How long a caller waits for a refresh before it uses stale addresses.
 const STALE_AFTER: Duration = Duration::from_secs(2);
-/// The maximum TTL reported to callers. It is short so that changes to `/etc/hosts` and `/etc/resolv.conf` are detected. Most repeated lookups are cache hits.
+/// The maximum TTL reported to callers. It is short so that changes to `/etc/hosts` and
+/// `/etc/resolv.conf` are detected. Most repeated lookups are cache hits.
 const MAX_REPORTED_TTL: Duration = Duration::from_secs(5);
-/// The maximum TTL of a negative result. Negative caching matters because each failed lookup takes ten queries in a Kubernetes pod.
+/// The maximum TTL of a negative result. Negative caching matters because each failed lookup takes
+/// ten queries in a Kubernetes pod.
 const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
 const NEGATIVE_TTL_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(RETRY_DELAY, MAX_NEGATIVE_TTL);
-/// The maximum TTL of private IP addresses. Two restarted containers can swap addresses without any connection failure that would trigger a lookup.
+/// The maximum TTL of private IP addresses. Two restarted containers can swap addresses without any
+/// connection failure that would trigger a lookup.
 pub(super) const PRIVATE_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of names in the cache, because modules may request any name.
 const MAX_NAMES: usize = 1024;
@@ -101,7 +106,8 @@ impl Resolve for SystemResolver {
             };
             let files = self.files.clone();
             let host = host.to_owned();
-            // The lookup runs in its own task, so that its result is kept even if the caller is dropped.
+            // The lookup runs in its own task, so that its result is kept even if the caller is
+            // dropped.
             tokio::spawn(async move {
                 let system_config = files.load(stamp).await;
                 lookup::look_up(&system_config, &host, &running.name).await;
@@ -273,7 +279,8 @@ impl CacheEntry {
 }
 
 impl LookupState {
-    /// Marks a lookup as running if one is due and returns its start time. The caller must then perform the lookup.
+    /// Marks a lookup as running if one is due and returns its start time. The caller must then
+    /// perform the lookup.
     fn begin_if_due(&mut self, stamp: FileStamp) -> Option<Instant> {
         let now = Instant::now();
         let is_valid = self.is_fresh(now) && self.stamp == stamp;
@@ -286,10 +293,12 @@ impl LookupState {
         Some(now)
     }
 
-    /// Returns the result if it is ready, or `Err` with the deadline until which the caller should wait for an update.
+    /// Returns the result if it is ready, or `Err` with the deadline until which the caller should
+    /// wait for an update.
     fn try_result(&self) -> Result<Result<Resolved, BoxError>, Instant> {
         let now = Instant::now();
-        // List IPv6 first, as RFC 6724 does when both families are routable. If one is not, the other is tried immediately.
+        // List IPv6 first, as RFC 6724 does when both families are routable. If one is not, the
+        // other is tried immediately.
         let addresses: Vec<IpAddr> = self.known.iter().rev().flatten().copied().collect();
         // Callers do not wait repeatedly for a name that was missing a moment ago.
         let missing = self.misses > 0
@@ -348,7 +357,8 @@ impl LookupState {
     }
 }
 
-/// Clears the running state on drop, so that the next caller starts a new lookup if a runtime shutdown cancels this one.
+/// Clears the running state on drop, so that the next caller starts a new lookup if a runtime
+/// shutdown cancels this one.
 struct RunningLookup {
     name: Arc<CacheEntry>,
     since: Instant,

@@ -1,4 +1,5 @@
-//! A gateway's reconfigurable DNS resolver. All services share one [`Resolvers`], so a reload can change the name servers without rebuilding any service.
+//! A gateway's reconfigurable DNS resolver. All services share one [`Resolvers`], so a reload can
+//! change the name servers without rebuilding any service.
 
 use super::SystemResolver;
 use crate::body::{BoxError, BoxFuture};

@@ -1,6 +1,9 @@
-//! Queries name servers in resolv.conf(5) order, as the C library does. The next server is queried only if the previous one fails or does not respond. NXDOMAIN is a final result.
+//! Queries name servers in resolv.conf(5) order, as the C library does. The next server is queried
+//! only if the previous one fails or does not respond. NXDOMAIN is a final result.
 //!
-//! Each server has its own resolver because hickory's pool is unsuitable: it queries two servers concurrently and uses the faster response, although only the first server may know internal names. It also stops at a SERVFAIL and shares one timeout among all servers.
+//! Each server has its own resolver because hickory's pool is unsuitable: it queries two servers
+//! concurrently and uses the faster response, although only the first server may know internal
+//! names. It also stops at a SERVFAIL and shares one timeout among all servers.
 
 use super::Family;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -18,17 +21,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long to wait for a server before also querying the next one. The C library's five seconds would exhaust the default `timeouts.connect`.
+/// How long to wait for a server before also querying the next one. The C library's five seconds
+/// would exhaust the default `timeouts.connect`.
 const NEXT_SERVER_DELAY: Duration = Duration::from_secs(2);
-/// How long an unresponsive server is queried last, so that it does not delay the query for every search domain.
+/// How long an unresponsive server is queried last, so that it does not delay the query for every
+/// search domain.
 const DEMOTION_PERIOD: Duration = Duration::from_secs(5);
-/// How long a server is exempt from demotion after it responds. One slow name must not divert all other queries to a server that cannot resolve them.
+/// How long a server is exempt from demotion after it responds. One slow name must not divert all
+/// other queries to a server that cannot resolve them.
 const DEMOTION_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// A name server.
 pub(super) struct Server<R = Transports> {
     resolver: R,
-    /// When the server last timed out, per address family, because some servers ignore only AAAA queries.
+    /// When the server last timed out, per address family, because some servers ignore only AAAA
+    /// queries.
     last_timeout: Mutex<[Option<Instant>; 2]>,
     /// When the server last returned a final result, per address family.
     last_response: Mutex<[Option<Instant>; 2]>,
@@ -57,7 +64,8 @@ pub(super) struct Transports {
 impl Transports {
     async fn lookup(self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
         match self.primary.lookup(name.clone(), kind).await {
-            // Some servers truncate a response in the middle of a record, so hickory fails before it checks the truncation flag.
+            // Some servers truncate a response in the middle of a record, so hickory fails before
+            // it checks the truncation flag.
             Err(NetError::Proto(_)) => self.tcp.lookup(name, kind).await,
             result => result,
         }
@@ -68,7 +76,8 @@ impl Transports {
 #[derive(Clone)]
 struct Transport {
     resolver: TokioResolver,
-    /// Used for SRV queries. After a CNAME, `resolver` mistakes an SRV target for the next alias and loses the records.
+    /// Used for SRV queries. After a CNAME, `resolver` mistakes an SRV target for the next alias
+    /// and loses the records.
     direct: RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>,
 }
 
@@ -113,11 +122,14 @@ impl Transport {
         // The caller caches names, limits their lifetimes and reads the hosts file.
         resolver_options.cache_size = 0;
         resolver_options.use_hosts_file = ResolveHosts::Never;
-        // All services resolve their names at startup, and hickory's default of 32 would fail some of these queries over TCP.
+        // All services resolve their names at startup, and hickory's default of 32 would fail some
+        // of these queries over TCP.
         resolver_options.max_active_requests = 1024;
-        // Truncated responses are still retried over TCP. After an error, the next server is more likely to succeed.
+        // Truncated responses are still retried over TCP. After an error, the next server is more
+        // likely to succeed.
         resolver_options.try_tcp_on_error = false;
-        // Some home routers do not preserve the case of a name. Random source ports still protect against spoofed responses.
+        // Some home routers do not preserve the case of a name. Random source ports still protect
+        // against spoofed responses.
         resolver_options.case_randomization = false;
         resolver_options.os_port_selection = false;
         builder.build()
@@ -160,7 +172,8 @@ pub(super) async fn query_records(
     result.unwrap_or(Err(NetError::NoConnections))
 }
 
-/// Returns the first result that satisfies `is_final`, or else the last result. Returns `None` if `servers` is empty.
+/// Returns the first result that satisfies `is_final`, or else the last result. Returns `None` if
+/// `servers` is empty.
 async fn query_in_order<R, F: Future>(
     servers: &[Server<R>],
     family: Family,

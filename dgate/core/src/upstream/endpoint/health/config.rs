@@ -4,7 +4,8 @@ use crate::units::{Duration, Statuses};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Endpoint health checks, disabled by default. If no endpoint is healthy, all endpoints receive requests.
+/// Endpoint health checks, disabled by default. If no endpoint is healthy, all endpoints receive
+/// requests.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -17,14 +18,16 @@ pub struct HealthConfig {
     pub passive: Option<PassiveConfig>,
 }
 
-/// Active health checks, which send `GET` requests or gRPC calls on separate connections. A `tcp://` endpoint only has
-/// to accept the connection, unless `path`, `statuses` or `host` differs from its default. In that case, the endpoint
-/// receives connections only while it passes the check.
+/// Active health checks, which send `GET` requests or gRPC calls on separate connections. A
+/// `tcp://` endpoint only has to accept the connection, unless `path`, `statuses` or `host` differs
+/// from its default. In that case, the endpoint receives connections only while it passes the
+/// check.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ActiveConfig {
-    /// Path to request, with an optional query string. The path in the endpoint's URL is not prepended. Default `/`.
+    /// Path to request, with an optional query string. The path in the endpoint's URL is not
+    /// prepended. Default `/`.
     #[schemars(regex(pattern = "^/[!-~]*$"))]
     pub path: String,
     /// Time between two checks. Default 5s.
@@ -47,8 +50,8 @@ pub struct ActiveConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[!-~]+$"))]
     pub host: Option<String>,
-    /// Calls the gRPC health service (`grpc.health.v1`) instead of requesting `path`, and expects `SERVING`. `{}`
-    /// checks the whole server. The service must use HTTP/2.
+    /// Calls the gRPC health service (`grpc.health.v1`) instead of requesting `path`, and expects
+    /// `SERVING`. `{}` checks the whole server. The service must use HTTP/2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grpc: Option<GrpcCheckConfig>,
 }
@@ -58,7 +61,8 @@ pub struct ActiveConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct GrpcCheckConfig {
-    /// Name under which the server reports the health of a service, such as `shop.Orders`. Default: the whole server.
+    /// Name under which the server reports the health of a service, such as `shop.Orders`. Default:
+    /// the whole server.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 1024))]
     pub service: String,
@@ -69,17 +73,17 @@ pub struct GrpcCheckConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct PassiveConfig {
-    /// Number of failures within `window` that ejects an endpoint. A failure is a missing or broken response, or a 5xx
-    /// status other than 501 and 505. Default 5.
+    /// Number of failures within `window` that ejects an endpoint. A failure is a missing or broken
+    /// response, or a 5xx status other than 501 and 505. Default 5.
     #[schemars(range(min = 1, max = 10_000))]
     pub failures: u32,
     /// Time window over which failures are counted. Default 10s.
     pub window: Duration,
-    /// How long an endpoint stays ejected. If the endpoint was down, successful active checks restore it sooner.
-    /// Default 30s.
+    /// How long an endpoint stays ejected. If the endpoint was down, successful active checks
+    /// restore it sooner. Default 30s.
     pub eject_for: Duration,
-    /// Maximum fraction of endpoints that can be ejected at the same time. With SRV records, the limit applies to each
-    /// priority group, unless a later group is healthy. Default 0.5.
+    /// Maximum fraction of endpoints that can be ejected at the same time. With SRV records, the
+    /// limit applies to each priority group, unless a later group is healthy. Default 0.5.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub max_ejected: f64,
 }

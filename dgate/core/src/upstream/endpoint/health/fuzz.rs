@@ -1,4 +1,5 @@
-//! Fuzz target for the gRPC health check response parser. The input is a protobuf message without the gRPC length prefix.
+//! Fuzz target for the gRPC health check response parser. The input is a protobuf message without
+//! the gRPC length prefix.
 
 use super::grpc::serving_status;
 use crate::fuzz::FuzzTarget;

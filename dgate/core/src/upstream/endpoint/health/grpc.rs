@@ -1,7 +1,7 @@
 //! Encodes `grpc.health.v1.Health/Check` requests and interprets their responses.
 //!
-//! The protocol is described in `doc/health-checking.md` of <https://github.com/grpc/grpc>. Both messages have a single
-//! field, so no protobuf library is needed.
+//! The protocol is described in `doc/health-checking.md` of <https://github.com/grpc/grpc>. Both
+//! messages have a single field, so no protobuf library is needed.
 
 use crate::body::{Body, Response};
 use crate::error::Error;
@@ -143,7 +143,8 @@ fn describe_status(status: u32, fields: &HeaderMap) -> String {
     format!("{status}: {message}")
 }
 
-/// Decodes `status` from a body with one uncompressed message. Unknown fields are skipped for forward compatibility.
+/// Decodes `status` from a body with one uncompressed message. Unknown fields are skipped for
+/// forward compatibility.
 pub(super) fn serving_status(body: &[u8]) -> Option<u64> {
     let (length, mut message) = body.strip_prefix(&[0])?.split_first_chunk()?;
     if u32::from_be_bytes(*length) as usize != message.len() {

@@ -1,5 +1,5 @@
-//! Health of endpoints, determined by probe requests (active checks) and by the results of normal requests (passive
-//! checks).
+//! Health of endpoints, determined by probe requests (active checks) and by the results of normal
+//! requests (passive checks).
 
 mod config;
 #[cfg(any(test, dgate_fuzz))]
@@ -28,7 +28,9 @@ pub(super) struct Health {
     epoch: Instant,
     /// Whether active checks have found the endpoint unhealthy.
     unhealthy: AtomicBool,
-    /// Whether the endpoint receives connections only while it passes its checks. A database replica accepts connections too, but must not receive the primary's traffic even if no primary is healthy.
+    /// Whether the endpoint receives connections only while it passes its checks. A database
+    /// replica accepts connections too, but must not receive the primary's traffic even if no
+    /// primary is healthy.
     must_pass: bool,
     /// Whether `must_pass` is set and the first check has not completed.
     awaits_first_check: AtomicBool,
@@ -36,18 +38,21 @@ pub(super) struct Health {
     check_failure: Mutex<Option<String>>,
     /// The endpoint's priority tier. Greater than 0 for backups and less preferred SRV priorities.
     tier: AtomicUsize,
-    /// The number of consecutive active checks with the same result: positive for successes, negative for failures.
+    /// The number of consecutive active checks with the same result: positive for successes,
+    /// negative for failures.
     streak: AtomicI64,
     /// In milliseconds since `epoch`. 0 if the endpoint is not ejected.
     ejected_until: AtomicU64,
     /// Recent failures, capped at the ejection threshold.
     failures: Mutex<VecDeque<FailedRequest>>,
-    /// Whether passing active checks end an ejection early. False if requests received error responses while the checks were passing.
+    /// Whether passing active checks end an ejection early. False if requests received error
+    /// responses while the checks were passing.
     checks_end_ejection: AtomicBool,
     /// Set when the endpoint becomes unhealthy or is ejected, and cleared by [`Self::take_outage`].
     had_outage: AtomicBool,
     probe: Probe,
-    /// The number of current service versions that list the endpoint. Active checks are suspended while it is 0.
+    /// The number of current service versions that list the endpoint. Active checks are suspended
+    /// while it is 0.
     pub(super) listings: AtomicUsize,
     checking: AtomicBool,
     checks: Mutex<Option<CheckTask>>,
@@ -72,9 +77,13 @@ impl Drop for CheckTask {
 }
 
 impl Health {
-    /// Creates the state of an endpoint, which is healthy until a check fails. `probe` describes how active checks connect. They start when the endpoint is added to its service or, outside a tokio runtime, on the first request.
+    /// Creates the state of an endpoint, which is healthy until a check fails. `probe` describes
+    /// how active checks connect. They start when the endpoint is added to its service or, outside
+    /// a tokio runtime, on the first request.
     ///
-    /// `older` is the state from before a configuration change. Its results carry over for the kinds of check that remain enabled, so that the change does not send requests to a broken endpoint.
+    /// `older` is the state from before a configuration change. Its results carry over for the
+    /// kinds of check that remain enabled, so that the change does not send requests to a broken
+    /// endpoint.
     pub(super) fn new(
         config: HealthConfig,
         names: Option<Names>,
@@ -91,7 +100,8 @@ impl Health {
             let remaining = older_until.saturating_sub(older.now());
             ejected_until = remaining.min(passive.eject_for.as_millis() as u64);
         }
-        // The old settings may have caused the failures, so one success with the new settings is enough.
+        // The old settings may have caused the failures, so one success with the new settings is
+        // enough.
         let streak = match &config.active {
             Some(active) if unhealthy => i64::from(active.healthy) - 1,
             _ => 0,
@@ -156,7 +166,8 @@ impl Health {
         }
     }
 
-    /// Returns whether the endpoint is neither unhealthy nor ejected. Reads the clock only after an ejection.
+    /// Returns whether the endpoint is neither unhealthy nor ejected. Reads the clock only after an
+    /// ejection.
     pub(super) fn is_healthy(&self) -> bool {
         !self.unhealthy.load(Relaxed) && !self.is_ejected()
     }
@@ -170,7 +181,8 @@ impl Health {
         self.must_pass && (self.awaits_first_check() || self.unhealthy.load(Relaxed))
     }
 
-    /// Returns whether the endpoint became unhealthy or was ejected since the last call, even if it has recovered.
+    /// Returns whether the endpoint became unhealthy or was ejected since the last call, even if it
+    /// has recovered.
     pub(super) fn take_outage(&self) -> bool {
         self.had_outage.load(Relaxed) && self.had_outage.swap(false, Relaxed)
     }
@@ -193,7 +205,8 @@ impl Health {
         false
     }
 
-    /// Returns the label for statistics: `healthy`, `unhealthy` (by active checks) or `ejected` (by passive checks).
+    /// Returns the label for statistics: `healthy`, `unhealthy` (by active checks) or `ejected` (by
+    /// passive checks).
     pub(super) fn state_label(&self) -> &'static str {
         if self.unhealthy.load(Relaxed) {
             "unhealthy"
@@ -204,7 +217,8 @@ impl Health {
         }
     }
 
-    /// Records a failed request, with or without a response. Returns true if [`Self::eject`] should be called.
+    /// Records a failed request, with or without a response. Returns true if [`Self::eject`] should
+    /// be called.
     pub(super) fn note_failure(&self, has_response: bool) -> bool {
         let Some(passive) = &self.config.passive else {
             return false;
@@ -228,7 +242,8 @@ impl Health {
 
     /// Ejects the endpoint for a while, unless the maximum number of endpoints is ejected already.
     pub(super) fn eject<'a>(&self, siblings: impl Iterator<Item = &'a Self>) {
-        // The lock keeps concurrent ejections from exceeding the maximum. It can be global because ejections are rare.
+        // The lock keeps concurrent ejections from exceeding the maximum. It can be global because
+        // ejections are rare.
         static EJECTING: Mutex<()> = Mutex::new(());
         let Some(passive) = &self.config.passive else {
             return;
@@ -254,7 +269,8 @@ impl Health {
         );
     }
 
-    /// Returns whether `max_ejected` allows the ejection. The limit exists to preserve capacity, so it applies per tier, and only if no fallback tier has a healthy endpoint.
+    /// Returns whether `max_ejected` allows the ejection. The limit exists to preserve capacity, so
+    /// it applies per tier, and only if no fallback tier has a healthy endpoint.
     fn may_be_ejected<'a>(
         &self,
         passive: &PassiveConfig,
@@ -264,7 +280,8 @@ impl Health {
             return false;
         }
         let own_tier = self.tier.load(Relaxed);
-        // Always eject an unresponsive fallback endpoint. It would divert traffic from ejected endpoints in preferred tiers, which may still serve some requests.
+        // Always eject an unresponsive fallback endpoint. It would divert traffic from ejected
+        // endpoints in preferred tiers, which may still serve some requests.
         if own_tier > 0
             && self
                 .failures

@@ -1,8 +1,10 @@
 //! Runs an endpoint's active health checks.
 //!
-//! Each check uses a new connection, so it also verifies that the endpoint accepts connections. A `tcp://` endpoint only has to accept the connection, unless HTTP check settings are configured.
+//! Each check uses a new connection, so it also verifies that the endpoint accepts connections. A
+//! `tcp://` endpoint only has to accept the connection, unless HTTP check settings are configured.
 //!
-//! A gRPC-only server rejects every `GET`. If an HTTP check is rejected in that way, it falls back to the gRPC health service.
+//! A gRPC-only server rejects every `GET`. If an HTTP check is rejected in that way, it falls back
+//! to the gRPC health service.
 
 use super::grpc::{self, GrpcFailure};
 use super::{ActiveConfig, Health, cause_of};
@@ -28,7 +30,8 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Returns whether a `tcp://` endpoint is checked over HTTP, for example to query a database's replication role.
+    /// Returns whether a `tcp://` endpoint is checked over HTTP, for example to query a database's
+    /// replication role.
     pub(super) fn is_http_for_tcp(&self, active: &ActiveConfig) -> bool {
         self.target.is_tcp() && active.describes_request()
     }
@@ -41,7 +44,8 @@ impl Probe {
         if self.is_http_for_tcp(active) {
             self.target = self.target.with_http();
             if active.port.is_some_and(|port| port != self.target.port()) {
-                // A different server listens on that port and does not expect a PROXY protocol header.
+                // A different server listens on that port and does not expect a PROXY protocol
+                // header.
                 self.client = Arc::new(Client {
                     proxy_protocol: ProxyProtocol::None,
                     tls: self.client.tls.clone(),
@@ -71,7 +75,8 @@ const MAX_INITIAL_JITTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe) {
     let interval = active.interval.get().max(MIN_INTERVAL);
-    // Skip the jitter for HTTP checks of a `tcp://` endpoint, because connections wait for the first result.
+    // Skip the jitter for HTTP checks of a `tcp://` endpoint, because connections wait for the
+    // first result.
     if !probe.is_http_for_tcp(&active) {
         tokio::time::sleep(interval.min(MAX_INITIAL_JITTER).mul_f64(fastrand::f64())).await;
     }
@@ -141,7 +146,8 @@ async fn check(probe: &Probe, active: &ActiveConfig) -> Result<(), CheckFailure>
     let may_be_crash = matches!(rejection, CheckFailure::NoResponse(_)) && active.path != "/";
     match check_grpc(probe, active, "").await {
         Ok(()) => Ok(()),
-        // The server responds to gRPC calls, and the configuration does not require a health service.
+        // The server responds to gRPC calls, and the configuration does not require a health
+        // service.
         Err(CheckFailure::Grpc(GrpcFailure::NoHealthService | GrpcFailure::UnknownServer)) => {
             if may_be_crash {
                 Err(rejection)
@@ -176,7 +182,8 @@ fn is_grpc_rejection(response: &Response) -> bool {
     }
 }
 
-/// Returns whether the endpoint reset the stream, which is how C++, Python and Ruby gRPC servers reject a `GET`.
+/// Returns whether the endpoint reset the stream, which is how C++, Python and Ruby gRPC servers
+/// reject a `GET`.
 fn is_reset_stream(error: &Error) -> bool {
     let overloaded = [h2::Reason::REFUSED_STREAM, h2::Reason::ENHANCE_YOUR_CALM];
     chain(std::error::Error::source(error))
@@ -193,7 +200,8 @@ async fn send(
     request: Builder,
     body: Body,
 ) -> Result<Response, Error> {
-    // The check task survives changes to the limits, so it accepts the largest configurable response head.
+    // The check task survives changes to the limits, so it accepts the largest configurable
+    // response head.
     let limits = ConnectionLimits {
         max_idle: 0,
         max_head_bytes: ConnectionsConfig::LARGEST_HEAD.as_usize(),

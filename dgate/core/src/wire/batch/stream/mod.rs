@@ -1,4 +1,5 @@
-//! A TCP stream that buffers small writes and sends them in one batch with the writes of other connections on the same thread.
+//! A TCP stream that buffers small writes and sends them in one batch with the writes of other
+//! connections on the same thread.
 
 use super::{STRICT, enqueue, flush, recycle_buffer, spare};
 use parking_lot::{Mutex, MutexGuard};
@@ -17,7 +18,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// The buffer limit. Larger writes are sent immediately without copying.
 const MAX_BYTES: usize = 16 * 1024;
-/// Replaces [`MAX_BYTES`] for HTTP/2. It is the size of the largest segment that the kernel processes in one step.
+/// Replaces [`MAX_BYTES`] for HTTP/2. It is the size of the largest segment that the kernel
+/// processes in one step.
 const MAX_COALESCED_BYTES: usize = 64 * 1024;
 /// Maximum number of slices per `writev`; the kernel accepts 1,024.
 const MAX_SLICES: usize = 64;
@@ -71,13 +73,15 @@ impl BatchedStream {
     }
 }
 
-/// Lets several full HTTP/2 frames share a send. h2 writes each DATA frame separately, and copying a frame costs much less
-/// than sending it.
+/// Lets several full HTTP/2 frames share a send. h2 writes each DATA frame separately, and copying
+/// a frame costs much less than sending it.
 pub fn coalesce_frames(stream: &mut BatchedStream) {
     stream.max_bytes = MAX_COALESCED_BYTES;
 }
 
-/// Wraps a non-blocking Unix socket in a `TcpStream`. Reads, writes and shutdowns use the same system calls, so connection code handles both without branching. Only TCP options and address queries return errors.
+/// Wraps a non-blocking Unix socket in a `TcpStream`. Reads, writes and shutdowns use the same
+/// system calls, so connection code handles both without branching. Only TCP options and address
+/// queries return errors.
 pub fn as_tcp(stream: std::os::unix::net::UnixStream) -> io::Result<TcpStream> {
     TcpStream::from_std(std::os::fd::OwnedFd::from(stream).into())
 }
@@ -182,7 +186,8 @@ impl SharedWriter {
         self.stuck.store(false, Relaxed);
         waiting.sent = 0;
         let bytes = take(&mut waiting.bytes);
-        // Do not recycle large buffers, because a slow connection could take one and hold it for a long time.
+        // Do not recycle large buffers, because a slow connection could take one and hold it for a
+        // long time.
         if (1..MAX_COALESCED_BYTES).contains(&bytes.capacity()) {
             recycle_buffer(bytes);
         }
@@ -213,7 +218,8 @@ impl SharedWriter {
         }
     }
 
-    /// Buffers the bytes and adds the connection to the batch. Sends them immediately if batching is disabled.
+    /// Buffers the bytes and adds the connection to the batch. Sends them immediately if batching
+    /// is disabled.
     fn queue(
         self: &Arc<Self>,
         mut waiting: MutexGuard<'_, Waiting>,
@@ -259,7 +265,8 @@ impl SharedWriter {
 
 impl Drop for SharedWriter {
     fn drop(&mut self) {
-        // Closing the socket is enough. Dropping the half would first shut it down, which costs another system call.
+        // Closing the socket is enough. Dropping the half would first shut it down, which costs
+        // another system call.
         if let Some(half) = self.half.take() {
             half.forget();
         }

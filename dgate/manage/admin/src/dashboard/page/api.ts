@@ -74,7 +74,10 @@ export const session = {
   namespaces: null as string[] | null,
 };
 
-/** Whether the user may write this kind in `namespace`, or in any namespace if it is omitted. This only affects the UI, because the gateway enforces permissions. */
+/**
+ * Whether the user may write this kind in `namespace`, or in any namespace if it is omitted. This only affects the UI,
+ * because the gateway enforces permissions.
+ */
 export function mayWrite(kind: string, namespace?: string): boolean {
   const allows = ({ role, namespaces, hosts }: Grant) =>
     (kind === "namespace" ? role === "admin" : role !== "viewer") &&
@@ -106,7 +109,10 @@ let authorization = withStorage((storage) => storage.getItem(AUTH_STORAGE_KEY));
 let loggingIn: Promise<void> | undefined;
 let unreachable = false;
 
-/** Accesses `sessionStorage`, which throws in browsers that block cookies. The login then lasts only until the page is reloaded. */
+/**
+ * Accesses `sessionStorage`, which throws in browsers that block cookies. The login then lasts only until the page is
+ * reloaded.
+ */
 function withStorage<T>(use: (storage: Storage) => T): T | null {
   try {
     return use(sessionStorage);
@@ -286,7 +292,10 @@ async function sleepUntilVisible(milliseconds: number, signal?: AbortSignal): Pr
   signal?.throwIfAborted();
 }
 
-/** Resolves after the first run of `work`, and then repeats it in the background while the tab is visible. Runs never overlap. */
+/**
+ * Resolves after the first run of `work`, and then repeats it in the background while the tab is visible. Runs never
+ * overlap.
+ */
 export async function poll(signal: AbortSignal, milliseconds: number, work: () => Promise<unknown>): Promise<void> {
   await work();
   void (async () => {

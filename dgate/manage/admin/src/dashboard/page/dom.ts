@@ -1,4 +1,5 @@
-// Creates and updates DOM elements. Strings always become text nodes, and the Content Security Policy forbids `innerHTML`, so names and log lines cannot inject markup.
+// Creates and updates DOM elements. Strings always become text nodes, and the Content Security Policy forbids
+// `innerHTML`, so names and log lines cannot inject markup.
 
 export type Child = Node | string | number | false | null | undefined | readonly Child[];
 
@@ -28,7 +29,10 @@ export function fill(element: Element, ...children: Child[]): void {
   element.replaceChildren(append(document.createDocumentFragment(), children));
 }
 
-/** Like `fill`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused elements keep their old listeners, so set `data-key` if the listeners depend on the data. */
+/**
+ * Like `fill`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused elements
+ * keep their old listeners, so set `data-key` if the listeners depend on the data.
+ */
 export function update(element: Element, ...children: Child[]): void {
   merge(element, append(document.createDocumentFragment(), children));
 }

@@ -58,7 +58,10 @@ export function span(total: number): string {
 
 let skew = 0;
 
-/** Updates the clock skew from a response's `Date` header. Small changes are ignored, because the header has one-second resolution. */
+/**
+ * Updates the clock skew from a response's `Date` header. Small changes are ignored, because the header has one-second
+ * resolution.
+ */
 export function setClock(date: string | null): void {
   const difference = Date.parse(date ?? "") + 500 - Date.now();
   if (Math.abs(difference - skew) > 3000) skew = difference;

@@ -1,4 +1,5 @@
-// A hash-based router for URLs of the form `#/VIEW/a/b?q=…`. Using the fragment lets the dashboard work under any path prefix without proxy configuration.
+// A hash-based router for URLs of the form `#/VIEW/a/b?q=…`. Using the fragment lets the dashboard work under any path
+// prefix without proxy configuration.
 
 import { isAbort, path, type Query, search } from "./api.ts";
 import { fill, h } from "./dom.ts";

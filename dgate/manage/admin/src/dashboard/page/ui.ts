@@ -118,7 +118,10 @@ export function toast(content: Child, milliseconds = 4000): void {
 /** Quotes an argument for a POSIX shell. The value may be untrusted, such as client input from the log. */
 export const shellQuote = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
-/** Renders a command with a Copy button. Over plain HTTP the Clipboard API is unavailable, so the button only selects the text. */
+/**
+ * Renders a command with a Copy button. Over plain HTTP the Clipboard API is unavailable, so the button only selects
+ * the text.
+ */
 export function command(text: string): HTMLElement {
   const code = h("pre", { class: "code" }, text);
   const copy = button("Copy", async () => {

@@ -1,6 +1,8 @@
 //! Streams revisions as server-sent events, using the revision number as the event ID.
 //!
-//! Each follower keeps only a position, and reads from the store when its connection is writable. A slow follower therefore never delays commits and uses little memory. It receives a `lost` event only if unread revisions have been pruned from the history.
+//! Each follower keeps only a position, and reads from the store when its connection is writable. A
+//! slow follower therefore never delays commits and uses little memory. It receives a `lost` event
+//! only if unread revisions have been pruned from the history.
 
 use super::view::{RevisionView, invalid};
 use crate::blocking::{catch_up_if_consistent, run_blocking};
@@ -113,8 +115,8 @@ impl Follower {
                 .await
                 .is_err()
             {
-                // An id without data only moves the client's position. Otherwise a client with a filter could resume
-                // at a revision that the history has deleted meanwhile.
+                // An id without data only moves the client's position. Otherwise a client with a
+                // filter could resume at a revision that the history has deleted meanwhile.
                 return Some(vec![Event::default().id(self.position.to_string())]);
             }
         }

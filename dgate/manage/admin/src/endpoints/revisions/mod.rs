@@ -26,7 +26,8 @@ pub(super) async fn list(call: Call<RevisionsQuery>) -> ApiResult {
     let control = call.control();
     let query = call.query;
     run_blocking(move || {
-        // Cap the page at `revision`, so that a client that streams from there receives no duplicates.
+        // Cap the page at `revision`, so that a client that streams from there receives no
+        // duplicates.
         let ledger = control.ledger();
         let revision = control.state().revision();
         let before = query.cursor.unwrap_or(u64::MAX).min(revision + 1);

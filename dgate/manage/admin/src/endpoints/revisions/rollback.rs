@@ -88,7 +88,8 @@ fn revision_message(query: &RollbackQuery, in_body: Option<String>) -> ApiResult
     Err(ApiError::invalid_at("/message", detail))
 }
 
-/// Rejects an undo if the revision changes resources that the caller cannot read, without naming those resources.
+/// Rejects an undo if the revision changes resources that the caller cannot read, without naming
+/// those resources.
 async fn require_visible_changes(control: Arc<Control>, caller: &Caller, id: u64) -> ApiResult<()> {
     if caller.can_read_all_namespaces() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Filters the history of changes for one request, by the caller's role and by the query. The list of revisions, a
-//! single revision and the stream of revisions all use it.
+//! Filters the history of changes for one request, by the caller's role and by the query. The list
+//! of revisions, a single revision and the stream of revisions all use it.
 
 use crate::auth::Caller;
 use crate::call::ApiResult;
@@ -100,7 +100,8 @@ impl RevisionView {
         Ok(RevisionPage { items, next })
     }
 
-    /// Serializes a revision for a list or stream. When filtering by a single resource, includes its `before` and `after` values.
+    /// Serializes a revision for a list or stream. When filtering by a single resource, includes
+    /// its `before` and `after` values.
     pub(super) fn list_item(
         &self,
         ledger: &Ledger,

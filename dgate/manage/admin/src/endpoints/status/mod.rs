@@ -1,4 +1,5 @@
-//! `GET /api/v1/status`: this node's health and problems. It contacts no other node, so it responds immediately even during a cluster outage.
+//! `GET /api/v1/status`: this node's health and problems. It contacts no other node, so it responds
+//! immediately even during a cluster outage.
 
 mod owners;
 

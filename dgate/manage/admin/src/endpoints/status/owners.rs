@@ -1,4 +1,5 @@
-//! `POST /api/v1/status/problems`: receives a controller's heartbeat and the errors for resources that it could not apply. Reports are kept only in this node's memory.
+//! `POST /api/v1/status/problems`: receives a controller's heartbeat and the errors for resources
+//! that it could not apply. Reports are kept only in this node's memory.
 
 use crate::audit::Heartbeat;
 use crate::call::{ApiResult, Call};

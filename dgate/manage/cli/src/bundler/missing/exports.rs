@@ -1,13 +1,17 @@
-//! Stubs named imports that DGate's Node built-in modules do not export. A single missing export would otherwise make the engine reject the whole bundle.
+//! Stubs named imports that DGate's Node built-in modules do not export. A single missing export
+//! would otherwise make the engine reject the whole bundle.
 //!
-//! In `import { format, parseArgs } from "util";`, `parseArgs` is blanked out and a throwing function of that name is appended to the same line. No other code moves, so the source map stays valid.
+//! In `import { format, parseArgs } from "util";`, `parseArgs` is blanked out and a throwing
+//! function of that name is appended to the same line. No other code moves, so the source map stays
+//! valid.
 
 use crate::bundler::graph::Graph;
 use crate::bundler::imports::is_node;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Changes the imports of the files that `allows_stubs` accepts, and adds names such as `util.parseArgs` to `found`.
+/// Changes the imports of the files that `allows_stubs` accepts, and adds names such as
+/// `util.parseArgs` to `found`.
 pub(super) fn replace(
     code: &str,
     graph: &Graph,
@@ -24,7 +28,8 @@ pub(super) fn replace(
         {
             file = path;
         }
-        // A template literal may contain text that looks like an import, so confirm it against the graph.
+        // A template literal may contain text that looks like an import, so confirm it against the
+        // graph.
         if let Some(import) = NamedImport::parse(rest)
             && is_node(import.module)
             && allows_stubs(file)

@@ -1,6 +1,9 @@
-//! Stubs for imports that DGate does not support: Node modules, individual Node exports, and WebAssembly. A stub loads successfully and throws only when used, because packages import much that they never call.
+//! Stubs for imports that DGate does not support: Node modules, individual Node exports, and
+//! WebAssembly. A stub loads successfully and throws only when used, because packages import much
+//! that they never call.
 //!
-//! This file generates whole-module stubs from the scripts in this folder. `exports` handles individual exports.
+//! This file generates whole-module stubs from the scripts in this folder. `exports` handles
+//! individual exports.
 
 mod exports;
 
@@ -115,7 +118,8 @@ impl MissingImports {
         exports::replace(code, graph, &allows_stubs, &mut self.node_apis)
     }
 
-    /// Whether only `fs` is missing. This is usually harmless, because most database drivers use it only to read an optional certificate.
+    /// Whether only `fs` is missing. This is usually harmless, because most database drivers use it
+    /// only to read an optional certificate.
     pub(super) fn is_only_file_system(&self, graph: &Graph) -> bool {
         self.node_apis
             .iter()
@@ -149,8 +153,8 @@ impl MissingImports {
     }
 }
 
-/// Whether an error is about a package that another package may load on demand, such as the driver of an unused SQL
-/// dialect. Node reports that only when the `require` runs.
+/// Whether an error is about a package that another package may load on demand, such as the driver
+/// of an unused SQL dialect. Node reports that only when the `require` runs.
 fn may_be_optional(error: &EsbuildError, platform: Platform) -> bool {
     let is_package = |name: &str| !name.starts_with(['.', '/', '#']);
     platform == Platform::Node

@@ -62,7 +62,8 @@ fn params(names: Vec<String>, common: &str) -> io::Result<CertificateParams> {
     Ok(params)
 }
 
-/// Writes a certificate and its key. Existing files are never overwritten, because other nodes may rely on them.
+/// Writes a certificate and its key. Existing files are never overwritten, because other nodes may
+/// rely on them.
 fn write_pair(dir: &Path, name: &str, cert: &str, key: &KeyPair) -> io::Result<String> {
     let mut names = String::new();
     for (kind, text, mode) in [

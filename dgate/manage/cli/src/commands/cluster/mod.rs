@@ -53,8 +53,8 @@ pub enum Cluster {
     TransferLeader(Node),
     /// Turn a stopped node into a single-node cluster after quorum is permanently lost
     ///
-    /// Run this on the surviving node with the newest state. The node keeps its resources, documents and history. The
-    /// command reports what may be lost and asks for confirmation.
+    /// Run this on the surviving node with the newest state. The node keeps its resources,
+    /// documents and history. The command reports what may be lost and asks for confirmation.
     Recover(Recover),
     /// Create certificates for mutual TLS between the nodes
     Cert {
@@ -175,7 +175,8 @@ impl Node {
             .show_change(&status.json, |_| table(&status))?)
     }
 
-    /// Reports the node's replication progress until the returned sender is dropped. The polling thread is detached, because its last request may be slow.
+    /// Reports the node's replication progress until the returned sender is dropped. The polling
+    /// thread is detached, because its last request may be slow.
     fn report_progress(&self) -> Option<Sender<()>> {
         let api = self.client.connection.open().ok()?;
         let id = self.id;

@@ -1,4 +1,5 @@
-//! `dgate explain`: shows how the gateway would handle a request. With `--send`, it also sends the request and reports each step's duration.
+//! `dgate explain`: shows how the gateway would handle a request. With `--send`, it also sends the
+//! request and reports each step's duration.
 
 mod request_trace;
 mod send;
@@ -39,7 +40,8 @@ pub struct Explain {
     /// With --send, accept any certificate
     #[arg(short = 'k', long, requires = "send")]
     insecure: bool,
-    /// Print a debug token header. Requests with this header get Server-Timing and are always logged
+    /// Print a debug token header. Requests with this header get Server-Timing and are always
+    /// logged
     #[arg(long, conflicts_with_all = ["request", "headers", "client_ip", "send"])]
     token: bool,
     /// How long the token is valid, up to 1h [default: 10m]
@@ -137,7 +139,8 @@ fn token(api: &Api, ttl: Option<&str>) -> Result<WithRawJson<DebugToken>, Failur
     WithRawJson::new(parse_response(api.call(&line, None)?, "debug token", hint)?)
 }
 
-/// Parses a response body. The gateway validates the arguments, so 400 and 422 are reported as usage errors with `hint`.
+/// Parses a response body. The gateway validates the arguments, so 400 and 422 are reported as
+/// usage errors with `hint`.
 fn parse_response(response: ApiResponse, operation: &str, hint: &str) -> Result<Value, Failure> {
     if matches!(response.status.as_u16(), 400 | 422) {
         let problem: Problem = serde_json::from_str(&response.text()).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! `dgate explain --send`: sends the request with a debug token, and reads `Server-Timing` from the response.
+//! `dgate explain --send`: sends the request with a debug token, and reads `Server-Timing` from the
+//! response.
 
 use super::super::failure::Failure;
 use super::super::http::{roots_in, system_roots, tls_with};
@@ -14,7 +15,8 @@ use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit until the response starts. It is above the default of `timeouts.request`, so that a 504 is seen.
+/// Time limit until the response starts. It is above the default of `timeouts.request`, so that a
+/// 504 is seen.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of a real request.

@@ -1,4 +1,5 @@
-//! Prints the result of `dgate explain` as a tree, in the order in which the gateway handles a request.
+//! Prints the result of `dgate explain` as a tree, in the order in which the gateway handles a
+//! request.
 
 use super::super::output::{Colors, sanitize};
 use dgate_api::explanation::{

@@ -50,7 +50,8 @@ impl Export {
             None => "`dgate healthcheck` checks the gateway",
         };
         let mut bundle = response.or_fail("export", hint)?;
-        // Remove the export marker and escape `${…}` instead, so that users can add variables to the file.
+        // Remove the export marker and escape `${…}` instead, so that users can add variables to
+        // the file.
         dgate_model::config::export_mark::remove(&mut bundle);
         dgate_model::config::escape_variables(&mut bundle);
         let text = match self.client.output.form {

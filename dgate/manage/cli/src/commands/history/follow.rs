@@ -1,4 +1,5 @@
-//! `dgate revisions --follow`: prints each revision once, across lost connections and restarts of the gateway.
+//! `dgate revisions --follow`: prints each revision once, across lost connections and restarts of
+//! the gateway.
 
 use std::io::{self, BufReader};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use dgate_api::messages::{LostEvents, Page, Revision, RevisionsQuery};
 use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_model::config::Diagnostic;
 
-/// How often to reconnect, because a connection dropped by a firewall is indistinguishable from an idle one.
+/// How often to reconnect, because a connection dropped by a firewall is indistinguishable from an
+/// idle one.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
 
 const RECONNECT_BACKOFF: ExponentialBackoff =
@@ -28,7 +30,8 @@ const HINT: &str = "`dgate healthcheck` checks the gateway";
 
 type Show<'a> = &'a dyn Fn(&WithRawJson<Revision>) -> io::Result<()>;
 
-/// Prints the last `earlier` matching revisions, oldest first, and then streams new ones. Returns only on failure.
+/// Prints the last `earlier` matching revisions, oldest first, and then streams new ones. Returns
+/// only on failure.
 pub(super) fn run(
     api: &Api,
     line: &RequestLine,
@@ -120,7 +123,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Restarts from the beginning if the gateway's history was reset and reuses revision numbers. Event IDs alone cannot reveal this.
+    /// Restarts from the beginning if the gateway's history was reset and reuses revision numbers.
+    /// Event IDs alone cannot reveal this.
     fn check_history(&mut self, api: &Api) -> Result<(), StreamError> {
         let Some(last_seen) = &self.last_seen else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Commands for revision history and state export: `dgate revisions`, `undo`, `rollback` and `export`.
+//! Commands for revision history and state export: `dgate revisions`, `undo`, `rollback` and
+//! `export`.
 
 mod export;
 mod follow;

@@ -23,7 +23,8 @@ pub struct Revisions {
     /// A revision number to show in detail, or a resource kind to filter by
     #[arg(value_name = "ID|KIND", value_parser = SubjectParser, hide_possible_values = true)]
     subject: Option<Subject>,
-    /// Show a diff for each change to this resource: namespace/name, or a name in the `default` namespace
+    /// Show a diff for each change to this resource: namespace/name, or a name in the `default`
+    /// namespace
     #[arg(id = "resource", value_name = "KEY", conflicts_with = "namespace")]
     key: Option<String>,
     /// Only changes in this namespace
@@ -146,7 +147,8 @@ fn change_count(revision: &Revision) -> usize {
     revision.change_count.unwrap_or(revision.changes.len())
 }
 
-/// Lists the first `limit` changes and counts the rest: `create service shop/cart, update route shop/cart and 3 more`.
+/// Lists the first `limit` changes and counts the rest:
+/// `create service shop/cart, update route shop/cart and 3 more`.
 fn name_changes(revision: &Revision, limit: usize) -> String {
     let first = revision.changes.iter().take(limit);
     let names: Vec<_> = first

@@ -1,4 +1,5 @@
-//! `dgate rollback` returns to the resources of an earlier revision. `dgate undo` reverts one revision, and keeps later ones.
+//! `dgate rollback` returns to the resources of an earlier revision. `dgate undo` reverts one
+//! revision, and keeps later ones.
 
 use http::StatusCode;
 use serde_json::json;
@@ -86,7 +87,8 @@ impl Undo {
 }
 
 impl Settings {
-    /// Sends the rollback request. `referenced_hint` is shown if a resource cannot be deleted because it is still referenced.
+    /// Sends the rollback request. `referenced_hint` is shown if a resource cannot be deleted
+    /// because it is still referenced.
     fn send(
         &self,
         mut body: messages::Rollback,

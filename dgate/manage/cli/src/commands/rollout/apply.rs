@@ -1,5 +1,6 @@
-//! `dgate apply --rollout` rolls out what differs between files and the live configuration. The gateway decides whether that
-//! starts a rollout, continues one or aborts one, so a deployment pipeline can repeat the command.
+//! `dgate apply --rollout` rolls out what differs between files and the live configuration. The
+//! gateway decides whether that starts a rollout, continues one or aborts one, so a deployment
+//! pipeline can repeat the command.
 
 use std::process::ExitCode;
 
@@ -82,7 +83,8 @@ fn send(api: &Api, merged: &MergedBundle, body: &Value, prune: bool) -> Result<R
     }
 }
 
-/// Warns that a rollout already in progress keeps its original settings. `notify` is write-only, so the gateway compares it instead.
+/// Warns that a rollout already in progress keeps its original settings. `notify` is write-only, so
+/// the gateway compares it instead.
 fn note_other_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
     let differs = |name: &&str| match (&body[*name], &rollout.json[*name]) {
         (Value::Null, _) => false,
@@ -111,7 +113,8 @@ fn note_other_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
     }
 }
 
-/// Prints the result. JSON and YAML output contains each rollout, or the whole response if there are none. With `--watch`, the watcher prints the rollouts instead.
+/// Prints the result. JSON and YAML output contains each rollout, or the whole response if there
+/// are none. With `--watch`, the watcher prints the rollouts instead.
 fn show(response: &Response, output: &Output, watch: bool) -> std::io::Result<()> {
     let rollouts = &response.rollouts;
     match output.form {

@@ -1,4 +1,5 @@
-//! `dgate rollout diff` shows how the responses of the live and the changed configuration differ for the same requests.
+//! `dgate rollout diff` shows how the responses of the live and the changed configuration differ
+//! for the same requests.
 
 use super::{Fallback, HINT, RolloutArg};
 use crate::commands::failure::Failure;

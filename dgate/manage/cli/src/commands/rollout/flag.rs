@@ -1,6 +1,8 @@
-//! The `--rollout` option of `dgate put`, `patch`, `delete` and `plugin`, which releases the change as a canary.
+//! The `--rollout` option of `dgate put`, `patch`, `delete` and `plugin`, which releases the change
+//! as a canary.
 //!
-//! It sends the same request as `dgate rollout start`. On every gateway release, that request either starts a rollout or fails, so the change can never reach all clients immediately.
+//! It sends the same request as `dgate rollout start`. On every gateway release, that request
+//! either starts a rollout or fails, so the change can never reach all clients immediately.
 
 use std::process::ExitCode;
 
@@ -27,8 +29,8 @@ use dgate_model::resource::rollout::supports_rollout;
 #[command(mut_arg("namespace", |option| option.hide(true)))]
 #[command(mut_arg("watch", |flag| flag.conflicts_with("dry_run")))]
 pub(crate) struct RolloutFlag {
-    /// Release this route, service or module change as a canary: shift traffic gradually, and roll back if it performs
-    /// worse
+    /// Release this route, service or module change as a canary: shift traffic gradually, and roll
+    /// back if it performs worse
     #[arg(long, help_heading = "Rollout")]
     rollout: bool,
     #[command(flatten)]
@@ -168,8 +170,8 @@ impl NewRollout<'_> {
         self.start(api, &body, &format!("/changes/{list}/0"), explain)
     }
 
-    /// Sends the request. For a dry run or a change that is already live, prints the result and returns `None`.
-    /// `explain` gets errors whose pointers start at `input_pointer`.
+    /// Sends the request. For a dry run or a change that is already live, prints the result and
+    /// returns `None`. `explain` gets errors whose pointers start at `input_pointer`.
     fn start(
         &self,
         api: &Api,
@@ -226,7 +228,8 @@ impl NewRollout<'_> {
         })
     }
 
-    /// Aborts the rollout if the resource was modified between being read and the rollout starting, because the candidate would revert that write. The gateway handles later writes itself.
+    /// Aborts the rollout if the resource was modified between being read and the rollout starting,
+    /// because the candidate would revert that write. The gateway handles later writes itself.
     fn abort_if_outdated(
         &self,
         api: &Api,

@@ -50,9 +50,11 @@ pub enum Rollout {
     Status(RolloutArg),
     /// Follow a rollout until it ends
     ///
-    /// The exit code is 0 if it completed, and 1 if it was rolled back or aborted. Ctrl-C does not stop the rollout.
+    /// The exit code is 0 if it completed, and 1 if it was rolled back or aborted. Ctrl-C does not
+    /// stop the rollout.
     ///
-    /// If no ID is given and no rollout is in progress, this shows the result of the most recent rollout.
+    /// If no ID is given and no rollout is in progress, this shows the result of the most recent
+    /// rollout.
     Watch(RolloutArg),
     /// Show how the two versions' responses differ during the `shadow` step
     ///
@@ -104,7 +106,8 @@ pub struct Action {
 /// Arguments of `dgate rollout next`.
 #[derive(clap::Args)]
 pub struct Next {
-    /// Fail unless the rollout is at this step (starting from 1), so that retrying the command cannot skip a step
+    /// Fail unless the rollout is at this step (starting from 1), so that retrying the command
+    /// cannot skip a step
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     step: Option<u64>,
     #[command(flatten)]

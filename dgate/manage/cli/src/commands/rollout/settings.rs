@@ -1,4 +1,5 @@
-//! Rollout options, such as `--steps`, for `dgate rollout start` and commands with `--rollout`. The gateway validates them and supplies the defaults.
+//! Rollout options, such as `--steps`, for `dgate rollout start` and commands with `--rollout`. The
+//! gateway validates them and supplies the defaults.
 
 use crate::commands::failure::Failure;
 use crate::commands::http::option_or_variable;
@@ -11,8 +12,8 @@ pub(crate) struct Settings {
     /// Namespace for resources that do not specify one (default: `default`)
     #[arg(long, value_name = "NAME")]
     pub(in crate::commands) namespace: Option<String>,
-    /// Increasing traffic percentages, optionally preceded by `shadow`; `hold` waits for `dgate rollout next`. The
-    /// change is committed after the last step (default: 1%,10%,50%)
+    /// Increasing traffic percentages, optionally preceded by `shadow`; `hold` waits for
+    /// `dgate rollout next`. The change is committed after the last step (default: 1%,10%,50%)
     #[arg(long, value_name = "STEPS", value_delimiter = ',')]
     steps: Option<Vec<String>>,
     /// Minimum time in each step (default: 5m)
@@ -21,7 +22,8 @@ pub(crate) struct Settings {
     /// Abort the rollout if it takes longer than this, including pauses (default: none)
     #[arg(long, value_name = "DURATION")]
     deadline: Option<String>,
-    /// What keeps a client on one version: `client_ip` (default), `consumer`, `header:NAME`, `cookie:NAME` or `none`
+    /// What keeps a client on one version: `client_ip` (default), `consumer`, `header:NAME`,
+    /// `cookie:NAME` or `none`
     #[arg(long, value_name = "KEY")]
     sticky: Option<String>,
     /// Requests with this header always get the candidate
@@ -34,11 +36,12 @@ pub(crate) struct Settings {
     /// What happens if the candidate fails the guard (default: rollback)
     #[arg(long, value_name = "ACTION", value_parser = ["rollback", "pause"])]
     on_failure: Option<String>,
-    /// Webhook URL, for example for Slack, that receives a POST on each state change; `${secret:NAME}` reads a secret
-    /// in the namespace (default: the `DGATE_NOTIFY_URL` variable)
+    /// Webhook URL, for example for Slack, that receives a POST on each state change;
+    /// `${secret:NAME}` reads a secret in the namespace (default: the `DGATE_NOTIFY_URL` variable)
     #[arg(long, value_name = "URL")]
     notify: Option<String>,
-    /// Key for signing webhook requests: `whsec_…` or `${secret:NAME}` (default: the `DGATE_NOTIFY_SECRET` variable)
+    /// Key for signing webhook requests: `whsec_…` or `${secret:NAME}` (default: the
+    /// `DGATE_NOTIFY_SECRET` variable)
     #[arg(long, value_name = "KEY")]
     notify_secret: Option<String>,
     /// Follow the rollout until it ends, like `dgate rollout watch`
@@ -80,7 +83,8 @@ impl Settings {
         })
     }
 
-    /// Returns the webhook settings. The environment is read here rather than by clap, so that the variables do not count as options of a plain `apply`.
+    /// Returns the webhook settings. The environment is read here rather than by clap, so that the
+    /// variables do not count as options of a plain `apply`.
     fn notify(&self) -> Result<Option<Value>, Failure> {
         let secret = option_or_variable(self.notify_secret.as_deref(), "DGATE_NOTIFY_SECRET")?;
         let Some(url) = option_or_variable(self.notify.as_deref(), "DGATE_NOTIFY_URL")? else {
@@ -108,7 +112,8 @@ impl Settings {
         rollout_option.or_else(|| self.namespace.as_ref().map(|_| "--namespace".to_owned()))
     }
 
-    /// Like `first_set_option`, but ignores `--namespace`, which some commands also use without a rollout.
+    /// Like `first_set_option`, but ignores `--namespace`, which some commands also use without a
+    /// rollout.
     pub(in crate::commands) fn first_option_except_namespace(&self) -> Option<String> {
         if self.watch {
             return Some("--watch".to_owned());

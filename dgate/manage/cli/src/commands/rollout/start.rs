@@ -1,4 +1,5 @@
-//! `dgate rollout start`: starts a single rollout. A change that is already live is an error, except with `--watch`.
+//! `dgate rollout start`: starts a single rollout. A change that is already live is an error,
+//! except with `--watch`.
 
 use crate::Program;
 use std::process::ExitCode;
@@ -53,7 +54,8 @@ impl Start {
         let settings = self.settings.to_json(self.options.message.as_deref())?;
         let body = with_namespace(body(operation, &merged, settings)?);
         let response = request(&api, operation, &merged, &body, dry_run)?;
-        // Without `--watch`, scripts expect a new rollout's ID. An empty file remains an error, because it suggests that its generator failed.
+        // Without `--watch`, scripts expect a new rollout's ID. An empty file remains an error,
+        // because it suggests that its generator failed.
         if self.settings.watch
             && merged.empty_file().is_none()
             && rejects_only_changes(&response)
@@ -123,7 +125,8 @@ pub(super) fn with_namespace(mut body: Value) -> Value {
     body
 }
 
-/// Builds the request line. The message is sent in the body instead, where older gateways expect it.
+/// Builds the request line. The message is sent in the body instead, where older gateways expect
+/// it.
 pub(super) fn request_line(dry_run: bool) -> RequestLine {
     START_ROLLOUT.line_with_query(&WriteQuery {
         dry_run,
@@ -190,7 +193,8 @@ pub(super) fn check_already_live(api: &Api, body: &Value) -> Option<WithRawJson<
     applied.changes.is_empty().then_some(applied)
 }
 
-/// Reports that nothing needs to change. JSON and YAML output is a single record, as with `--watch`.
+/// Reports that nothing needs to change. JSON and YAML output is a single record, as with
+/// `--watch`.
 pub(super) fn show_unchanged(
     applied: &WithRawJson<Applied>,
     output: &Output,

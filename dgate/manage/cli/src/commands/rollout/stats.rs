@@ -1,4 +1,5 @@
-//! Formats rollout statistics: request counts, errors and latencies for the live and candidate versions, in total and for the routes that regressed most.
+//! Formats rollout statistics: request counts, errors and latencies for the live and candidate
+//! versions, in total and for the routes that regressed most.
 
 use std::cmp::Ordering;
 

@@ -130,7 +130,8 @@ pub(super) fn details(rollout: &Rollout) -> String {
     headline(rollout) + &fields + "\n" + &changes + &panel(rollout) + &routes
 }
 
-/// Formats the live-updating panel: traffic percentage, time until the next step, and statistics. It starts with an empty line.
+/// Formats the live-updating panel: traffic percentage, time until the next step, and statistics.
+/// It starts with an empty line.
 pub(super) fn panel(rollout: &Rollout) -> String {
     let mut text = String::from("\n");
     let has_requests =

@@ -1,4 +1,6 @@
-//! `dgate rollout watch`: prints a line for each state change and wait condition. If stdout is a terminal, a panel below shows live statistics. If only stderr is a terminal, it shows a progress line.
+//! `dgate rollout watch`: prints a line for each state change and wait condition. If stdout is a
+//! terminal, a panel below shows live statistics. If only stderr is a terminal, it shows a progress
+//! line.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -106,7 +108,8 @@ struct PrintedState {
 }
 
 impl PrintedState {
-    /// Returns the lines that have not been printed yet. Wait conditions are omitted if the panel shows them.
+    /// Returns the lines that have not been printed yet. Wait conditions are omitted if the panel
+    /// shows them.
     fn new_lines(&mut self, rollout: &Rollout, has_panel: bool) -> String {
         let mut lines = String::new();
         let headline = view::headline(rollout);
@@ -164,7 +167,8 @@ impl<'a> Screen<'a> {
             };
             let panel: String = rollouts.iter().map(panel).collect();
             self.rows = panel.lines().count();
-            // Line wrapping is off for the panel, so that its height is the same on a narrow terminal.
+            // Line wrapping is off for the panel, so that its height is the same on a narrow
+            // terminal.
             text += &format!("\x1b[?7l{panel}\x1b[?7h");
         }
         print(&text)

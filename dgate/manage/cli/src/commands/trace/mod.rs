@@ -149,7 +149,8 @@ impl TraceStream {
         Err(Failure::new("trace", cause, hint).with_code("unsupported"))
     }
 
-    /// Waits for the next record, printing any warnings that precede it. Returns `None` when the trace ends normally.
+    /// Waits for the next record, printing any warnings that precede it. Returns `None` when the
+    /// trace ends normally.
     pub(super) fn next_record(&mut self) -> Result<Option<Value>, Failure> {
         let hint = "`dgate status` checks the gateway";
         while let Some(event) = self

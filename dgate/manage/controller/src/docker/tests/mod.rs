@@ -1,4 +1,5 @@
-//! The shared fixture for container label tests. It applies labels to a real gateway and checks the responses. Each container is simulated by an echo server on loopback.
+//! The shared fixture for container label tests. It applies labels to a real gateway and checks the
+//! responses. Each container is simulated by an echo server on loopback.
 
 mod engine;
 mod labels;
@@ -55,7 +56,8 @@ impl Fixture {
         }
     }
 
-    /// Starts a container, replacing any with the same name. Each line of `labels` is `LABEL=VALUE`.
+    /// Starts a container, replacing any with the same name. Each line of `labels` is
+    /// `LABEL=VALUE`.
     fn run(&mut self, name: &str, labels: &str) -> &mut Container {
         let upstream = TestUpstream::named(name);
         let pairs = labels

@@ -1,4 +1,5 @@
-//! Tests the translation of Traefik labels. The gateway trusts `X-Forwarded-Proto`, which the tests use to simulate HTTPS.
+//! Tests the translation of Traefik labels. The gateway trusts `X-Forwarded-Proto`, which the tests
+//! use to simulate HTTPS.
 
 use super::Fixture;
 

@@ -6,7 +6,8 @@ use dgate_tests::upstream::RawUpstream;
 use std::time::Duration;
 
 impl Fixture {
-    /// Starts `web` with two hosts. The middlewares are separated by ` > `, and each is `KIND OPTION=VALUE…`.
+    /// Starts `web` with two hosts. The middlewares are separated by ` > `, and each is
+    /// `KIND OPTION=VALUE…`.
     fn with_middlewares(&mut self, middlewares: &str) {
         let mut labels = "routers.web.rule=Host(`app.test`, `www.app.test`)\n".to_owned();
         let mut names = Vec::new();

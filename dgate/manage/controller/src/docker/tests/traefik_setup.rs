@@ -1,4 +1,5 @@
-//! Tests the configuration that Traefik labels reference: entry points, dynamic configuration files and htpasswd files.
+//! Tests the configuration that Traefik labels reference: entry points, dynamic configuration files
+//! and htpasswd files.
 
 use super::Fixture;
 use crate::docker::traefik::{EntryPoints, Files};

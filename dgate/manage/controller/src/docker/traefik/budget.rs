@@ -1,6 +1,7 @@
 //! Limits the cost of translating one container's Traefik labels.
 //!
-//! Rules, chains and prefixes expand combinatorially, so short labels could otherwise overload the controller and the gateway.
+//! Rules, chains and prefixes expand combinatorially, so short labels could otherwise overload the
+//! controller and the gateway.
 
 use std::cell::Cell;
 

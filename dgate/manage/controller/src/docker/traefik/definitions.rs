@@ -34,7 +34,8 @@ impl<'d> Definitions<'d> {
                 .services
                 .insert(definitions.default_name(), Options::default());
         }
-        // A container that only defines middlewares, or has TCP routers, is not meant to get requests.
+        // A container that only defines middlewares, or has TCP routers, is not meant to get
+        // requests.
         let has_other_purpose = !definitions.middlewares.is_empty() || definitions.has_streams();
         if definitions.routers.is_empty() && !has_other_purpose {
             definitions
@@ -57,7 +58,9 @@ impl<'d> Definitions<'d> {
         words.collect::<Vec<_>>().join("-")
     }
 
-    /// Whether same-named services of the two applications should be merged. Traefik also merges unrelated projects that happen to share a name, which would let requests bypass one project's authentication.
+    /// Whether same-named services of the two applications should be merged. Traefik also merges
+    /// unrelated projects that happen to share a name, which would let requests bypass one
+    /// project's authentication.
     pub(super) fn shares_services_with(&self, other: &Definitions<'_>) -> bool {
         let has_common_router = self
             .routers

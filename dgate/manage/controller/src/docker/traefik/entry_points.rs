@@ -1,6 +1,9 @@
-//! Maps Traefik entry points to gateway listeners, and determines the ports and schemes that each router matches.
+//! Maps Traefik entry points to gateway listeners, and determines the ports and schemes that each
+//! router matches.
 //!
-//! As in Traefik, the listener selects the router. A trusted proxy can also report HTTPS on a plaintext listener. TLS routers receive such a request if no plaintext router matches it, or if the gateway has no TLS listener.
+//! As in Traefik, the listener selects the router. A trusted proxy can also report HTTPS on a
+//! plaintext listener. TLS routers receive such a request if no plaintext router matches it, or if
+//! the gateway has no TLS listener.
 
 use dgate_api::messages::OpenListener;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +26,8 @@ impl Scheme {
     }
 }
 
-/// A precedence level. All routes in one tier precede the next tier, regardless of router priorities.
+/// A precedence level. All routes in one tier precede the next tier, regardless of router
+/// priorities.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tier {
     EntryPointRedirect,
@@ -115,7 +119,8 @@ impl EntryPoints {
         }
     }
 
-    /// Returns the ports for `web` or `websecure`. Prefers explicitly mapped ports, then the scheme's unmapped listeners, then all of the scheme's listeners.
+    /// Returns the ports for `web` or `websecure`. Prefers explicitly mapped ports, then the
+    /// scheme's unmapped listeners, then all of the scheme's listeners.
     fn default_ports(&self, scheme: Scheme) -> BTreeSet<u16> {
         let named = self
             .named

@@ -23,7 +23,8 @@ pub(super) fn compile(text: &str, budget: &Budget) -> Result<Regex, String> {
     })
 }
 
-/// Escapes characters that are literal in Go but special in Rust, as in `[\w-.]`, `[a&&b]` and `/{id}`.
+/// Escapes characters that are literal in Go but special in Rust, as in `[\w-.]`, `[a&&b]` and
+/// `/{id}`.
 fn to_rust(expression: &str) -> String {
     /// Quoted text, an escape, a named class, the start of a class, a count, or one character.
     static TOKEN: LazyLock<regex::Regex> = LazyLock::new(|| {
@@ -59,7 +60,8 @@ fn to_rust(expression: &str) -> String {
     result
 }
 
-/// Converts a Traefik 2 template such as `/users/{id:[0-9]+}` to a regular expression. Returns `None` if there are no variables. A variable without a pattern matches `default`.
+/// Converts a Traefik 2 template such as `/users/{id:[0-9]+}` to a regular expression. Returns
+/// `None` if there are no variables. A variable without a pattern matches `default`.
 pub(super) fn from_template(template: &str, default: &str) -> Option<String> {
     let mut expression = String::new();
     let mut rest = template;
@@ -101,7 +103,8 @@ pub(super) fn escape_byte(byte: u8) -> String {
     format!("\\x{byte:02X}")
 }
 
-/// Converts an expression to JavaScript syntax, assuming ASCII input. Capture groups keep their numbers but lose their names.
+/// Converts an expression to JavaScript syntax, assuming ASCII input. Capture groups keep their
+/// numbers but lose their names.
 pub(super) fn to_javascript(regex: &Regex) -> Result<String, String> {
     let mut parser = regex_syntax::ParserBuilder::new()
         .unicode(false)

@@ -1,5 +1,6 @@
-//! Reads the files that Traefik's labels refer to: its dynamic configuration for `NAME@file`, and the `usersfile` of
-//! `basicauth`. The operator specifies the allowed locations, so a label cannot read arbitrary files.
+//! Reads the files that Traefik's labels refer to: its dynamic configuration for `NAME@file`, and
+//! the `usersfile` of `basicauth`. The operator specifies the allowed locations, so a label cannot
+//! read arbitrary files.
 
 use super::options::Options;
 use crate::docker::container::Container;
@@ -157,7 +158,8 @@ impl Files {
         Ok(first)
     }
 
-    /// Whether the named TLS options request client certificates. Returns `None` if no file defines the options.
+    /// Whether the named TLS options request client certificates. Returns `None` if no file defines
+    /// the options.
     pub(super) fn requests_client_certificates(&self, name: &str) -> Option<bool> {
         let found = self
             .dynamic_files
@@ -243,7 +245,8 @@ fn by_name(section: &Value) -> Result<BTreeMap<String, Options>, String> {
     Ok(all)
 }
 
-/// Reads a file, or recursively reads a directory's configuration files. Symbolic links to subdirectories are not followed.
+/// Reads a file, or recursively reads a directory's configuration files. Symbolic links to
+/// subdirectories are not followed.
 fn read_tree(path: &Path, contents: &mut BTreeMap<PathBuf, Content>) {
     let entries = match path.read_dir() {
         Ok(entries) => entries,

@@ -1,4 +1,5 @@
-//! Translates Traefik's `headers` middleware into the `cors`, `request-transform` and `response-transform` plugins.
+//! Translates Traefik's `headers` middleware into the `cors`, `request-transform` and
+//! `response-transform` plugins.
 
 use super::options::Options;
 use crate::cors::Cors;
@@ -29,7 +30,8 @@ const VALUE_OPTIONS: [(&str, &str); 8] = [
     ("permissionspolicy", "permissions-policy"),
 ];
 
-/// Options that need no translation: `Vary` is always set, and browsers ignore HSTS over plain HTTP.
+/// Options that need no translation: `Vary` is always set, and browsers ignore HSTS over plain
+/// HTTP.
 const REDUNDANT_OPTIONS: [&str; 3] = ["addvaryheader", "forcestsheader", "hostsproxyheaders"];
 
 /// Consumes the supported options and returns the equivalent plugins.

@@ -1,6 +1,8 @@
 //! Combines required and negated regular expressions into a single expression.
 //!
-//! A Traefik rule such as ``PathPrefix(`/api`) && !PathRegexp(`\.php$`)`` needs this because a route has one pattern, without negation or look-around. The module builds the product automaton of all expressions and converts it back to a regular expression by state elimination.
+//! A Traefik rule such as ``PathPrefix(`/api`) && !PathRegexp(`\.php$`)`` needs this because a
+//! route has one pattern, without negation or look-around. The module builds the product automaton
+//! of all expressions and converts it back to a regular expression by state elimination.
 
 use super::budget::{Budget, ROUTE_COST};
 use super::expression::escape_byte;
@@ -83,7 +85,8 @@ impl Search {
     }
 }
 
-/// Returns an expression for the strings over `alphabet` that satisfy all searches, or `None` if it would be too large. `alphabet` must be sorted.
+/// Returns an expression for the strings over `alphabet` that satisfy all searches, or `None` if it
+/// would be too large. `alphabet` must be sorted.
 pub(super) fn intersect(
     searches: &mut [Search],
     alphabet: &[u8],
@@ -172,7 +175,8 @@ fn ranges(bytes: &[u8]) -> String {
     .collect()
 }
 
-/// Returns the state whose elimination creates the fewest edges. Ties go to the latest state, which keeps common prefixes factored out.
+/// Returns the state whose elimination creates the fewest edges. Ties go to the latest state, which
+/// keeps common prefixes factored out.
 fn cheapest_state(edges: &Edges) -> Option<usize> {
     let mut degrees = BTreeMap::<usize, [usize; 2]>::new();
     for [from, to] in edges.keys().filter(|[from, to]| from != to) {

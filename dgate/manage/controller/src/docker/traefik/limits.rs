@@ -1,4 +1,5 @@
-//! Translates Traefik's `ratelimit`, `inflightreq` and `retry` middlewares. Each function consumes the options it supports and leaves the rest for the caller to report.
+//! Translates Traefik's `ratelimit`, `inflightreq` and `retry` middlewares. Each function consumes
+//! the options it supports and leaves the rest for the caller to report.
 
 use super::options::Options;
 use crate::resource::plugin;
@@ -8,7 +9,8 @@ use std::time::Duration;
 /// The maximum number of retries that the gateway accepts.
 const MAX_RETRIES: u32 = 100;
 
-/// Returns the `rate-limit` plugin, or `None` if the rate is unlimited. Routes with the same `zone` share counters.
+/// Returns the `rate-limit` plugin, or `None` if the rate is unlimited. Routes with the same `zone`
+/// share counters.
 pub(super) fn rate_limit(options: &mut Options, zone: &str) -> Result<Option<Value>, String> {
     let average: u64 = options.take_number("average")?.unwrap_or(0);
     let burst: u64 = options.take_number("burst")?.unwrap_or(1);
@@ -33,7 +35,8 @@ pub(super) fn concurrency_limit(options: &mut Options) -> Result<Value, String> 
     Ok(plugin("concurrency-limit", config))
 }
 
-/// Returns a service's `retry` setting. Unlike DGate, Traefik includes the first attempt in `attempts`.
+/// Returns a service's `retry` setting. Unlike DGate, Traefik includes the first attempt in
+/// `attempts`.
 pub(super) fn retry(options: &mut Options) -> Result<Value, String> {
     let attempts: u32 = options
         .take_number("attempts")?
@@ -46,7 +49,8 @@ pub(super) fn retry(options: &mut Options) -> Result<Value, String> {
     Ok(retry)
 }
 
-/// Returns the key that a limit groups requests by. The gateway's `proxy.trusted_proxies` replaces the `ipstrategy` options.
+/// Returns the key that a limit groups requests by. The gateway's `proxy.trusted_proxies` replaces
+/// the `ipstrategy` options.
 fn source(options: &mut Options, default: &str) -> Result<String, String> {
     if let Some(header) = options.take("sourcecriterion.requestheadername") {
         http::HeaderName::try_from(&header)

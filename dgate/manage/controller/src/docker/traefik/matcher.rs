@@ -1,4 +1,5 @@
-//! Parses Traefik rule matchers such as ``Host(`a.test`)``, and combines them into route match conditions.
+//! Parses Traefik rule matchers such as ``Host(`a.test`)``, and combines them into route match
+//! conditions.
 
 use super::budget::{Budget, REGEX_COST};
 use super::entry_points::{SCHEME_HEADER, Scheme};
@@ -73,7 +74,8 @@ pub(super) enum Matcher {
 }
 
 impl Matcher {
-    /// Parses a matcher call into one matcher per value. Traefik 2 allows several values, any of which may match.
+    /// Parses a matcher call into one matcher per value. Traefik 2 allows several values, any of
+    /// which may match.
     pub(super) fn from_call(
         name: &str,
         values: &[String],

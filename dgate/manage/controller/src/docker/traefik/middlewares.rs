@@ -1,4 +1,5 @@
-//! Translates a Traefik router's middlewares into plugins and settings. An unknown middleware may restrict access, so it makes the router fail closed.
+//! Translates a Traefik router's middlewares into plugins and settings. An unknown middleware may
+//! restrict access, so it makes the router fail closed.
 
 use super::definitions::{Catalog, Definitions};
 use super::entry_points::Scheme;
@@ -12,7 +13,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of middlewares per router, including chain members. The limit also stops cyclic chains.
+/// The maximum number of middlewares per router, including chain members. The limit also stops
+/// cyclic chains.
 const MAX_MIDDLEWARES: usize = 64;
 
 /// Middlewares that do not control access, so their unknown options cause only a warning.
@@ -49,7 +51,9 @@ pub(super) struct BeforeAuth {
 }
 
 impl MiddlewareStack {
-    /// Returns the plugins that precede authentication, if an earlier step redirects the entire origin. This avoids prompting for a password over plain HTTP. A route with only these plugins must not forward to the container.
+    /// Returns the plugins that precede authentication, if an earlier step redirects the entire
+    /// origin. This avoids prompting for a password over plain HTTP. A route with only these
+    /// plugins must not forward to the container.
     pub(super) fn plugins_for_redirected_origin(&self, origin: &str) -> Option<&[Value]> {
         let before = self.before_auth?;
         let is_redirected = self.steps[..before.steps]
@@ -245,7 +249,8 @@ impl<'r> StackBuilder<'r> {
         Ok(())
     }
 
-    /// Adds a redirect unless the request already uses `scheme`. `port` is empty or includes the leading colon.
+    /// Adds a redirect unless the request already uses `scheme`. `port` is empty or includes the
+    /// leading colon.
     fn redirect(&mut self, scheme: &str, port: &str, is_permanent: bool) {
         if scheme == self.scheme.name() {
             return;
@@ -330,7 +335,8 @@ impl<'r> StackBuilder<'r> {
         if !sent.is_empty() {
             config["request_headers"] = json!(sent);
         }
-        // `proxy.trusted_proxies` replaces `trustforwardheader`, and the gateway has its own size limits.
+        // `proxy.trusted_proxies` replaces `trustforwardheader`, and the gateway has its own size
+        // limits.
         for ignored in ["trustforwardheader", "maxresponsebodysize", "headerfield"] {
             options.take(ignored);
         }

@@ -83,7 +83,9 @@ pub(super) fn translate(
     }
 }
 
-/// Prevents unknown methods from bypassing a `!Method` router, which matches only known methods. All routers of the same container, or of a container with the same host, are restricted to known methods too.
+/// Prevents unknown methods from bypassing a `!Method` router, which matches only known methods.
+/// All routers of the same container, or of a container with the same host, are restricted to known
+/// methods too.
 fn reject_unknown_methods(by_container: &mut [Vec<Router<'_>>]) {
     let all = by_container.iter().flatten().flat_map(Router::alternatives);
     let hosts: HashSet<_> = all
@@ -147,7 +149,8 @@ fn translate_routers(
     Ok(routes)
 }
 
-/// Builds routes that respond with 500 for a container with oversized labels. If there are too many rules, the routes cover entire hosts.
+/// Builds routes that respond with 500 for a container with oversized labels. If there are too many
+/// rules, the routes cover entire hosts.
 fn closed_routes(routers: &[Router<'_>]) -> Vec<RankedRoute> {
     let is_within_limit =
         routers.iter().flat_map(Router::alternatives).count() <= MAX_CLOSED_ROUTES;

@@ -1,4 +1,5 @@
-//! The options of one Traefik router, service or middleware, read from labels or a file. Keys such as `basicauth.users` are case-insensitive, as in Traefik.
+//! The options of one Traefik router, service or middleware, read from labels or a file. Keys such
+//! as `basicauth.users` are case-insensitive, as in Traefik.
 
 use crate::docker::container::Container;
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! Builds route path patterns for a Traefik rule. With a single `stripprefix` middleware, the patterns also capture the remainder of the path.
+//! Builds route path patterns for a Traefik rule. With a single `stripprefix` middleware, the
+//! patterns also capture the remainder of the path.
 
 use crate::resource::plugin;
 use serde_json::{Value, json};
@@ -29,7 +30,8 @@ impl Paths {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PathRule {
     pub(super) text: String,
-    /// Whether the whole path must match. Otherwise, `text` is a string prefix that ignores segment boundaries.
+    /// Whether the whole path must match. Otherwise, `text` is a string prefix that ignores segment
+    /// boundaries.
     pub(super) is_exact: bool,
 }
 
@@ -92,7 +94,8 @@ impl RoutePath {
         }
     }
 
-    /// Sets the route's path and configures prefix stripping. The route must have a `plugins` array.
+    /// Sets the route's path and configures prefix stripping. The route must have a `plugins`
+    /// array.
     pub(super) fn write_to(&self, route: &mut Value) {
         route["paths"] = json!([self.pattern]);
         let Some(prefix) = &self.stripped else {

@@ -1,6 +1,8 @@
 //! Translates the Traefik middlewares that rewrite the path or redirect by regular expression.
 //!
-//! Each middleware operates on the previous one's output, and an expression can span scheme, host, path and query. Route fields cannot express this, so the middlewares run as steps in a JavaScript module.
+//! Each middleware operates on the previous one's output, and an expression can span scheme, host,
+//! path and query. Route fields cannot express this, so the middlewares run as steps in a
+//! JavaScript module.
 
 use super::budget::Budget;
 use super::expression::{compile, to_javascript};
@@ -89,7 +91,8 @@ impl Step {
         }))
     }
 
-    /// Estimates from sample paths whether this step redirects every URL of an origin such as `http://a.test`.
+    /// Estimates from sample paths whether this step redirects every URL of an origin such as
+    /// `http://a.test`.
     pub(super) fn redirects_all_of(&self, origin: &str) -> bool {
         let Self::RedirectRegex {
             replacement: Replacement {

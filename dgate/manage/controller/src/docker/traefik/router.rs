@@ -21,7 +21,8 @@ use std::sync::Arc;
 pub(super) struct Rank {
     tier: Tier,
     priority: Reverse<i64>,
-    /// Breaks ties in favor of the router with `tls`, which is intended for HTTPS and often carries the authentication.
+    /// Breaks ties in favor of the router with `tls`, which is intended for HTTPS and often carries
+    /// the authentication.
     lacks_tls: bool,
 }
 
@@ -32,7 +33,8 @@ pub(super) struct RankedRoute {
 
 /// The middlewares and service that handle a router's requests.
 struct Target {
-    /// Each scheme has its own result, because an invalid middleware after a redirect affects only the other scheme.
+    /// Each scheme has its own result, because an invalid middleware after a redirect affects only
+    /// the other scheme.
     http: Result<MiddlewareStack, String>,
     https: Result<MiddlewareStack, String>,
     /// An error here is harmless if the router only redirects.
@@ -113,7 +115,8 @@ impl<'r> Router<'r> {
         }
     }
 
-    /// Returns an error if requests could bypass this router's middlewares by falling through to another router of the container.
+    /// Returns an error if requests could bypass this router's middlewares by falling through to
+    /// another router of the container.
     pub(super) fn bypass_error(&self) -> Option<String> {
         if let Err(cause) = &self.alternatives {
             return Some(cause.clone());
@@ -140,7 +143,8 @@ impl<'r> Router<'r> {
         })
     }
 
-    /// Builds the router's routes, which all respond with 500 if `error` is set. Fails if the container's budget is exhausted.
+    /// Builds the router's routes, which all respond with 500 if `error` is set. Fails if the
+    /// container's budget is exhausted.
     pub(super) fn routes(
         &self,
         error: Option<&String>,
@@ -194,7 +198,8 @@ impl<'r> Router<'r> {
                 self.definitions.budget.check()?;
             }
             if !alternative.methods.is_empty() {
-                // Without a fallback route, the gateway would respond to other methods with 405 and treat HEAD as GET.
+                // Without a fallback route, the gateway would respond to other methods with 405 and
+                // treat HEAD as GET.
                 let others = Alternative {
                     methods: Vec::new(),
                     ..alternative.clone()
@@ -393,7 +398,8 @@ impl<'r> Router<'r> {
         self.route(alternative, binding, fields, Vec::new())
     }
 
-    /// Builds a route by adding the remaining match conditions to `fields`, which must contain `paths`.
+    /// Builds a route by adding the remaining match conditions to `fields`, which must contain
+    /// `paths`.
     fn route(
         &self,
         alternative: &Alternative,

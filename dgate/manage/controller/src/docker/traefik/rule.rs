@@ -1,4 +1,5 @@
-//! Parses a Traefik router rule into disjunctive normal form. For example, `A && !(B && C)` becomes the alternatives `A && !B` and `A && !C`, each of which can be expressed as one route.
+//! Parses a Traefik router rule into disjunctive normal form. For example, `A && !(B && C)` becomes
+//! the alternatives `A && !B` and `A && !C`, each of which can be expressed as one route.
 
 use super::budget::Budget;
 use super::matcher::{Alternative, Matcher, Term};
@@ -43,7 +44,8 @@ enum Operator {
 struct Parser<'r> {
     rest: &'r str,
     depth: usize,
-    /// Whether an odd number of `!` operators applies. If so, `&&` and `||` are swapped (De Morgan's laws).
+    /// Whether an odd number of `!` operators applies. If so, `&&` and `||` are swapped (De
+    /// Morgan's laws).
     is_negated: bool,
     budget: &'r Budget,
 }

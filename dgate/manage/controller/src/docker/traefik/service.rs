@@ -1,4 +1,5 @@
-//! Translates a Traefik service into a gateway service. Several applications can contribute endpoints to one service.
+//! Translates a Traefik service into a gateway service. Several applications can contribute
+//! endpoints to one service.
 
 use super::definitions::{Catalog, Definitions, docker_provider_name};
 use super::options::Options;
@@ -10,7 +11,8 @@ use serde_json::{Value, json};
 /// Traefik's placeholder service for routers that only redirect.
 const NO_SERVICE: &str = "noop@internal";
 
-/// Service settings that come from a router's middlewares. If any is set, the router gets a dedicated service.
+/// Service settings that come from a router's middlewares. If any is set, the router gets a
+/// dedicated service.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct ServiceOverrides {
     pub(super) retry: Value,
@@ -60,7 +62,8 @@ impl Definitions<'_> {
         Ok(key)
     }
 
-    /// Adds a service without endpoints, which responds with 503 to requests that are not redirected.
+    /// Adds a service without endpoints, which responds with 503 to requests that are not
+    /// redirected.
     pub(super) fn add_empty_service(&self, translation: &mut Translation) -> ResourceKey {
         let key = self
             .application

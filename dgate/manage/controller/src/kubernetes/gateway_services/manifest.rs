@@ -1,4 +1,5 @@
-//! Builds the manifest for a Gateway's dedicated Service. It copies the Helm release's Service (`--publish-service`) and adds the Gateway's ports, address and `infrastructure` metadata.
+//! Builds the manifest for a Gateway's dedicated Service. It copies the Helm release's Service
+//! (`--publish-service`) and adds the Gateway's ports, address and `infrastructure` metadata.
 
 use crate::kubernetes::objects::services::RELEASE_LABEL;
 use crate::kubernetes::objects::{ApiObject, Spec};
@@ -9,7 +10,8 @@ use std::collections::BTreeMap;
 
 const MAX_LABEL: usize = 63;
 
-/// Annotations containing these substrings are not copied. They would make the copy take over the original's address, load balancer or DNS records, or cause the deployment tool to delete it.
+/// Annotations containing these substrings are not copied. They would make the copy take over the
+/// original's address, load balancer or DNS records, or cause the deployment tool to delete it.
 const NOT_INHERITED: &[&str] = &[
     "helm.sh/",
     "argocd.argoproj.io/",
@@ -81,7 +83,8 @@ pub(super) fn build(
         "metadata": {"name": desired.key.name, "labels": labels, "annotations": annotations, "ownerReferences": [owner]},
         "spec": spec,
     });
-    // Other controllers add annotations too, so a digest is needed to detect that one was removed from the manifest.
+    // Other controllers add annotations too, so a digest is needed to detect that one was removed
+    // from the manifest.
     manifest["metadata"]["annotations"]["dgate.io/digest"] =
         json!(unique_name(["", ""], &manifest));
     manifest

@@ -1,6 +1,7 @@
 //! Creates, updates and deletes per-Gateway Services in a background task.
 //!
-//! With `--gateway-ports`, each Gateway gets a dedicated Service that targets spare DGate listeners.
+//! With `--gateway-ports`, each Gateway gets a dedicated Service that targets spare DGate
+//! listeners.
 
 mod manifest;
 mod plan;
@@ -38,7 +39,8 @@ impl ServiceWriter {
         }
     }
 
-    /// Plans the Service changes and starts writing them. Without `may_write`, it still tracks listener usage in case this controller acquires the Lease.
+    /// Plans the Service changes and starts writing them. Without `may_write`, it still tracks
+    /// listener usage in case this controller acquires the Lease.
     pub(super) fn tick(&mut self, state: &mut State, may_write: bool) {
         if !state.is_translated {
             return;
@@ -74,7 +76,8 @@ impl ServiceWriter {
     }
 }
 
-/// Warns about Services left over from an earlier run with `--gateway-ports`. Without that flag, the controller lacks permission to delete them.
+/// Warns about Services left over from an earlier run with `--gateway-ports`. Without that flag,
+/// the controller lacks permission to delete them.
 fn warn_of_leftovers(state: &State) {
     let settings = state.translator.settings();
     let (Some(release), None) = (&settings.release_service, &settings.spare_ports) else {
@@ -117,7 +120,8 @@ async fn write(
     let resource = api_resource(ObjectKind::Service, "v1");
     let api: Api<DynamicObject> = Api::namespaced_with(client, &service.namespace, &resource);
     match change {
-        // Server-side apply preserves node ports and other managers' fields, and removes fields dropped from the manifest.
+        // Server-side apply preserves node ports and other managers' fields, and removes fields
+        // dropped from the manifest.
         ServiceChange::Apply(manifest) => {
             let parameters = PatchParams::apply(FIELD_MANAGER).force();
             request(api.patch(&service.name, &parameters, &Patch::Apply(manifest)))

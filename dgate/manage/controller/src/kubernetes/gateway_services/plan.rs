@@ -1,4 +1,5 @@
-//! Assigns spare listeners to Gateway ports and computes the required Service changes. This module performs no I/O.
+//! Assigns spare listeners to Gateway ports and computes the required Service changes. This module
+//! performs no I/O.
 
 use super::manifest;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
@@ -8,7 +9,8 @@ use crate::kubernetes::translate::{ListenerUse, Translator};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// How many planning rounds a Service may lack its Gateway's `infrastructure` metadata. This allows enough time for a leader failover.
+/// How many planning rounds a Service may lack its Gateway's `infrastructure` metadata. This allows
+/// enough time for a leader failover.
 const GRACE_ROUNDS: u64 = 30;
 
 pub(crate) enum ServiceChange {
@@ -21,7 +23,8 @@ pub(crate) struct Planner {
     round: u64,
     /// The last round in which each listener was in use.
     last_used: HashMap<u16, u64>,
-    /// The previous round's assignments. The watch may not have delivered the resulting Services yet.
+    /// The previous round's assignments. The watch may not have delivered the resulting Services
+    /// yet.
     chosen: BTreeMap<u16, ListenerUse>,
     /// The first round in which each Service was missing `infrastructure` metadata.
     outdated_since: HashMap<ObjectKey, u64>,
@@ -110,7 +113,8 @@ impl Planner {
         stalled.map(|(service, _)| service.clone()).collect()
     }
 
-    /// Chooses a listener for a port, preferring its current one. A new port gets the least recently used free listener, because a load balancer briefly outlives its Service.
+    /// Chooses a listener for a port, preferring its current one. A new port gets the least
+    /// recently used free listener, because a load balancer briefly outlives its Service.
     fn choose(
         &self,
         settings: &Settings,

@@ -1,4 +1,5 @@
-//! The spec of DGate's `Filter` custom resource. Unknown fields are rejected, because a misspelled `plugins` would leave a route unprotected.
+//! The spec of DGate's `Filter` custom resource. Unknown fields are rejected, because a misspelled
+//! `plugins` would leave a route unprotected.
 
 use serde::Deserialize;
 use serde_json::Value;

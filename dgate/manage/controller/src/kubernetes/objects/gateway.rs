@@ -177,7 +177,8 @@ impl LabelExpression {
     }
 }
 
-/// A reference to another object. The defaults for `group` and `kind` depend on the field that contains the reference.
+/// A reference to another object. The defaults for `group` and `kind` depend on the field that
+/// contains the reference.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Reference {

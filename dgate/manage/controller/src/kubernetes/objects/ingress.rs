@@ -26,7 +26,8 @@ pub(crate) struct Ingress {
 }
 
 impl Ingress {
-    /// Looks up an ingress-nginx annotation by its unprefixed name. An empty value is treated as missing.
+    /// Looks up an ingress-nginx annotation by its unprefixed name. An empty value is treated as
+    /// missing.
     pub(crate) fn nginx(&self, name: &str) -> Option<&str> {
         let value = self
             .annotations
@@ -52,7 +53,8 @@ impl Ingress {
         self.has_nginx_flag("canary")
     }
 
-    /// Whether the Ingress has an annotation that also applies to other Ingresses on the same hosts.
+    /// Whether the Ingress has an annotation that also applies to other Ingresses on the same
+    /// hosts.
     pub(crate) fn has_host_wide_annotation(&self) -> bool {
         ["auth-tls-secret", "server-alias", "server-snippet"]
             .iter()
@@ -75,7 +77,8 @@ impl Ingress {
         self.has_nginx_flag("use-regex") || self.paths().any(rewrites)
     }
 
-    /// Returns the `rewrite-target` annotation, unless it equals the path and therefore has no effect.
+    /// Returns the `rewrite-target` annotation, unless it equals the path and therefore has no
+    /// effect.
     pub(crate) fn rewrite_target(&self, path: &IngressPath) -> Option<&str> {
         self.nginx("rewrite-target")
             .filter(|target| *target != path.text())

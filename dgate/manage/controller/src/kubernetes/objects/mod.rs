@@ -1,4 +1,6 @@
-//! Minimal Kubernetes object types, containing only the fields that the controller reads. The full types would use several times as much memory, and would tie the controller to one Gateway API release.
+//! Minimal Kubernetes object types, containing only the fields that the controller reads. The full
+//! types would use several times as much memory, and would tie the controller to one Gateway API
+//! release.
 
 pub(crate) mod filter;
 pub(crate) mod gateway;
@@ -17,7 +19,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Only annotations containing one of these substrings are retained. The others can include a copy of the entire object.
+/// Only annotations containing one of these substrings are retained. The others can include a copy
+/// of the entire object.
 const READ_ANNOTATIONS: [&str; 7] = [
     "ingress",
     "dgate.io/",
@@ -180,7 +183,8 @@ fn read_spec(
     })
 }
 
-/// Deserializes Kubernetes fields, treating null as missing. For example, an empty EndpointSlice has `ports: null`.
+/// Deserializes Kubernetes fields, treating null as missing. For example, an empty EndpointSlice
+/// has `ports: null`.
 fn read<T: DeserializeOwned>(mut fields: Value) -> serde_json::Result<T> {
     if fields.is_null() {
         fields = json!({});

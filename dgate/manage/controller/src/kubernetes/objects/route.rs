@@ -1,4 +1,5 @@
-//! Deserialization types for HTTPRoute, GRPCRoute, TLSRoute and TCPRoute. The four kinds share one type, and each uses a subset of its fields.
+//! Deserialization types for HTTPRoute, GRPCRoute, TLSRoute and TCPRoute. The four kinds share one
+//! type, and each uses a subset of its fields.
 
 use super::gateway::Reference;
 use crate::cors::Cors;
@@ -48,7 +49,8 @@ pub(crate) struct Match {
     pub(crate) query_params: Box<[ValueMatch]>,
 }
 
-/// A condition on the path, a header or a query parameter. Header modifiers use its `name` and `value`.
+/// A condition on the path, a header or a query parameter. Header modifiers use its `name` and
+/// `value`.
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct ValueMatch {

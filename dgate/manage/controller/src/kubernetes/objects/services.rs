@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-/// The label that marks a Gateway's dedicated Service. Its value is the name in `--publish-service`.
+/// The label that marks a Gateway's dedicated Service. Its value is the name in
+/// `--publish-service`.
 pub(crate) const RELEASE_LABEL: &str = "dgate.io/release-service";
 
 /// The `spec` fields that a Gateway's Service inherits from the Helm release's Service.
@@ -102,7 +103,8 @@ pub(super) fn exposure(metadata: &ObjectMeta, service: &Value) -> Value {
     })
 }
 
-/// Returns a Service's load balancer addresses and external IPs. Types other than `LoadBalancer` fall back to their cluster IPs.
+/// Returns a Service's load balancer addresses and external IPs. Types other than `LoadBalancer`
+/// fall back to their cluster IPs.
 pub(super) fn addresses(service: &Value) -> Vec<String> {
     let items = |pointer| {
         service

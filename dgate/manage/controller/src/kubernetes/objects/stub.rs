@@ -1,6 +1,7 @@
 //! A minimal watch entry with only the name and version of an object that is fetched on demand.
 //!
-//! Other metadata is skipped, because `kubectl apply` stores a copy of a Secret in an annotation, and `managedFields` is nested as deeply as the object itself.
+//! Other metadata is skipped, because `kubectl apply` stores a copy of a Secret in an annotation,
+//! and `managedFields` is nested as deeply as the object itself.
 
 use kube::Resource;
 use kube::api::{ApiResource, DynamicObject, ObjectMeta};

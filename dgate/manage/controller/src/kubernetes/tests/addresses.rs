@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 const HTTP: &str = "listeners: [{name: http, port: 80, protocol: HTTP}]";
 const INTERNAL: &str = "infrastructure: {annotations: {scheme: internal}}";
 
-/// Creates a fixture with three spare listeners. Only the first is actually bound, and it receives the test's requests.
+/// Creates a fixture with three spare listeners. Only the first is actually bound, and it receives
+/// the test's requests.
 async fn with_spare_listeners() -> Fixture {
     let mut fixture = Fixture::new().await;
     let first = fixture.listener(80).port();
@@ -39,7 +40,8 @@ fn put_service(fixture: &mut Fixture, mut service: Value, address: &str) {
     fixture.put_object(&name, service);
 }
 
-/// Simulates the API server and load balancer for one planning round. Returns the Services that were written.
+/// Simulates the API server and load balancer for one planning round. Returns the Services that
+/// were written.
 async fn write_services(fixture: &mut Fixture, planner: &mut Planner) -> Vec<Value> {
     fixture.sync().await;
     let mut written = Vec::new();

@@ -1,4 +1,5 @@
-//! A test fixture that combines an object store, a translator and a real gateway. Objects default to the `shop` namespace.
+//! A test fixture that combines an object store, a translator and a real gateway. Objects default
+//! to the `shop` namespace.
 
 use crate::apply::Applier;
 use crate::kubernetes::objects::{ApiObject, ObjectKey, ObjectKind};
@@ -47,7 +48,8 @@ pub(super) fn certificate(host: &str) -> [String; 2] {
 }
 
 impl Fixture {
-    /// Creates a fixture with the classes `dgate` and `nginx`, the Gateway `edge` on port 80, and the Services `a`, `b` and `c`.
+    /// Creates a fixture with the classes `dgate` and `nginx`, the Gateway `edge` on port 80, and
+    /// the Services `a`, `b` and `c`.
     pub(super) async fn new() -> Self {
         let any = "127.0.0.1:0";
         let proxy = json!({"workers": 1, "tls": {"listen": any, "self_signed": true}, "streams": {"listen": any}});
@@ -172,7 +174,8 @@ impl Fixture {
         );
     }
 
-    /// Adds an HTTPRoute named after `service` that sends all of the parent's requests to that Service.
+    /// Adds an HTTPRoute named after `service` that sends all of the parent's requests to that
+    /// Service.
     pub(super) fn attach(&mut self, service: &str, parent: &str) {
         let spec = format!(
             "{{parentRefs: [{{{parent}}}], rules: [{{backendRefs: [{{name: {service}, port: 80}}]}}]}}"
@@ -192,8 +195,8 @@ impl Fixture {
         self.put(&format!("HTTPRoute {name}"), &spec);
     }
 
-    /// Adds an Ingress of class `nginx` for `app.test`. Annotations without a slash get the ingress-nginx prefix. Each
-    /// path is `TYPE PATH SERVICE`.
+    /// Adds an Ingress of class `nginx` for `app.test`. Annotations without a slash get the
+    /// ingress-nginx prefix. Each path is `TYPE PATH SERVICE`.
     pub(super) fn nginx(&mut self, name: &str, annotations: &str, paths: &[&str]) {
         self.ingress(
             name,
@@ -233,7 +236,8 @@ impl Fixture {
         );
     }
 
-    /// Applies pending changes, and asserts that incremental translation matches a full translation.
+    /// Applies pending changes, and asserts that incremental translation matches a full
+    /// translation.
     pub(super) async fn sync(&mut self) {
         if *self.translator.settings() != self.settings {
             self.translator = Translator::new(&self.store, self.settings.clone());
@@ -278,7 +282,8 @@ impl Fixture {
         SocketAddr::from(([127, 0, 0, 1], self.settings.ports[&port]))
     }
 
-    /// Applies pending changes, and checks each (request, response summary) pair. An expected summary may omit its second word.
+    /// Applies pending changes, and checks each (request, response summary) pair. An expected
+    /// summary may omit its second word.
     pub(super) async fn expect(&mut self, table: &[(&str, &str)]) {
         self.sync().await;
         let mismatches = self.gateway.mismatches(table).await;
@@ -335,7 +340,8 @@ impl Fixture {
         status
     }
 
-    /// The conditions at a pointer into the status, as `TYPE` if they are true, and `TYPE:REASON` otherwise.
+    /// The conditions at a pointer into the status, as `TYPE` if they are true, and `TYPE:REASON`
+    /// otherwise.
     pub(super) fn conditions(&self, name: &str, pointer: &str) -> String {
         let status = self.status(name, Value::Null);
         let conditions = status

@@ -35,7 +35,8 @@ impl Authority {
         ]
     }
 
-    /// Requests `HOST/PATH`, trusting this CA. Returns the response starting at the status code, or an empty string if TLS fails.
+    /// Requests `HOST/PATH`, trusting this CA. Returns the response starting at the status code, or
+    /// an empty string if TLS fails.
     pub(super) async fn send(
         &self,
         fixture: &Fixture,

@@ -14,7 +14,8 @@ impl HttpsClient {
         Self(authority)
     }
 
-    /// Returns the response status, or `None` if the connection fails. Both names are subdomain labels of `app.test`.
+    /// Returns the response status, or `None` if the connection fails. Both names are subdomain
+    /// labels of `app.test`.
     async fn status(
         &self,
         fixture: &Fixture,

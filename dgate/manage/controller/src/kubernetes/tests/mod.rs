@@ -1,4 +1,5 @@
-//! Translation tests that apply Kubernetes objects to a real gateway and check its responses. The tests that use a real API server are in `tests/kubernetes`.
+//! Translation tests that apply Kubernetes objects to a real gateway and check its responses. The
+//! tests that use a real API server are in `tests/kubernetes`.
 
 mod addresses;
 mod annotations;

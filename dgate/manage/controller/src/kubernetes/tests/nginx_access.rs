@@ -1,4 +1,5 @@
-//! Tests ingress-nginx exemptions from authentication and rate limits, and the requests sent to external authentication services.
+//! Tests ingress-nginx exemptions from authentication and rate limits, and the requests sent to
+//! external authentication services.
 
 use super::annotations::{FIRST, FIRST_LINE, SECOND};
 use super::fixture::Fixture;

@@ -1,4 +1,5 @@
-//! Tests ingress-nginx compatibility for path and port selection, tuning directives and response rewriting.
+//! Tests ingress-nginx compatibility for path and port selection, tuning directives and response
+//! rewriting.
 
 use super::fixture::{Fixture, key};
 use dgate_tests::upstream::TestUpstream;

@@ -1,4 +1,5 @@
-//! Tests host-wide and class-wide ingress-nginx behavior: aliases, client certificates, HSTS and a deleted IngressClass.
+//! Tests host-wide and class-wide ingress-nginx behavior: aliases, client certificates, HSTS and a
+//! deleted IngressClass.
 
 use super::fixture::Fixture;
 use super::https_client::Authority;

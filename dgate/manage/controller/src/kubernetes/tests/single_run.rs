@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/certificate";
 
-/// Starts a mock API server with one Ingress that references a Secret. `status` receives the path and the number of earlier requests for it.
+/// Starts a mock API server with one Ingress that references a Secret. `status` receives the path
+/// and the number of earlier requests for it.
 fn api_server(status: impl Fn(&str, usize) -> u16 + Send + Sync + 'static) -> TestUpstream {
     let counts = Mutex::new(HashMap::new());
     TestUpstream::with(move |request| {

@@ -1,8 +1,11 @@
 //! Merges the translations of all objects. The oldest object wins any conflict.
 //!
-//! Kubernetes and DGate order routes differently, so each route gets an explicit `priority`. It encodes three values: the host rank, the path rank, and the position among routes with the same host and path. Adding a route therefore rarely changes another route's priority.
+//! Kubernetes and DGate order routes differently, so each route gets an explicit `priority`. It
+//! encodes three values: the host rank, the path rank, and the position among routes with the same
+//! host and path. Adding a route therefore rarely changes another route's priority.
 //!
-//! All priorities are negative, so an object cannot override a route or certificate created by an operator.
+//! All priorities are negative, so an object cannot override a route or certificate created by an
+//! operator.
 
 use super::translation::ObjectTranslation;
 use crate::kubernetes::objects::ObjectKey;
@@ -42,7 +45,8 @@ impl Assembly {
         assembly.add_routes(&by_age);
         assembly.add_streams(&by_age);
         assembly.add_certificates(&by_age);
-        // The last copy of a resource wins, and only a Gateway's own copy of a listener domain has its input tags.
+        // The last copy of a resource wins, and only a Gateway's own copy of a listener domain has
+        // its input tags.
         by_age.sort_by_key(|(key, _)| key.kind.has_listeners());
         let shared = by_age
             .iter()
@@ -91,7 +95,8 @@ impl Assembly {
 
     fn add_streams(&mut self, translations: &Translations<'_>) {
         let mut winners = HashMap::new();
-        // A listener's stream is only a fallback that closes connections for unrouted hosts, so it is sorted last.
+        // A listener's stream is only a fallback that closes connections for unrouted hosts, so it
+        // is sorted last.
         let mut translations: Vec<_> = translations
             .iter()
             .filter(|(_, translation)| !translation.streams.is_empty())
@@ -117,7 +122,8 @@ impl Assembly {
         }
     }
 
-    /// Domains with the same pattern need different priorities. A client gets the first certificate that is valid for its name.
+    /// Domains with the same pattern need different priorities. A client gets the first certificate
+    /// that is valid for its name.
     fn add_certificates(&mut self, translations: &Translations<'_>) {
         let mut winners = HashMap::new();
         let mut added = HashSet::new();

@@ -1,4 +1,5 @@
-//! Builds gateway services from Kubernetes Services. Endpoints change far more often than anything else, so a translation produces only a [`Backend`], and the endpoints are filled in afterwards.
+//! Builds gateway services from Kubernetes Services. Endpoints change far more often than anything
+//! else, so a translation produces only a [`Backend`], and the endpoints are filled in afterwards.
 
 use super::view::StoreView;
 use crate::kubernetes::objects::ingress::PortReference;
@@ -76,7 +77,8 @@ impl Target {
         self.external.as_ref().or(self.cluster_address.as_ref())
     }
 
-    /// Returns the addresses of the ready endpoints, falling back to terminating endpoints if none is ready.
+    /// Returns the addresses of the ready endpoints, falling back to terminating endpoints if none
+    /// is ready.
     pub(super) fn addresses(&self, store: &Store) -> BTreeSet<String> {
         if let Some(address) = self.fixed_address() {
             return BTreeSet::from([address.clone()]);
@@ -89,7 +91,8 @@ impl Target {
         self.addresses_in(&slices, EndpointConditions::is_draining)
     }
 
-    /// Returns the Service's EndpointSlices. A dual-stack pod appears once per IP family, so the primary family is preferred.
+    /// Returns the Service's EndpointSlices. A dual-stack pod appears once per IP family, so the
+    /// primary family is preferred.
     fn slices<'s>(&self, store: &'s Store) -> Vec<&'s EndpointSlice> {
         let mut slices = store.slices_of(&self.service);
         if let Some(Spec::Service(service)) = store.get(&self.service).map(|object| &object.spec)
@@ -130,7 +133,8 @@ impl Target {
 pub(super) enum Protocol {
     Http,
     H2c,
-    /// Verifies the certificate only if the settings include `tls`, because pod certificates do not cover pod IP addresses.
+    /// Verifies the certificate only if the settings include `tls`, because pod certificates do not
+    /// cover pod IP addresses.
     Https,
     /// HTTP/2 with TLS.
     H2,
@@ -151,7 +155,8 @@ impl Protocol {
         if self == Self::Tcp {
             return json!({});
         }
-        // Retry only connection errors, which indicate a terminating pod. Application error responses are passed through.
+        // Retry only connection errors, which indicate a terminating pod. Application error
+        // responses are passed through.
         let mut fields =
             json!({"preserve_host": true, "retry": {"on": ["connect_failure", "reset"]}});
         if matches!(self, Self::Https | Self::H2) {
@@ -164,7 +169,8 @@ impl Protocol {
     }
 }
 
-/// A gateway service without its endpoints. Identical backends have the same key, so their routes share connections.
+/// A gateway service without its endpoints. Identical backends have the same key, so their routes
+/// share connections.
 #[derive(Debug)]
 pub(super) struct Backend {
     pub(super) key: ResourceKey,

@@ -1,6 +1,7 @@
 //! Translates a `Filter` custom resource into a route's plugins and modules.
 //!
-//! A Filter has the permissions of a team, confined to its Kubernetes namespace. It cannot access files, or other namespaces' services, secrets, modules or rate limit counters.
+//! A Filter has the permissions of a team, confined to its Kubernetes namespace. It cannot access
+//! files, or other namespaces' services, secrets, modules or rate limit counters.
 
 use super::handler::RouteHandler;
 use super::view::StoreView;
@@ -99,7 +100,8 @@ impl FilterTranslator<'_> {
         Ok(())
     }
 
-    /// The gateway's plugin name for a module of this Filter. Other modules are out of reach, because they may hold secrets.
+    /// The gateway's plugin name for a module of this Filter. Other modules are out of reach,
+    /// because they may hold secrets.
     fn module_plugin(&self, filter: &Filter, name: &str) -> Result<String, String> {
         let has_name = |module: &FilterModule| module.name.as_deref() == Some(name);
         let index = filter.modules.iter().position(has_name).ok_or_else(|| {
@@ -176,7 +178,8 @@ impl FilterTranslator<'_> {
             fields["permissions"]["net"] = json!(hosts);
         }
         if let Some(name) = module.name.as_deref() {
-            // Otherwise, a forgotten entry would leave the route without the module's authentication.
+            // Otherwise, a forgotten entry would leave the route without the module's
+            // authentication.
             if !filter
                 .plugins
                 .iter()

@@ -79,12 +79,14 @@ impl RouteHandler {
             .any(|entry| entry["name"] == name || entry == name)
     }
 
-    /// Adds a plugin without escaping. All secret references in it must come from [`Self::add_secret`].
+    /// Adds a plugin without escaping. All secret references in it must come from
+    /// [`Self::add_secret`].
     pub(super) fn add_plugin_with_secrets(&mut self, entry: Value) {
         self.plugins.push(entry);
     }
 
-    /// Copies a value from a Kubernetes Secret into a gateway secret. `entry` distinguishes values from the same Secret.
+    /// Copies a value from a Kubernetes Secret into a gateway secret. `entry` distinguishes values
+    /// from the same Secret.
     pub(super) fn add_secret(
         &mut self,
         source: &ObjectKey,

@@ -1,4 +1,5 @@
-//! Route match conditions and their precedence. Literal values from Kubernetes are escaped so that the gateway does not interpret them as patterns.
+//! Route match conditions and their precedence. Literal values from Kubernetes are escaped so that
+//! the gateway does not interpret them as patterns.
 
 use crate::resource::single_label_pattern;
 use dgate_pattern::route::Pattern;
@@ -11,7 +12,8 @@ pub(super) const LAST_RESORT: i32 = -2;
 const ANY_HOST: i32 = -1;
 const EXACT_HOST: i32 = 15;
 
-/// Path ranks; higher ranks win. Prefixes and regular expressions add their length to the base rank.
+/// Path ranks; higher ranks win. Prefixes and regular expressions add their length to the base
+/// rank.
 const UNMATCHED: u16 = 0;
 const DEFAULT_BACKEND: u16 = 1;
 const PREFIX: u16 = 2;
@@ -123,7 +125,8 @@ impl PathMatch {
         )
     }
 
-    /// Converts a Gateway API regular expression, which matches the whole path and takes precedence over all prefixes.
+    /// Converts a Gateway API regular expression, which matches the whole path and takes precedence
+    /// over all prefixes.
     pub(super) fn whole_regex(regex: &str) -> Self {
         Self::new(regex, with_length(REGEX, regex), format!("~^(?:{regex})$"))
     }
@@ -153,7 +156,8 @@ impl PathMatch {
         }
     }
 
-    /// Replaces an unusable regular expression with a prefix covering every path that it might have matched.
+    /// Replaces an unusable regular expression with a prefix covering every path that it might have
+    /// matched.
     pub(super) fn widened(self) -> Self {
         let text = if has_outer_alternative(&self.text) {
             "/"
@@ -180,7 +184,8 @@ impl PathMatch {
     }
 }
 
-/// Whether a regular expression may contain a top-level `|`. Escapes and character classes make the nesting depth unreliable, so the result errs towards true.
+/// Whether a regular expression may contain a top-level `|`. Escapes and character classes make the
+/// nesting depth unreliable, so the result errs towards true.
 fn has_outer_alternative(regex: &str) -> bool {
     let mut depth = 0;
     for (index, character) in regex.char_indices() {
@@ -252,9 +257,11 @@ pub(super) struct Matcher {
     /// The DGate listener ports.
     pub(super) ports: Vec<u16>,
     pub(super) conditions: Conditions,
-    /// Matches only clients that use plain HTTP. The port is not sufficient, because a trusted proxy may have terminated TLS.
+    /// Matches only clients that use plain HTTP. The port is not sufficient, because a trusted
+    /// proxy may have terminated TLS.
     pub(super) is_plain_http: bool,
-    /// Matches only clients in these networks. Like `needs_basic_credentials`, this does not affect the rank, so the route added first wins.
+    /// Matches only clients in these networks. Like `needs_basic_credentials`, this does not affect
+    /// the rank, so the route added first wins.
     pub(super) clients: Vec<String>,
     /// Matches only requests with `Authorization: Basic`.
     pub(super) needs_basic_credentials: bool,

@@ -1,6 +1,10 @@
-//! Translates Kubernetes objects into gateway resources and status results, without I/O or clock access.
+//! Translates Kubernetes objects into gateway resources and status results, without I/O or clock
+//! access.
 //!
-//! Each Ingress, Gateway and route is translated separately into an [`ObjectTranslation`], so an invalid object does not affect the others. Each translation tracks its dependencies and is recomputed only when they change. `assembly` then merges the translations. Endpoint changes skip both steps.
+//! Each Ingress, Gateway and route is translated separately into an [`ObjectTranslation`], so an
+//! invalid object does not affect the others. Each translation tracks its dependencies and is
+//! recomputed only when they change. `assembly` then merges the translations. Endpoint changes skip
+//! both steps.
 
 mod assembly;
 mod backend;
@@ -58,7 +62,8 @@ pub(super) struct Translator {
     /// Why the Service of a Gateway cannot be written, by Gateway.
     service_failures: BTreeMap<ObjectKey, String>,
     translations: BTreeMap<ObjectKey, Box<ObjectTranslation>>,
-    /// The number of translations that depend on each topic. Most changes affect none, so they need no scan.
+    /// The number of translations that depend on each topic. Most changes affect none, so they need
+    /// no scan.
     subscribers: HashMap<u64, u32>,
     services: HashMap<ResourceKey, Service>,
     /// The gateway services that use each Kubernetes Service's endpoints, keyed by topic ID.

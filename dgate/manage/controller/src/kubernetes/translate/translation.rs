@@ -14,10 +14,12 @@ use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Each route repeats the settings of its object, so a small object could make a change that is too large for the gateway.
+/// Each route repeats the settings of its object, so a small object could make a change that is too
+/// large for the gateway.
 const MAX_ROUTE_BYTES: usize = 4 << 20;
 
-/// Each route repeats these tags. An unavailable input beyond the limit makes its object fail closed.
+/// Each route repeats these tags. An unavailable input beyond the limit makes its object fail
+/// closed.
 const MAX_INPUT_TAGS: usize = 16;
 
 /// A route without its priority, which depends on the routes of other objects.
@@ -28,11 +30,13 @@ pub(super) struct UnrankedRoute {
     pub(super) specificity: Specificity,
     /// A hash shared by routes with the same host, path and ranks.
     pub(super) order_group: u64,
-    /// A hash shared by regular expression routes with the same host and ranks, which may overlap regardless of their patterns.
+    /// A hash shared by regular expression routes with the same host and ranks, which may overlap
+    /// regardless of their patterns.
     pub(super) regex_order_group: Option<u64>,
     /// A hash shared by routes that match the same requests.
     pub(super) match_hash: u64,
-    /// Whether the object declares this route explicitly, and so must be warned if an older route shadows it.
+    /// Whether the object declares this route explicitly, and so must be warned if an older route
+    /// shadows it.
     pub(super) is_declared: bool,
 }
 
@@ -89,12 +93,14 @@ pub(crate) struct ObjectTranslation {
 }
 
 impl ObjectTranslation {
-    /// Whether the gateway may keep some earlier resources of the object, because an input is unavailable.
+    /// Whether the gateway may keep some earlier resources of the object, because an input is
+    /// unavailable.
     pub(in crate::kubernetes) fn is_held(&self, store: &Store) -> bool {
         self.references.iter().any(|key| store.is_unavailable(key))
     }
 
-    /// Keeps the certificates of the previous translation, in case an unavailable Secret is their replacement.
+    /// Keeps the certificates of the previous translation, in case an unavailable Secret is their
+    /// replacement.
     pub(super) fn keep_certificates(&mut self, mut previous: Vec<Certificate>) {
         previous.retain(|old| self.certificates.iter().all(|new| new.secret != old.secret));
         self.certificates.append(&mut previous);
@@ -165,7 +171,8 @@ impl<'s> TranslationBuilder<'s> {
         }
     }
 
-    /// Records which inputs this version of the object was translated with. See [`crate::apply::Hold`].
+    /// Records which inputs this version of the object was translated with. See
+    /// [`crate::apply::Hold`].
     fn tag_inputs(&mut self) {
         let object = self.object;
         // Annotations do not change the generation.
@@ -223,7 +230,8 @@ impl<'s> TranslationBuilder<'s> {
         }
     }
 
-    /// Records a warning and returns a handler that responds with 500. Used when a route's access rules cannot be translated.
+    /// Records a warning and returns a handler that responds with 500. Used when a route's access
+    /// rules cannot be translated.
     pub(super) fn fail_closed(&mut self, cause: &str) -> RouteHandler {
         self.warn_closed(format!("requests get 500, because {cause}"));
         RouteHandler::with_status(500)
@@ -241,7 +249,8 @@ impl<'s> TranslationBuilder<'s> {
         self.translation.has_dropped_rule = true;
     }
 
-    /// Returns a Gateway that validates client certificates on `port` for hosts that overlap `host`.
+    /// Returns a Gateway that validates client certificates on `port` for hosts that overlap
+    /// `host`.
     pub(super) fn validating_gateway(&self, host: &str, port: u16) -> Option<&'s ObjectKey> {
         self.view.record(&Topic::ValidatedHosts);
         let mut on_port = self
@@ -260,7 +269,8 @@ impl<'s> TranslationBuilder<'s> {
         }
     }
 
-    /// Adds a route that the object declares. If two routes have the same matcher, the first one wins.
+    /// Adds a route that the object declares. If two routes have the same matcher, the first one
+    /// wins.
     pub(super) fn add_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
         self.push_route(matcher, handler, true);
     }
@@ -329,7 +339,8 @@ impl<'s> TranslationBuilder<'s> {
         }
     }
 
-    /// Adds a stream on a listener of the gateway. Without a host, it gets all connections of that listener.
+    /// Adds a stream on a listener of the gateway. Without a host, it gets all connections of that
+    /// listener.
     pub(super) fn add_stream(&mut self, port: u16, host: &str, handler: &RouteHandler) {
         let identity = json!([self.key.kind.name(), port, host]);
         let key = ResourceKey::new(Kind::Stream, self.key.readable(), &identity);

@@ -84,7 +84,8 @@ pub(crate) struct ListenerVerdict {
 #[derive(Debug, Default)]
 pub(crate) struct RouteVerdict {
     pub(crate) parents: Vec<ParentVerdict>,
-    /// The parents that another installation of this controller may serve. Their status entries are preserved.
+    /// The parents that another installation of this controller may serve. Their status entries are
+    /// preserved.
     pub(crate) other_parents: Vec<Reference>,
     pub(crate) resolved: Condition,
     /// The first unsupported feature that a rule uses, if any.

@@ -82,7 +82,8 @@ impl<'s> StoreView<'s> {
         self.inputs.take()
     }
 
-    /// Runs `read` without making routes depend on the objects it reads, such as a server certificate. Routes can then be updated while those objects are unavailable.
+    /// Runs `read` without making routes depend on the objects it reads, such as a server
+    /// certificate. Routes can then be updated while those objects are unavailable.
     pub(super) fn without_route_dependency<T>(&self, read: impl FnOnce() -> T) -> T {
         let inputs = self.inputs.take();
         let result = read();
@@ -102,7 +103,8 @@ impl<'s> StoreView<'s> {
         Some(&self.get(key)?.spec)
     }
 
-    /// Returns the objects of a kind in a namespace. Pass an empty namespace for cluster-scoped kinds.
+    /// Returns the objects of a kind in a namespace. Pass an empty namespace for cluster-scoped
+    /// kinds.
     pub(super) fn all(
         &self,
         kind: ObjectKind,
@@ -120,7 +122,8 @@ impl<'s> StoreView<'s> {
         all
     }
 
-    /// Whether the owner's `allowedRoutes` or `allowedListeners` permits a namespace. `default` applies if `from` is omitted.
+    /// Whether the owner's `allowedRoutes` or `allowedListeners` permits a namespace. `default`
+    /// applies if `from` is omitted.
     pub(super) fn allows_namespace(
         &self,
         owner: &ObjectKey,
@@ -142,7 +145,8 @@ impl<'s> StoreView<'s> {
         }
     }
 
-    /// Whether a Gateway's Service is still missing `infrastructure` metadata after the grace period.
+    /// Whether a Gateway's Service is still missing `infrastructure` metadata after the grace
+    /// period.
     pub(super) fn is_stalled(&self, service: &ObjectKey) -> bool {
         self.record(&Topic::Object(service));
         self.store.is_stalled(service)

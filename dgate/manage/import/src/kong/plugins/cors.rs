@@ -61,7 +61,8 @@ pub(super) fn translate(translator: &mut PluginTranslator) -> Result<(), String>
     Ok(())
 }
 
-/// Splits header names at commas. Kong joins the items with commas, so one item may contain several names.
+/// Splits header names at commas. Kong joins the items with commas, so one item may contain several
+/// names.
 fn names(items: &[String]) -> Vec<String> {
     let names = items.iter().flat_map(|item| item.split(',')).map(str::trim);
     names

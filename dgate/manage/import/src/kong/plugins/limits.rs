@@ -15,7 +15,8 @@ const WINDOWS: [(&str, i64); 6] = [
     ("year", 365 * DAY),
 ];
 
-/// A parsed rate limit. Its plugin entries are built later, because they depend on the route and on consumer overrides.
+/// A parsed rate limit. Its plugin entries are built later, because they depend on the route and on
+/// consumer overrides.
 #[derive(Clone)]
 pub(crate) struct Limit {
     /// The request limit for each window, keyed by window length in seconds.
@@ -41,7 +42,8 @@ impl Limit {
         config["limit"] = amount.as_i64().map_or(amount.clone(), |number| {
             json!(number.min(seconds.saturating_mul(1_000_000)))
         });
-        // A `window` would admit up to twice the limit in a day or month, and would record no usage.
+        // A `window` would admit up to twice the limit in a day or month, and would record no
+        // usage.
         match seconds {
             DAY => config["period"] = json!("day"),
             MONTH => config["period"] = json!("month"),

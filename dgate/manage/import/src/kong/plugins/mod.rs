@@ -1,4 +1,5 @@
-//! Translates a Kong plugin instance independently of its routes. Unknown plugins and fields may restrict access, so they make their routes fail closed.
+//! Translates a Kong plugin instance independently of its routes. Unknown plugins and fields may
+//! restrict access, so they make their routes fail closed.
 
 mod access;
 mod auth;
@@ -20,7 +21,8 @@ const FIELDS: &str = "name instance_name config _config enabled protocols run_on
 const HARMLESS: &str = "file-log http-log tcp-log udp-log syslog loggly kafka-log statsd statsd-advanced datadog prometheus \
     zipkin opentelemetry app-dynamics moesif acme grpc-web grpc-gateway session proxy-cache-advanced";
 
-/// A hint for untranslated plugins used with `jwt`. Kong's `jwt` cannot forward claims, so custom code often does only that.
+/// A hint for untranslated plugins used with `jwt`. Kong's `jwt` cannot forward claims, so custom
+/// code often does only that.
 const CLAIMS_ADVICE: &str = ". If it copies JWT claims into headers, use `{consumer.metadata.CLAIM}` in `request-transform` \
     when `jwt` has a `jwks_uri`, or else the module in docs/plugins/jwt.md";
 

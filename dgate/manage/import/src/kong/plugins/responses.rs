@@ -1,4 +1,5 @@
-//! Translates the Kong plugins that respond instead of the upstream: `request-termination`, `redirect` and `proxy-cache`.
+//! Translates the Kong plugins that respond instead of the upstream: `request-termination`,
+//! `redirect` and `proxy-cache`.
 
 use super::{PluginTranslator, message};
 use crate::kong::set_list;

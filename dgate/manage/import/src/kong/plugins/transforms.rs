@@ -1,4 +1,5 @@
-//! Translates Kong's request and response transformers and `correlation-id`. Kong and DGate apply the same operations in the same order.
+//! Translates Kong's request and response transformers and `correlation-id`. Kong and DGate apply
+//! the same operations in the same order.
 
 use super::PluginTranslator;
 use crate::headers::is_connection_header;
@@ -8,7 +9,8 @@ use serde_json::{Value, json};
 
 const OPERATIONS: [&str; 5] = ["remove", "rename", "replace", "add", "append"];
 
-/// Other headers set by Kong's authentication plugins. In DGate, they may be missing or client-supplied.
+/// Other headers set by Kong's authentication plugins. In DGate, they may be missing or
+/// client-supplied.
 const OTHER_AUTH_HEADERS: &str =
     "x-consumer-id x-credential-identifier x-credential-username x-anonymous-consumer";
 
@@ -179,7 +181,8 @@ fn value_of(item: &Item, is_request: bool) -> Option<Value> {
         ("remove", _) if item.part == "headers" && !text.is_empty() => None,
         ("remove", _) => Some(Value::Null),
         ("rename", _) | (_, "json") if is_template => None,
-        // Kong generates missing consumer IDs, but the import does not. With nothing to rename, a client-supplied header with the new name would pass through.
+        // Kong generates missing consumer IDs, but the import does not. With nothing to rename, a
+        // client-supplied header with the new name would pass through.
         ("rename", "headers") if item.name.eq_ignore_ascii_case("x-consumer-id") => None,
         _ if text.contains("{vault://") => None,
         ("rename", "json") => Some(json!(pointer(text))),
@@ -233,7 +236,8 @@ fn placeholder(lua: &str) -> Option<String> {
     }
 }
 
-/// Returns the placeholder for a header. Kong templates also see headers set by authentication plugins, whereas `{request.header.…}` sees only client headers.
+/// Returns the placeholder for a header. Kong templates also see headers set by authentication
+/// plugins, whereas `{request.header.…}` sees only client headers.
 fn header_placeholder(name: &str) -> Option<String> {
     let placeholder = match name.to_ascii_lowercase().as_str() {
         "x-consumer-username" => "consumer.name".to_owned(),

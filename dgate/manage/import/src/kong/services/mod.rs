@@ -1,4 +1,5 @@
-//! Translates Kong services. If a service's host names an upstream, the upstream's targets become its endpoints.
+//! Translates Kong services. If a service's host names an upstream, the upstream's targets become
+//! its endpoints.
 
 mod address;
 mod upstream;
@@ -239,7 +240,8 @@ impl Service {
     }
 }
 
-/// Returns whether the host looks public. Kong skips certificate verification by default, and the import preserves that only for IP addresses and internal names.
+/// Returns whether the host looks public. Kong skips certificate verification by default, and the
+/// import preserves that only for IP addresses and internal names.
 fn may_have_public_certificate(origin: &str) -> bool {
     let (host, _) = split_port(origin.trim_start_matches("https://"));
     let Some((_, last_label)) = host.rsplit_once('.') else {

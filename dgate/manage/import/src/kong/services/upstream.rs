@@ -130,7 +130,8 @@ fn active_check(active: &Entity, service: &mut Service) -> Result<Option<Value>,
     Ok(Some(check))
 }
 
-/// Returns the lowest failure threshold. Kong counts each kind of failure separately, whereas DGate has one counter.
+/// Returns the lowest failure threshold. Kong counts each kind of failure separately, whereas DGate
+/// has one counter.
 fn failures(unhealthy: &Entity) -> Result<Option<i64>, String> {
     let mut limits = Vec::new();
     for field in ["http_failures", "tcp_failures", "timeouts"] {

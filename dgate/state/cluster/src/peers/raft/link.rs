@@ -1,6 +1,8 @@
 //! Sends log entries and snapshots to one follower.
 //!
-//! These transfers can be slow, so they time out when they stall rather than after a fixed duration. While a transfer makes progress, the log retains the entries that the follower needs next.
+//! These transfers can be slow, so they time out when they stall rather than after a fixed
+//! duration. While a transfer makes progress, the log retains the entries that the follower needs
+//! next.
 
 use crate::peers::{CallError, Peers, Recipient};
 use crate::retention::LogHolds;
@@ -31,7 +33,8 @@ const MAX_SMALL_MESSAGE: usize = 4 << 10;
 /// The chunk size for streaming larger messages.
 const CHUNK_SIZE: usize = 64 << 10;
 
-/// The amount of data that connection buffers can hold. Progress on buffered data cannot be observed.
+/// The amount of data that connection buffers can hold. Progress on buffered data cannot be
+/// observed.
 const MAX_BUFFERED: usize = 4 << 20;
 
 /// The assumed minimum rate at which buffered data drains.
@@ -113,7 +116,8 @@ impl Link {
         MIN_TIMEOUT.max(10 * self.peers.timeouts().heartbeat)
     }
 
-    /// Records that the follower has replicated the log up to `reached`, and retains the entries after it. A lagging follower that only responds to heartbeats does not renew its hold.
+    /// Records that the follower has replicated the log up to `reached`, and retains the entries
+    /// after it. A lagging follower that only responds to heartbeats does not renew its hold.
     pub(super) fn hold_log_after(&self, reached: u64, advanced: bool) {
         let needed = reached + 1;
         self.history.lock().needed = Some(needed);
@@ -134,7 +138,8 @@ impl Link {
         }
     }
 
-    /// Sends a message, and aborts if the `stalled` future completes first. `stalled` receives a counter of the chunks sent.
+    /// Sends a message, and aborts if the `stalled` future completes first. `stalled` receives a
+    /// counter of the chunks sent.
     async fn send<F>(
         &self,
         name: &str,
@@ -185,7 +190,8 @@ impl Link {
         response
     }
 
-    /// Completes when no chunks are being sent, and either the follower is unreachable or the buffers should have drained.
+    /// Completes when no chunks are being sent, and either the follower is unreachable or the
+    /// buffers should have drained.
     async fn wait_for_append_stall(
         &self,
         chunks: Arc<AtomicU64>,
@@ -254,7 +260,8 @@ impl Link {
         response
     }
 
-    /// Returns the backoff after a failed transfer. It scales with `write_time`, because each attempt writes a new file and retries must not overload the leader.
+    /// Returns the backoff after a failed transfer. It scales with `write_time`, because each
+    /// attempt writes a new file and retries must not overload the leader.
     fn next_retry_delay(&self, write_time: Duration) -> Duration {
         let mut history = self.history.lock();
         let backoff = ExponentialBackoff::new(write_time.max(MIN_RETRY_DELAY), MAX_RETRY_DELAY);
@@ -273,7 +280,8 @@ impl Link {
         .await
     }
 
-    /// Completes when, for `STALL_TIMEOUT`, no chunk has been sent and the follower has reported no progress.
+    /// Completes when, for `STALL_TIMEOUT`, no chunk has been sent and the follower has reported no
+    /// progress.
     async fn wait_for_snapshot_stall(&self, chunks: Arc<AtomicU64>) {
         let mut last_progress = Instant::now();
         let mut chunks_before = 0;
@@ -301,7 +309,8 @@ impl Link {
         }
     }
 
-    /// Queries the follower's snapshot progress. Returns `None` if it is busy and its release does not report progress.
+    /// Queries the follower's snapshot progress. Returns `None` if it is busy and its release does
+    /// not report progress.
     async fn progress(&self, time_limit: Duration) -> Result<Option<SnapshotProgress>, CallError> {
         let call = self.call("snapshot", Bytes::new(), time_limit);
         // A release without progress reports treats the query as a truncated snapshot.

@@ -1,4 +1,5 @@
-//! Implements openraft's network traits, which send log entries, vote requests and snapshots to a peer.
+//! Implements openraft's network traits, which send log entries, vote requests and snapshots to a
+//! peer.
 
 mod link;
 
@@ -24,7 +25,8 @@ pub(crate) struct Peer {
     pending: Option<PendingAppend>,
 }
 
-/// An in-flight append. openraft times out after one heartbeat interval and retries. A large change takes longer, so the original request keeps running and the retry waits for its response.
+/// An in-flight append. openraft times out after one heartbeat interval and retries. A large change
+/// takes longer, so the original request keeps running and the retry waits for its response.
 struct PendingAppend {
     vote: Ballot,
     /// The entry before the first one in the message.
@@ -74,7 +76,8 @@ impl Peer {
         }
     }
 
-    /// Records that the peer has lost acknowledged entries, and notifies it. Older releases reject the notification.
+    /// Records that the peer has lost acknowledged entries, and notifies it. Older releases reject
+    /// the notification.
     async fn report_loss(&self, time_limit: Duration) {
         let link = &self.link;
         if let Some(last) = link.peers.0.acknowledged.lock().get_mut(&link.to.identity) {
@@ -98,7 +101,8 @@ impl Peer {
                 .flushed(request.prev_log_id.map_or(0, |id| id.index));
             flushed.await.map_err(unreachable)?;
             let message = wire::encode_append(&request);
-            // openraft times out after one heartbeat interval. Use a longer timeout here, so that the connection to a distant peer stays open.
+            // openraft times out after one heartbeat interval. Use a longer timeout here, so that
+            // the connection to a distant peer stays open.
             let time_limit = self.link.peers.timeouts().response_timeout;
             let response = self.link.call("append", message, time_limit);
             let frames = response.await.map_err(unreachable)?;
@@ -177,7 +181,8 @@ impl RaftNetwork<Types> for Peer {
             AppendEntriesResponse::PartialSuccess(last) => {
                 self.acknowledge(vote, last.map(|id| id.index))
             }
-            // openraft assumes that acknowledged entries are never lost, so this response would break the leader.
+            // openraft assumes that acknowledged entries are never lost, so this response would
+            // break the leader.
             AppendEntriesResponse::Conflict if previous <= acknowledged => {
                 self.report_loss(time_limit).await;
                 return to_raft_response(Err(io::Error::other("the node has lost entries")));

@@ -1,11 +1,15 @@
-//! Compensates for a rollout candidate's cold cache. The candidate starts with no cached responses and has fewer clients to keep them fresh, so the guard estimates how the live version would perform at the same miss rate.
+//! Compensates for a rollout candidate's cold cache. The candidate starts with no cached responses
+//! and has fewer clients to keep them fresh, so the guard estimates how the live version would
+//! perform at the same miss rate.
 //!
-//! Comparing only cache misses would not work, because a warm cache has almost none, or misses only on a broken page.
+//! Comparing only cache misses would not work, because a warm cache has almost none, or misses only
+//! on a broken page.
 
 use dgate_model::rollout_stats::{Counts, Latencies, MissSample};
 use std::time::Duration;
 
-/// Estimates the live version's statistics at the candidate's miss rate. Returns `None` if the live miss rate is at least as high, or if no misses were sampled.
+/// Estimates the live version's statistics at the candidate's miss rate. Returns `None` if the live
+/// miss rate is at least as high, or if no misses were sampled.
 pub(super) fn with_equal_misses(
     live: &Counts,
     candidate: &Counts,
@@ -54,13 +58,15 @@ fn from_tail(tail: impl Iterator<Item = (f64, u64)>) -> Latencies {
     latencies
 }
 
-/// Estimates the number of failures per miss. The result is capped at 1, because a page that always fails is not representative.
+/// Estimates the number of failures per miss. The result is capped at 1, because a page that always
+/// fails is not representative.
 fn failures_per_miss(sample: &MissSample) -> f64 {
     let failing = upper_bound_ratio(sample.after_failure, sample.latency.total()).min(0.5);
     failing / (1.0 - failing)
 }
 
-/// Returns an upper confidence bound (three standard deviations) for `count / total`. The guard treats the estimate as measured data, so sampling error must not make it too low.
+/// Returns an upper confidence bound (three standard deviations) for `count / total`. The guard
+/// treats the estimate as measured data, so sampling error must not make it too low.
 fn upper_bound_ratio(count: u64, total: u64) -> f64 {
     let count = count as f64;
     let highest_count = count + 3.0 * count.sqrt();

@@ -1,4 +1,5 @@
-//! Tests the rollout guard on a cached route, including in a cluster whose older nodes do not count misses.
+//! Tests the rollout guard on a cached route, including in a cluster whose older nodes do not count
+//! misses.
 
 use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict};
 use dgate_model::resource::rollout::Guard;
@@ -19,7 +20,8 @@ const HARMLESS: Candidate = Candidate {
     errors: 0,
 };
 
-/// Builds one node's statistics. The live version has only hits, and its last 200 misses took 100 ms each.
+/// Builds one node's statistics. The live version has only hits, and its last 200 misses took 100
+/// ms each.
 fn stats(candidate: Candidate, live_failures: u64, seconds: u16) -> RolloutStats {
     let route = RouteKey::from("all".to_owned());
     let mut stats = RolloutStats::default();

@@ -1,4 +1,5 @@
-//! Pairs a rollout candidate's statistics with the live version's, both per route and pooled across routes.
+//! Pairs a rollout candidate's statistics with the live version's, both per route and pooled across
+//! routes.
 
 use super::cold_cache::with_equal_misses;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
@@ -63,7 +64,8 @@ impl<'a> Comparison<'a> {
         let all_idle = is_idle(&totals.live, &totals.candidate);
         let subject = |(route, [live, candidate]): (&'a RouteKey, &'a [Counts; 2])| {
             let earlier = baseline.get(route);
-            // Only concurrent traffic reveals incidents that affect both versions, so the baseline is a last resort.
+            // Only concurrent traffic reveals incidents that affect both versions, so the baseline
+            // is a last resort.
             let lacks_live_requests = all_idle || is_idle(live, candidate);
             let replacement = if lacks_live_requests { earlier } else { None };
             let mut live = if route.new {
@@ -94,9 +96,11 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Pools the `chosen` routes, which reveals a small regression spread over many routes. Returns `None` for fewer than two routes.
+    /// Pools the `chosen` routes, which reveals a small regression spread over many routes. Returns
+    /// `None` for fewer than two routes.
     ///
-    /// The route with the greatest `weight` represents the pool. Merging per-client statistics is expensive, so `matters` first filters the pool by its totals.
+    /// The route with the greatest `weight` represents the pool. Merging per-client statistics is
+    /// expensive, so `matters` first filters the pool by its totals.
     pub(super) fn pool(
         &self,
         chosen: impl Fn(&ComparedRoutes<'_>) -> bool,
@@ -143,12 +147,15 @@ impl<'a> Comparison<'a> {
         Some(sum)
     }
 
-    /// Returns the evidence threshold for a verdict, with a Bonferroni correction because each route is another chance of a false positive.
+    /// Returns the evidence threshold for a verdict, with a Bonferroni correction because each
+    /// route is another chance of a false positive.
     pub(super) fn required_evidence(&self) -> f64 {
         CERTAIN + (self.routes.len().max(1) as f64).ln()
     }
 
-    /// Returns whether the per-client ranking confirms a regression. A few clients cannot provide much evidence, so it can suffice that all candidate clients are worse off, if the regression `is_severe` or they did better in an earlier step.
+    /// Returns whether the per-client ranking confirms a regression. A few clients cannot provide
+    /// much evidence, so it can suffice that all candidate clients are worse off, if the regression
+    /// `is_severe` or they did better in an earlier step.
     pub(super) fn clients_confirm(
         &self,
         subject: &ComparedRoutes<'_>,
@@ -211,15 +218,18 @@ impl ComparedRoutes<'_> {
         }
     }
 
-    /// Returns the statistics that the candidate's clients had on the live version in earlier steps.
+    /// Returns the statistics that the candidate's clients had on the live version in earlier
+    /// steps.
     pub(super) fn former_clients(&self) -> impl Iterator<Item = &Client> {
         let slots = self.candidate.clients.keys();
         slots.filter_map(|slot| self.earlier.as_ref()?.clients.get(slot))
     }
 
-    /// Ranks the clients of both versions by `score`, after applying `allowance` to the candidate's scores.
+    /// Ranks the clients of both versions by `score`, after applying `allowance` to the candidate's
+    /// scores.
     ///
-    /// Clients are also ranked by `change(current_score, earlier_score)`. This paired comparison detects a regression even among a few very different clients.
+    /// Clients are also ranked by `change(current_score, earlier_score)`. This paired comparison
+    /// detects a regression even among a few very different clients.
     pub(super) fn rank(
         &self,
         score: impl Fn(&Client) -> Option<f64>,

@@ -1,4 +1,5 @@
-//! The two statistical tests that detect a worse rollout candidate: a likelihood-ratio test on requests, and a rank test on clients.
+//! The two statistical tests that detect a worse rollout candidate: a likelihood-ratio test on
+//! requests, and a rank test on clients.
 //!
 //! *Evidence* is the negative natural logarithm of the p-value.
 
@@ -29,7 +30,8 @@ impl Rate {
         self.events / self.requests.max(1.0)
     }
 
-    /// Returns the log-likelihood ratio against a true ratio of `expected`. It understates the evidence (Chernoff bound), which allows the test to be repeated several times per second.
+    /// Returns the log-likelihood ratio against a true ratio of `expected`. It understates the
+    /// evidence (Chernoff bound), which allows the test to be repeated several times per second.
     fn log_likelihood_ratio(self, expected: f64) -> f64 {
         let term = |count: f64, ratio: f64| {
             if count > 0.0 {
@@ -64,7 +66,8 @@ impl Rate {
 
 /// The result of ranking both versions' clients from worst to best.
 pub(super) struct Ranking {
-    /// The evidence that candidate clients are overrepresented among the worst clients. At least two must be affected.
+    /// The evidence that candidate clients are overrepresented among the worst clients. At least
+    /// two must be affected.
     pub(super) evidence: f64,
     /// Whether every candidate client is worse off than every live client.
     pub(super) separated: bool,
@@ -73,7 +76,8 @@ pub(super) struct Ranking {
 }
 
 impl Ranking {
-    /// Ranks clients by their scores. Higher is worse, and a score of 0 or less means that the client is unaffected.
+    /// Ranks clients by their scores. Higher is worse, and a score of 0 or less means that the
+    /// client is unaffected.
     pub(super) fn new(live: &[f64], candidate: &[f64]) -> Self {
         let marked = |scores: &[f64], is_candidate| {
             scores

@@ -1,14 +1,17 @@
-//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module limits and 4xx responses.
+//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module
+//! limits and 4xx responses.
 
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
 use dgate_model::resource::rollout::{Guard, Percent};
 use dgate_model::rollout_stats::{Client, Counts, Fault};
 
-/// A route that almost always fails gets a verdict after this many failures, even below `min_requests`.
+/// A route that almost always fails gets a verdict after this many failures, even below
+/// `min_requests`.
 pub(super) const EARLY_FAILURES: u64 = 50;
 
-/// The minimum number of failures that can block a step indefinitely. A rarely used route may never receive another request.
+/// The minimum number of failures that can block a step indefinitely. A rarely used route may never
+/// receive another request.
 const MIN_FAILURES: u64 = 3;
 
 /// The fault ratio assumed for a live version without statistics.
@@ -78,7 +81,8 @@ pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Fin
         .max_by_key(|finding| (finding.level, finding.is_early))
 }
 
-/// Returns the strongest finding about increased 4xx responses, ignoring the routes in `questioned`.
+/// Returns the strongest finding about increased 4xx responses, ignoring the routes in
+/// `questioned`.
 pub(super) fn rejections(
     guard: &Guard,
     comparison: &Comparison<'_>,
@@ -90,7 +94,8 @@ pub(super) fn rejections(
     });
     let found = open.filter_map(|subject| {
         let mut finding = Check::ClientErrors.judge(subject, comparison)?;
-        // A bug fix may turn a 500 into a 400, so the combined rate must also increase significantly.
+        // A bug fix may turn a 500 into a 400, so the combined rate must also increase
+        // significantly.
         let sum = Check::Unsuccessful.judge(subject, comparison)?;
         finding.level = finding.level.min(sum.level);
         Some(finding)
@@ -98,7 +103,8 @@ pub(super) fn rejections(
     found.max_by_key(|finding| finding.level)
 }
 
-/// Describes an outage that comparing the versions would miss: most requests fail on both versions, or on the candidate as a whole.
+/// Describes an outage that comparing the versions would miss: most requests fail on both versions,
+/// or on the candidate as a whole.
 pub(super) fn outage(
     guard: &Guard,
     comparison: &Comparison<'_>,
@@ -222,7 +228,8 @@ impl Check {
         is_unused && self.rate(live).events == 0.0
     }
 
-    /// Compares the candidate's fault rate with the live rate, or with an assumed rate if there is no live traffic.
+    /// Compares the candidate's fault rate with the live rate, or with an assumed rate if there is
+    /// no live traffic.
     fn test_requests(
         self,
         subject: &ComparedRoutes<'_>,
@@ -274,7 +281,8 @@ impl Check {
         }
     }
 
-    /// Returns the fault rate without outlier clients that fail far more often. On the live version, they could mask a regression.
+    /// Returns the fault rate without outlier clients that fail far more often. On the live
+    /// version, they could mask a regression.
     fn rate_without_outliers(self, counts: &Counts) -> Rate {
         let mut rates: Vec<_> = counts
             .clients

@@ -1,6 +1,7 @@
 //! Compares the latency of a rollout's candidate and live versions.
 //!
-//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up period per step. The rollout fails if the route is still too slow afterwards.
+//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up
+//! period per step. The rollout fails if the route is still too slow afterwards.
 
 use super::StepContext;
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE};
@@ -15,7 +16,8 @@ use std::time::Duration;
 /// The minimum latency increase that counts as a regression, in microseconds.
 const MIN_DIFFERENCE: f64 = 5000.0;
 
-/// The warm-up state of each route that has been slow in this step. The key `None` represents the pooled routes.
+/// The warm-up state of each route that has been slow in this step. The key `None` represents the
+/// pooled routes.
 #[derive(Default)]
 pub(super) struct WarmUps(BTreeMap<Option<RouteKey>, WarmUp>);
 
@@ -101,7 +103,8 @@ impl WarmUps {
             {
                 return LatencyVerdict::TooSlow(margin.reason(&warm));
             }
-            // An idle live version does not block the step, because its earlier requests were substituted above.
+            // An idle live version does not block the step, because its earlier requests were
+            // substituted above.
             if warm.candidate.latency.total() < MIN_SAMPLE
                 || warm.live.latency.total() < MIN_SAMPLE
                 || stage.elapsed < recovery.until + stage.warm_up
@@ -125,7 +128,9 @@ impl Margin {
             > comparison.required_evidence() + LN_10
     }
 
-    /// Returns the evidence that the candidate is too slow. An acceptable candidate exceeds any latency threshold no more often than the live version exceeds that threshold's [`Self::live_equivalent`].
+    /// Returns the evidence that the candidate is too slow. An acceptable candidate exceeds any
+    /// latency threshold no more often than the live version exceeds that threshold's
+    /// [`Self::live_equivalent`].
     fn evidence(self, live: &Latencies, candidate: &Latencies) -> f64 {
         let live_total = live.total();
         let candidate_total = candidate.total();
@@ -152,7 +157,8 @@ impl Margin {
         evidence.fold(0.0, f64::max)
     }
 
-    /// Returns the pooled routes if they are too slow. Routes that mostly fail on the live version are excluded.
+    /// Returns the pooled routes if they are too slow. Routes that mostly fail on the live version
+    /// are excluded.
     fn slow_pool<'a>(self, comparison: &Comparison<'a>) -> Option<ComparedRoutes<'a>> {
         comparison.pool(
             |subject| 2 * subject.live.latency.total() > subject.live.requests,
@@ -203,7 +209,8 @@ mod tests {
     use super::*;
     use dgate_model::rollout_stats::{Event, RolloutStats, Status, Version};
 
-    /// A 10-second step whose candidate is always too slow. Each request comes from a different client.
+    /// A 10-second step whose candidate is always too slow. Each request comes from a different
+    /// client.
     #[derive(Default)]
     struct Step {
         stats: RolloutStats,

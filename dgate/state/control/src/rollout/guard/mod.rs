@@ -1,6 +1,9 @@
-//! Automated canary analysis: decides from one step's statistics whether a rollout advances, waits, pauses or fails. The guard reads no clock and does no I/O, so a simulation can drive it.
+//! Automated canary analysis: decides from one step's statistics whether a rollout advances, waits,
+//! pauses or fails. The guard reads no clock and does no I/O, so a simulation can drive it.
 //!
-//! Each route's candidate is compared with its live version. A regression must exceed the configured limit and be significant across both requests and clients, because a rollout assigns whole clients to a version and one client can send any number of failing requests.
+//! Each route's candidate is compared with its live version. A regression must exceed the
+//! configured limit and be significant across both requests and clients, because a rollout assigns
+//! whole clients to a version and one client can send any number of failing requests.
 
 mod cold_cache;
 #[cfg(test)]
@@ -21,7 +24,8 @@ use faults::{Confidence, Finding};
 use latency::{LatencyVerdict, WarmUps};
 use std::time::Duration;
 
-/// Steps up to this traffic share can end without `min_requests`, because with few clients the candidate may receive none.
+/// Steps up to this traffic share can end without `min_requests`, because with few clients the
+/// candidate may receive none.
 const SMALL_SHARE: Percent = Percent(1000);
 
 /// The warm-up time for JavaScript engines and connections.
@@ -42,7 +46,8 @@ pub(super) struct StepContext<'a> {
     pub(super) interval: Duration,
     /// The time since the start of the round.
     pub(super) elapsed: Duration,
-    /// How long this node has been collecting statistics. It is shorter than `elapsed` after a restart.
+    /// How long this node has been collecting statistics. It is shorter than `elapsed` after a
+    /// restart.
     pub(super) observed: Duration,
     pub(super) ending: StepEnding,
     pub(super) warm_up: Duration,
@@ -153,7 +158,8 @@ impl RoundAnalysis {
 }
 
 impl StepContext<'_> {
-    /// Returns what the step is waiting for. This needs no `RoundAnalysis`, so any node can report it.
+    /// Returns what the step is waiting for. This needs no `RoundAnalysis`, so any node can report
+    /// it.
     pub(super) fn waits_for(&self, stats: &RolloutStats) -> Option<Wait> {
         let comparison = self.compare(stats);
         self.unmet_requirement(&comparison).or_else(|| {
@@ -176,7 +182,8 @@ impl StepContext<'_> {
             && (finding.is_early || self.has_enough_requests(stats.candidate.requests))
     }
 
-    /// Returns whether increased 4xx responses pause the rollout for an operator's review. An unrefuted finding does so only when the step could otherwise end.
+    /// Returns whether increased 4xx responses pause the rollout for an operator's review. An
+    /// unrefuted finding does so only when the step could otherwise end.
     fn needs_review(&self, finding: &Finding, stats: &RolloutStats, could_end: bool) -> bool {
         if self.ending == StepEnding::Resume {
             return false;
@@ -187,14 +194,16 @@ impl StepContext<'_> {
         blocks_step || self.is_conclusive(finding, stats)
     }
 
-    /// Returns whether `requests` is a large enough sample for a verdict. Any sample suffices once the step could end without `min_requests`.
+    /// Returns whether `requests` is a large enough sample for a verdict. Any sample suffices once
+    /// the step could end without `min_requests`.
     fn has_enough_requests(&self, requests: u64) -> bool {
         requests >= self.guard.min_requests
             || (self.ending == StepEnding::Interval || !self.needs_requests)
                 && self.elapsed >= self.interval
     }
 
-    /// Returns the first unmet requirement for ending the step: an operator's action, time, or successful requests.
+    /// Returns the first unmet requirement for ending the step: an operator's action, time, or
+    /// successful requests.
     fn unmet_requirement(&self, comparison: &Comparison<'_>) -> Option<Wait> {
         match self.ending {
             StepEnding::Resume => {
@@ -234,7 +243,8 @@ impl StepContext<'_> {
         wait("requests", detail)
     }
 
-    /// Returns a reason to wait for more evidence. A small step defers inconclusive faults to the next step, which has more clients.
+    /// Returns a reason to wait for more evidence. A small step defers inconclusive faults to the
+    /// next step, which has more clients.
     fn wait_for_evidence(
         &self,
         comparison: &Comparison<'_>,

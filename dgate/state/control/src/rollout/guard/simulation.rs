@@ -1,5 +1,5 @@
-//! Drives the guard through whole rollouts with the default settings, in simulated traffic of 100 requests a second.
-//! The table in `docs/changes/automatic-rollback.md` comes from `table`:
+//! Drives the guard through whole rollouts with the default settings, in simulated traffic of 100
+//! requests a second. The table in `docs/changes/automatic-rollback.md` comes from `table`:
 //!
 //! ```sh
 //! cargo test --release -p dgate-control --lib guard::simulation::table -- --ignored --nocapture
@@ -28,13 +28,16 @@ const SMALLEST_ROUTE_SHARE: f64 = 0.005;
 struct TrafficModel {
     name: &'static str,
     clients: usize,
-    /// Zipf-distributed clients: the nth client sends 1/n as many requests as the first. Each has its own typical latency, and one of the ten busiest always fails.
+    /// Zipf-distributed clients: the nth client sends 1/n as many requests as the first. Each has
+    /// its own typical latency, and one of the ten busiest always fails.
     skewed: bool,
-    /// Clients send bursts of 20 requests. Every two minutes, both versions are slow and fail half of their requests for 3 s.
+    /// Clients send bursts of 20 requests. Every two minutes, both versions are slow and fail half
+    /// of their requests for 3 s.
     bursts: bool,
     /// One request in 20 has a Pareto-distributed latency with infinite variance.
     heavy_tails: bool,
-    /// The number of routes in addition to the least used one. They differ in traffic, error rate and latency.
+    /// The number of routes in addition to the least used one. They differ in traffic, error rate
+    /// and latency.
     routes: usize,
     /// The candidate is up to ten times slower in the first 45 s of its use in each step.
     warm_up: bool,
@@ -276,7 +279,8 @@ fn shares<const N: usize>(
 fn table() {
     let runs = 200;
     let mut worst = 0.0_f64;
-    // Each evaluation can produce a verdict, so infrequent evaluations are the stricter test for a bad candidate.
+    // Each evaluation can produce a verdict, so infrequent evaluations are the stricter test for a
+    // bad candidate.
     for model in MODELS {
         let [undone, waiting] = shares(
             model,

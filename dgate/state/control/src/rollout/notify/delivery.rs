@@ -1,4 +1,5 @@
-//! Delivers one rollout event to a webhook, with Standard Webhooks headers and retries. No part of the URL is logged.
+//! Delivers one rollout event to a webhook, with Standard Webhooks headers and retries. No part of
+//! the URL is logged.
 
 use dgate_core::internal::backoff::ExponentialBackoff;
 use dgate_core::internal::retry_after;
@@ -16,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// With exponential backoff from one second, these attempts span more than eight minutes.
 const MAX_ATTEMPTS: u32 = 10;
 
-/// The maximum number of attempts that the receiver may reject. Rejections are rarely transient, and retries delay later events.
+/// The maximum number of attempts that the receiver may reject. Rejections are rarely transient,
+/// and retries delay later events.
 const MAX_REJECTIONS: u32 = 3;
 
 /// The maximum delay between attempts, which also caps `Retry-After`.
@@ -125,13 +127,15 @@ impl Delivery {
     }
 }
 
-/// Returns whether a failure status is likely to be permanent. This includes redirects, which are not followed.
+/// Returns whether a failure status is likely to be permanent. This includes redirects, which are
+/// not followed.
 fn is_permanent_failure(status: StatusCode) -> bool {
     let busy = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
     !status.is_server_error() && !busy.contains(&status)
 }
 
-/// Returns the jittered delay after a failed attempt. `requested_delay` is the response's `Retry-After` value.
+/// Returns the jittered delay after a failed attempt. `requested_delay` is the response's
+/// `Retry-After` value.
 fn retry_delay(attempt: u32, requested_delay: Option<Duration>) -> Duration {
     let backoff = ExponentialBackoff::new(Duration::from_secs(1), MAX_RETRY_DELAY)
         .delay(attempt - 1)

@@ -1,6 +1,9 @@
-//! The background thread that sends rollout notifications. It runs only while notifications are pending, exits with its [`Control`], and never blocks a rollout. In a cluster, only the leader sends notifications.
+//! The background thread that sends rollout notifications. It runs only while notifications are
+//! pending, exits with its [`Control`], and never blocks a rollout. In a cluster, only the leader
+//! sends notifications.
 //!
-//! Delivery is at least once: an event is removed from its outbox after delivery, so it is resent if the process exits in between.
+//! Delivery is at least once: an event is removed from its outbox after delivery, so it is resent
+//! if the process exits in between.
 
 mod delivery;
 
@@ -30,7 +33,8 @@ struct Notifier {
     client: Upstream,
     /// Whether this node leads its cluster, and has applied what earlier leaders have committed.
     leads: bool,
-    /// The active delivery for each URL. Sending one event at a time per URL preserves order without blocking other URLs.
+    /// The active delivery for each URL. Sending one event at a time per URL preserves order
+    /// without blocking other URLs.
     deliveries: BTreeMap<String, RunningDelivery>,
 }
 
@@ -122,7 +126,8 @@ impl Notifier {
         }
     }
 
-    /// Stores the results of finished deliveries and starts the next ones. Returns the time until the next call.
+    /// Stores the results of finished deliveries and starts the next ones. Returns the time until
+    /// the next call.
     fn tick(&mut self, control: &Control) -> Duration {
         if !self.leads(control) {
             self.deliveries.clear();
@@ -166,7 +171,8 @@ impl Notifier {
         delay
     }
 
-    /// Returns whether this node is responsible for sending. A new leader first applies its predecessor's receipts.
+    /// Returns whether this node is responsible for sending. A new leader first applies its
+    /// predecessor's receipts.
     fn leads(&mut self, control: &Control) -> bool {
         let Some(log) = control.ledger.log() else {
             return true;

@@ -1,11 +1,14 @@
-//! Streaming encryption for large backups, so that neither the writer nor the reader holds a whole backup in memory. The key is derived as in the `passphrase` module.
+//! Streaming encryption for large backups, so that neither the writer nor the reader holds a whole
+//! backup in memory. The key is derived as in the `passphrase` module.
 //!
 //! ```text
 //! dgate-backup.v2.<memory in KiB>-<passes>-<lanes>.<salt>\n
 //! <length: 4 bytes, big-endian><nonce, ciphertext, tag>      for each chunk
 //! ```
 //!
-//! Each chunk is authenticated together with the header line and its sequence number, and only the last chunk is empty. Modified, reordered or missing chunks and truncation are therefore detected.
+//! Each chunk is authenticated together with the header line and its sequence number, and only the
+//! last chunk is empty. Modified, reordered or missing chunks and truncation are therefore
+//! detected.
 
 mod read;
 
@@ -15,7 +18,8 @@ use super::passphrase::{ARGON2_COST, new_key};
 use super::seal_with;
 use aws_lc_rs::aead::LessSafeKey;
 
-/// A backup whose documents total at most this many bytes is not streamed, and is restored as one change.
+/// A backup whose documents total at most this many bytes is not streamed, and is restored as one
+/// change.
 pub const MAX_UNSTREAMED_BYTES: usize = 16 << 20;
 
 const FORMAT: &str = "dgate-backup.v2";
@@ -36,7 +40,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Returns a writer and the stream's header line. Key derivation deliberately takes a few hundred milliseconds and 64 MiB of memory.
+    /// Returns a writer and the stream's header line. Key derivation deliberately takes a few
+    /// hundred milliseconds and 64 MiB of memory.
     pub fn new(passphrase: &[u8]) -> (Self, Vec<u8>) {
         let (head, key) = new_key(FORMAT, ARGON2_COST, passphrase);
         let line = format!("{head}\n").into_bytes();

@@ -1,4 +1,5 @@
-//! Decrypts a streamed backup. Invalid content is reported as an I/O error that wraps a [`SealError`].
+//! Decrypts a streamed backup. Invalid content is reported as an I/O error that wraps a
+//! [`SealError`].
 
 use super::{FORMAT, MAX_CHUNK, associated_data};
 use crate::seal::passphrase::key_from_header;
@@ -43,7 +44,8 @@ impl BackupKey {
         Ok(Self { key, head })
     }
 
-    /// Returns a reader that decrypts the data after the header line. It reaches EOF only if the backup is complete.
+    /// Returns a reader that decrypts the data after the header line. It reaches EOF only if the
+    /// backup is complete.
     pub fn open<R: Read>(&self, input: R) -> DecryptingReader<'_, R> {
         DecryptingReader {
             key: self,

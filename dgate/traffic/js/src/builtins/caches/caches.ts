@@ -1,6 +1,8 @@
 // The Cache API (`caches`), which stores responses by URL in this node's memory.
 //
-// An entry consists of a line of JSON metadata followed by a body. A response is normally stored under its URL. If the response has a `Vary` header, the URL's entry lists the varying request headers instead, and each variant is stored in a separate entry.
+// An entry consists of a line of JSON metadata followed by a body. A response is normally stored under its URL. If the
+// response has a `Vary` header, the URL's entry lists the varying request headers instead, and each variant is stored
+// in a separate entry.
 
 import { freshness, parseList, respondFromCache } from "dgate:caches/rules";
 import { bytesOf, natives, requireArguments, tag } from "dgate:idl";

@@ -1,6 +1,7 @@
 //! Storage for `caches`, the Cloudflare Workers Cache API.
 //!
-//! Responses share the `dgate/cache` store and its capacity, but use a separate key space. This file only stores bytes; the HTTP caching rules are implemented in TypeScript.
+//! Responses share the `dgate/cache` store and its capacity, but use a separate key space. This
+//! file only stores bytes; the HTTP caching rules are implemented in TypeScript.
 
 use super::builtin::Builtin;
 use super::cache::{MAX_VALUE_SIZE, readable, writable};
@@ -26,7 +27,8 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("remove", Func::from(remove))
 }
 
-/// Hashes a cache key. Keys contain a URL and request header values, so they can be long and may include credentials.
+/// Hashes a cache key. Keys contain a URL and request header values, so they can be long and may
+/// include credentials.
 fn hashed_key(text: &str) -> Key {
     Key::Response(digest(&SHA256, text.as_bytes()).as_ref().into())
 }

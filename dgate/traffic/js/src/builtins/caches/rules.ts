@@ -1,4 +1,5 @@
-// HTTP caching rules for the Cache API: freshness lifetimes (RFC 9111), and serving conditional and range requests from a cached response (RFC 9110 §13 and §14).
+// HTTP caching rules for the Cache API: freshness lifetimes (RFC 9111), and serving conditional and range requests from
+// a cached response (RFC 9110 §13 and §14).
 
 /** TTLs in seconds, by status code, for responses without an explicit expiry. They match Cloudflare Workers. */
 const DEFAULT_TTLS: Record<number, number> = { 200: 7200, 301: 7200, 302: 1200, 303: 1200, 404: 180, 410: 180 };
@@ -12,7 +13,10 @@ export function parseList(list: string | null): string[] {
   return all.filter((item) => item !== "");
 }
 
-/** Parses `Cache-Control`. If a directive is repeated, the first occurrence wins, unless a later one has no value, which is the strictest form. */
+/**
+ * Parses `Cache-Control`. If a directive is repeated, the first occurrence wins, unless a later one has no value, which
+ * is the strictest form.
+ */
 function parseCacheControl(headers: Headers): Map<string, string> {
   const found = new Map<string, string>();
   const text = (headers.get("cache-control") ?? "").toLowerCase();
@@ -63,7 +67,10 @@ function isNotModified(requestHeaders: Headers, headers: Headers): boolean {
   return tags === "*" || (tags.match(/(?:W\/)?"[^"]*"|[^\s,]+/g) ?? []).some((tag) => opaque(tag) === cachedTag);
 }
 
-/** Returns the start and exclusive end of the requested range, or undefined if the whole body should be sent, as it is for multi-range requests. */
+/**
+ * Returns the start and exclusive end of the requested range, or undefined if the whole body should be sent, as it is
+ * for multi-range requests.
+ */
 function requestedRange(requestHeaders: Headers, headers: Headers, length: number): [number, number] | undefined {
   const [, first, last] = /^bytes=\s*(\d*)-(\d*)$/i.exec(requestHeaders.get("range") ?? "") ?? [];
   if (!first && !last) return;

@@ -1,4 +1,5 @@
-//! AES keys and one-shot operations: encryption with the modes in `modes.rs`, and key wrapping (RFC 3394).
+//! AES keys and one-shot operations: encryption with the modes in `modes.rs`, and key wrapping (RFC
+//! 3394).
 
 use super::algorithm::CryptoError;
 use super::modes::{
@@ -38,7 +39,8 @@ pub(super) struct Parameters<'a> {
 
 pub(super) struct Aes {
     mode: Mode,
-    /// aws-lc's own AES-GCM, which is faster than [`Gcm`]. It needs an `iv` of 12 bytes and a tag of 16.
+    /// aws-lc's own AES-GCM, which is faster than [`Gcm`]. It needs an `iv` of 12 bytes and a tag
+    /// of 16.
     fast_gcm: Option<LessSafeKey>,
     pub(super) secret: Secret,
 }
@@ -157,7 +159,8 @@ impl Aes {
         }
     }
 
-    /// Implements RFC 3394, 2.2.1, because aws-lc-rs does not support key wrapping with 192-bit keys.
+    /// Implements RFC 3394, 2.2.1, because aws-lc-rs does not support key wrapping with 192-bit
+    /// keys.
     fn wrap_key(&self, mut data: Vec<u8>) -> Result<Vec<u8>, CryptoError> {
         if !is_wrappable(data.len()) {
             return Err(CryptoError::Operation(

@@ -1,10 +1,12 @@
-//! Hash functions, elliptic curves and the error type shared by the crypto APIs. JavaScript identifies a hash or curve by its index in the lists in `crypto.js`.
+//! Hash functions, elliptic curves and the error type shared by the crypto APIs. JavaScript
+//! identifies a hash or curve by its index in the lists in `crypto.js`.
 
 use crate::engine::operation::throw_dom;
 use aws_lc_rs::{agreement, digest, hkdf, hmac, pbkdf2, signature};
 use rquickjs::Ctx;
 
-/// Why an operation of `crypto.subtle` failed. The variants correspond to the `DOMException` names of the W3C standard.
+/// Why an operation of `crypto.subtle` failed. The variants correspond to the `DOMException` names
+/// of the W3C standard.
 #[derive(Debug)]
 pub(super) enum CryptoError {
     /// The key data is invalid.

@@ -1,5 +1,5 @@
-//! Test cases for `crypto` and `dgate/crypto`: a name, the body of an async function, and its result as JSON.
-//! [`PRELUDE`] and [`vectors`] precede the bodies, in which `dgate/crypto` is `c`.
+//! Test cases for `crypto` and `dgate/crypto`: a name, the body of an async function, and its
+//! result as JSON. [`PRELUDE`] and [`vectors`] precede the bodies, in which `dgate/crypto` is `c`.
 
 /// JavaScript helper functions that are available to every case.
 pub(crate) const PRELUDE: &str = r#"
@@ -15,8 +15,8 @@ const EC_JWK = { kty: "EC", crv: "P-256", x: "MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu
 const ED_JWK = { kty: "OKP", crv: "Ed25519", x: "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo", d: "nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A" };
 "#;
 
-/// Keys and signatures created with another implementation (Python's `cryptography`), as `V`. Their names are
-/// `<key>_<format>` and `<key>_<hash>`. The signed message is `m`.
+/// Keys and signatures created with another implementation (Python's `cryptography`), as `V`. Their
+/// names are `<key>_<format>` and `<key>_<hash>`. The signed message is `m`.
 pub(crate) fn vectors() -> String {
     format!("const V = {};\n", include_str!("vectors.json"))
 }

@@ -1,4 +1,5 @@
-//! The native object behind `createCipheriv` and `createDecipheriv` in `node:crypto` (see `cipher.ts`).
+//! The native object behind `createCipheriv` and `createDecipheriv` in `node:crypto` (see
+//! `cipher.ts`).
 
 use super::algorithm::CryptoError;
 use super::key::CryptoKey;
@@ -43,7 +44,8 @@ pub(super) fn start<'js>(
     Class::instance(ctx, handle)
 }
 
-/// Runs `step` on the cipher, using the input size `bytes` to estimate its duration. The cipher remains usable if the step fails.
+/// Runs `step` on the cipher, using the input size `bytes` to estimate its duration. The cipher
+/// remains usable if the step fails.
 fn run_step<'js, T: Send + 'static>(
     ctx: &Ctx<'js>,
     handle: &Class<'js, CipherHandle>,

@@ -1,4 +1,5 @@
-//! Estimates how long cryptographic operations take on a fast machine, so that slow operations can be moved off the worker thread (see `engine/long_calls.rs`).
+//! Estimates how long cryptographic operations take on a fast machine, so that slow operations can
+//! be moved off the worker thread (see `engine/long_calls.rs`).
 
 use super::algorithm::Hash;
 use super::key::{Algorithm, CryptoKey};
@@ -12,7 +13,8 @@ const HMAC: Duration = Duration::from_nanos(150);
 /// One operation with a 2048-bit RSA private key. The time grows with the cube of the key size.
 const RSA_2048: Duration = Duration::from_micros(250);
 
-/// Generating the smallest RSA key. The duration of the prime search is random, and reaches seconds for the largest keys.
+/// Generating the smallest RSA key. The duration of the prime search is random, and reaches seconds
+/// for the largest keys.
 const NEW_RSA_KEY: Duration = Duration::from_millis(50);
 
 /// Estimates the time to sign, verify, encrypt or decrypt `bytes` bytes.
@@ -31,7 +33,8 @@ pub(super) fn estimate_key_generation(algorithm: Algorithm) -> Duration {
     }
 }
 
-/// Estimates the time for HKDF or PBKDF2. Each output block hashes `bytes_per_block` bytes once, and then runs the iterations.
+/// Estimates the time for HKDF or PBKDF2. Each output block hashes `bytes_per_block` bytes once,
+/// and then runs the iterations.
 pub(super) fn estimate_derivation(
     hash: Hash,
     len: u32,
@@ -42,7 +45,8 @@ pub(super) fn estimate_derivation(
     (HMAC * iterations + estimate_for_bytes(bytes_per_block)).saturating_mul(blocks)
 }
 
-/// Estimates the time for scrypt, which mixes its memory twice for each `p`, between two runs of PBKDF2.
+/// Estimates the time for scrypt, which mixes its memory twice for each `p`, between two runs of
+/// PBKDF2.
 pub(super) fn estimate_scrypt(cost: ScryptCost, salt_bytes: usize, len: u32) -> Duration {
     let mixing = estimate_for_bytes(cost.memory()).saturating_mul(cost.parallelization);
     let start = estimate_derivation(Hash::Sha256, cost.mixed_bytes(), 1, salt_bytes);

@@ -1,6 +1,7 @@
 // The Web Crypto API: `crypto`, `SubtleCrypto` and `CryptoKey`.
 //
-// This file validates algorithms, key usages and formats. The native functions in `mod.rs` perform the cryptography. Key usages are represented as bit masks in the order of `USAGES`.
+// This file validates algorithms, key usages and formats. The native functions in `mod.rs` perform the cryptography.
+// Key usages are represented as bit masks in the order of `USAGES`.
 
 import { natives, tag } from "dgate:idl";
 
@@ -18,7 +19,8 @@ const KEY_OPERATIONS = ["importKey", "exportKey", "generateKey"];
 const AES = { privateUsages: ENCRYPT | DECRYPT | WRAP | UNWRAP, publicUsages: 0, kty: "oct", use: "enc", aes: true, ops: ["encrypt", "decrypt", "wrapKey", "unwrapKey", ...KEY_OPERATIONS] };
 const AGREEMENT = { privateUsages: DERIVE_KEY | DERIVE_BITS, publicUsages: 0, pair: true, use: "enc", ops: ["deriveBits", ...KEY_OPERATIONS] };
 const EMPTY = new Uint8Array();
-// The supported algorithms. `privateUsages` also applies to secret keys. `kty`, `use` and `jwa` (the prefix of `alg`) describe the key's JWK. `parameterKind` selects whether a key's `index` refers to `HASHES` or `CURVES`.
+// The supported algorithms. `privateUsages` also applies to secret keys. `kty`, `use` and `jwa` (the prefix of `alg`)
+// describe the key's JWK. `parameterKind` selects whether a key's `index` refers to `HASHES` or `CURVES`.
 const ALGORITHMS = {
   __proto__: null,
   "HMAC": { ...SIGNATURE, name: "HMAC", privateUsages: SIGN | VERIFY, publicUsages: 0, pair: false, kty: "oct", parameterKind: "hash", jwa: "HS" },
@@ -346,7 +348,8 @@ class SubtleCrypto {
     const encrypt = cipher(wrapAlgorithm, wrappingKey, WRAP);
     const data = exportKey(format, key);
     if (format !== "jwk") return encrypt(data);
-    // AES-KW requires a multiple of 8 bytes, and the standard allows padding with spaces. The JSON is ASCII, so its length is its size in bytes.
+    // AES-KW requires a multiple of 8 bytes, and the standard allows padding with spaces. The JSON is ASCII, so its
+    // length is its size in bytes.
     const json = JSON.stringify(data);
     const padded = keyInternals.parts(wrappingKey).spec.name === "AES-KW" ? json.padEnd(Math.ceil(json.length / 8) * 8) : json;
     return encrypt(new TextEncoder().encode(padded));

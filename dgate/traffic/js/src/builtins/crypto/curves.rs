@@ -148,9 +148,12 @@ impl EcPrivate {
     }
 }
 
-/// Hashes `data` and resizes the digest to the length that aws-lc requires for the curve, so that any hash works with any curve.
+/// Hashes `data` and resizes the digest to the length that aws-lc requires for the curve, so that
+/// any hash works with any curve.
 ///
-/// ECDSA treats the leftmost bits of the digest, up to the bit length of the curve's order, as an integer (FIPS 186-5, 6.4). Longer digests are therefore truncated, and shorter digests are padded with leading zeros.
+/// ECDSA treats the leftmost bits of the digest, up to the bit length of the curve's order, as an
+/// integer (FIPS 186-5, 6.4). Longer digests are therefore truncated, and shorter digests are
+/// padded with leading zeros.
 fn digest_for_curve(curve: Curve, hash: Hash, data: &[u8]) -> Result<Digest, CryptoError> {
     let full = digest::digest(hash.digest(), data);
     let full = full.as_ref();

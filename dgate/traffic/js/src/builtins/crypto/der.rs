@@ -1,5 +1,5 @@
-//! Parses the DER (X.690) containers of keys. aws-lc parses the content. This is necessary because aws-lc accepts
-//! several formats where the W3C standard requires one, and ignores trailing bytes.
+//! Parses the DER (X.690) containers of keys. aws-lc parses the content. This is necessary because
+//! aws-lc accepts several formats where the W3C standard requires one, and ignores trailing bytes.
 
 pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const INTEGER: u8 = 0x02;
@@ -21,7 +21,8 @@ pub(super) const X25519: &[u8] = &[0x2b, 0x65, 0x6e];
 pub(super) struct DerReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> DerReader<'a> {
-    /// Reads the next element and returns its content, or `None` if it is malformed or has a different tag.
+    /// Reads the next element and returns its content, or `None` if it is malformed or has a
+    /// different tag.
     pub(super) fn read(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&[found, first], rest) = self.0.split_first_chunk()?;
         let (len, rest) = match first {
@@ -60,7 +61,8 @@ pub(super) fn trim(number: &[u8]) -> &[u8] {
     &number[zeros..]
 }
 
-/// Parses a `SubjectPublicKeyInfo` (RFC 5280) for `algorithm`. Returns a reader for the algorithm parameters, and the key.
+/// Parses a `SubjectPublicKeyInfo` (RFC 5280) for `algorithm`. Returns a reader for the algorithm
+/// parameters, and the key.
 pub(super) fn spki<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<(DerReader<'a>, &'a [u8])> {
     let mut outer = DerReader(bytes);
     let mut info = outer.sequence()?;
@@ -74,7 +76,8 @@ pub(super) fn spki<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<(DerReader<'
     Some((identifier, key))
 }
 
-/// Extracts the key from a `PrivateKeyInfo` (RFC 5208, RFC 5958) for `algorithm`. Rejects trailing bytes.
+/// Extracts the key from a `PrivateKeyInfo` (RFC 5208, RFC 5958) for `algorithm`. Rejects trailing
+/// bytes.
 pub(super) fn pkcs8<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<&'a [u8]> {
     let mut outer = DerReader(bytes);
     let mut info = outer.sequence()?;

@@ -86,7 +86,8 @@ impl Hasher {
         Class::instance(ctx, hasher)
     }
 
-    /// Starts a `node:crypto` hash, or an HMAC if a key is given. Returns `None` if the algorithm is unknown.
+    /// Starts a `node:crypto` hash, or an HMAC if a key is given. Returns `None` if the algorithm
+    /// is unknown.
     pub(super) fn for_node<'js>(
         ctx: Ctx<'js>,
         name: Value<'js>,
@@ -131,7 +132,8 @@ impl Hasher {
         data: Value<'js>,
         encoding: Opt<Value<'js>>,
     ) -> Result<Class<'js, Self>> {
-        // Read the input before borrowing `this`, because reading a view can run JavaScript that calls this object.
+        // Read the input before borrowing `this`, because reading a view can run JavaScript that
+        // calls this object.
         let data = input_bytes(&ctx, &data, encoding.0.as_ref())?;
         let mut hasher = this.0.try_borrow_mut()?;
         let state = hasher.state.take().ok_or_else(|| already_finished(&ctx))?;

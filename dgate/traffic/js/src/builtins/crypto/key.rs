@@ -1,4 +1,5 @@
-//! Imports, exports and generates `crypto.subtle` keys, and dispatches operations by key type. This module does not depend on JavaScript.
+//! Imports, exports and generates `crypto.subtle` keys, and dispatches operations by key type. This
+//! module does not depend on JavaScript.
 
 use super::aes::{Aes, Mode, Parameters};
 use super::algorithm::{CryptoError, Curve, Hash};
@@ -159,7 +160,8 @@ impl CryptoKey {
         })
     }
 
-    /// Generates a secret key, or a public and a private key. `bits` is the length of the secret or of the RSA modulus.
+    /// Generates a secret key, or a public and a private key. `bits` is the length of the secret or
+    /// of the RSA modulus.
     pub(super) fn generate(
         algorithm: Algorithm,
         bits: u32,
@@ -299,7 +301,8 @@ impl CryptoKey {
         }
     }
 
-    /// Creates a signature. `option` is the index of the hash for ECDSA, and the salt length for RSA-PSS.
+    /// Creates a signature. `option` is the index of the hash for ECDSA, and the salt length for
+    /// RSA-PSS.
     pub(super) fn sign(&self, data: &[u8], option: u32) -> Result<Vec<u8>, CryptoError> {
         match self {
             Self::Hmac(key) => Ok(key.sign(data)),
@@ -310,7 +313,8 @@ impl CryptoKey {
         }
     }
 
-    /// Whether the signature is valid for the data. `option` is the same as for [`sign`](Self::sign).
+    /// Whether the signature is valid for the data. `option` is the same as for
+    /// [`sign`](Self::sign).
     pub(super) fn verify(
         &self,
         signature: &[u8],

@@ -44,7 +44,10 @@ const formatOf = (type: pem.KeyType) => (type === "public" ? "spki" : "pkcs8");
 const parse = (name: string, parameter: number, format: string, data: Uint8Array | JsonWebKey) =>
   withErrorCode("ERR_OSSL_UNSUPPORTED", () => native.importKey(name, parameter, format, data));
 
-/** A public or private key. An unsupported key fails on use instead of on import, because jsonwebtoken would otherwise fall back to using the public key's PEM string as an HMAC secret. */
+/**
+ * A public or private key. An unsupported key fails on use instead of on import, because jsonwebtoken would otherwise
+ * fall back to using the public key's PEM string as an HMAC secret.
+ */
 export class AsymmetricKey implements pem.EncodedKey {
   readonly type: pem.KeyType;
   readonly der: Uint8Array;

@@ -1,9 +1,16 @@
-//! Native cryptography functions, based on aws-lc-rs. They back the global `crypto` (`crypto.js`, the module `dgate:webcrypto`), `dgate/crypto` (`dgate_crypto.js`) and `node:crypto` (`node.ts` and the other TypeScript files).
+//! Native cryptography functions, based on aws-lc-rs. They back the global `crypto` (`crypto.js`,
+//! the module `dgate:webcrypto`), `dgate/crypto` (`dgate_crypto.js`) and `node:crypto` (`node.ts`
+//! and the other TypeScript files).
 //!
-//! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions here take a parsed
-//! key and bytes, and run one operation per call. Key material never becomes a JavaScript value, except by an export.
+//! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions
+//! here take a parsed key and bytes, and run one operation per call. Key material never becomes a
+//! JavaScript value, except by an export.
 //!
-//! Operations are synchronous from the engine's point of view, and most take microseconds. Operations that `cost.rs` expects to be slow are moved off the worker thread. They cannot be interrupted, so their size is limited: imported RSA keys to 8192 bits, generated RSA keys to 4096 bits, PBKDF2 and HKDF in `secret.rs`, and scrypt in `scrypt.ts`. No operation starts once the invocation has exceeded its CPU limit.
+//! Operations are synchronous from the engine's point of view, and most take microseconds.
+//! Operations that `cost.rs` expects to be slow are moved off the worker thread. They cannot be
+//! interrupted, so their size is limited: imported RSA keys to 8192 bits, generated RSA keys to
+//! 4096 bits, PBKDF2 and HKDF in `secret.rs`, and scrypt in `scrypt.ts`. No operation starts once
+//! the invocation has exceeded its CPU limit.
 
 mod aes;
 mod algorithm;
@@ -139,7 +146,8 @@ fn install_node<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// Throws if the CPU limit is exceeded. The engine itself only checks every few thousand calls, and a single operation can take seconds.
+/// Throws if the CPU limit is exceeded. The engine itself only checks every few thousand calls, and
+/// a single operation can take seconds.
 fn check_cpu_limit(ctx: &Ctx<'_>) -> Result<()> {
     if vm(ctx).is_ok_and(|vm| vm.clock.is_time_up()) {
         Err(time_limit_error(ctx))
@@ -148,7 +156,8 @@ fn check_cpu_limit(ctx: &Ctx<'_>) -> Result<()> {
     }
 }
 
-/// Runs an operation, on another thread if it is expected to be slow, and throws any error as a `DOMException`.
+/// Runs an operation, on another thread if it is expected to be slow, and throws any error as a
+/// `DOMException`.
 fn run_operation<T: Send + 'static>(
     ctx: &Ctx<'_>,
     estimate: Duration,
@@ -157,7 +166,8 @@ fn run_operation<T: Send + 'static>(
     long_calls::run(ctx, estimate, operation)?.map_err(|error| error.throw(ctx))
 }
 
-/// Charges an object that holds `size` bytes of secret data against the memory limit. Returns `None` in an engine without limits.
+/// Charges an object that holds `size` bytes of secret data against the memory limit. Returns
+/// `None` in an engine without limits.
 fn charge(ctx: &Ctx<'_>, size: usize) -> Result<Option<MemoryCharge>> {
     let vm = vm(ctx).ok();
     vm.map(|vm| vm.charge(ctx, OBJECT_OVERHEAD_BYTES + size))
@@ -475,7 +485,8 @@ fn derivation_secret(key: &CryptoKey) -> std::result::Result<&secret::Secret, Cr
 }
 
 fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, KeyMaterial>> {
-    // An RSA key stores its integers in several representations, plus values that are computed on first use.
+    // An RSA key stores its integers in several representations, plus values that are computed on
+    // first use.
     let copies = match key {
         CryptoKey::RsaPublic(_) => 12,
         CryptoKey::RsaPrivate(_) => 48,

@@ -1,7 +1,7 @@
 //! Streaming AES modes: ECB, CBC, CTR (NIST SP 800-38A) and GCM (SP 800-38D).
 //!
-//! aws-lc encrypts the blocks. This file adds what aws-lc-rs does not offer: counters that are shorter than a block,
-//! optional padding, and streaming GCM with arbitrary IV and tag lengths.
+//! aws-lc encrypts the blocks. This file adds what aws-lc-rs does not offer: counters that are
+//! shorter than a block, optional padding, and streaming GCM with arbitrary IV and tag lengths.
 
 use super::algorithm::CryptoError;
 use super::secret::Secret;
@@ -45,7 +45,8 @@ impl Cipher {
         }
     }
 
-    /// Processes input and returns the output that is available so far. `padded` enables PKCS#7 padding for ECB and CBC.
+    /// Processes input and returns the output that is available so far. `padded` enables PKCS#7
+    /// padding for ECB and CBC.
     pub(super) fn update(
         &mut self,
         mut text: Vec<u8>,
@@ -59,7 +60,8 @@ impl Cipher {
         Ok(text)
     }
 
-    /// Returns the remaining output. GCM instead returns its tag when encrypting, and verifies `tag` when decrypting.
+    /// Returns the remaining output. GCM instead returns its tag when encrypting, and verifies
+    /// `tag` when decrypting.
     pub(super) fn finish(self, padded: bool, tag: &[u8]) -> Result<Vec<u8>, CryptoError> {
         match self {
             Self::Blocks(blocks) => blocks.finish(padded),
@@ -172,7 +174,8 @@ impl Blocks {
     }
 }
 
-/// The state of CTR mode. Only the low bits of the counter block are incremented, and they wrap around to 0.
+/// The state of CTR mode. Only the low bits of the counter block are incremented, and they wrap
+/// around to 0.
 pub(super) struct Counter {
     key: EncryptingKey,
     next: u128,
@@ -231,7 +234,8 @@ impl Counter {
             "the data is too long for the counter: use a greater length",
         ))?;
         while !text.is_empty() {
-            // aws-lc would carry into the high bits, so split the input where the counter wraps around.
+            // aws-lc would carry into the high bits, so split the input where the counter wraps
+            // around.
             let blocks_until_wrap = (self.mask - (self.next & self.mask)).saturating_add(1);
             let count = blocks_until_wrap.min((text.len() / BLOCK) as u128);
             let (now, later) = text.split_at_mut(count as usize * BLOCK);
@@ -245,7 +249,8 @@ impl Counter {
     }
 }
 
-/// Computes GHASH over the additional data (AAD) and the ciphertext, each padded to whole blocks, followed by their lengths.
+/// Computes GHASH over the additional data (AAD) and the ciphertext, each padded to whole blocks,
+/// followed by their lengths.
 struct Authenticator {
     hash: GHash,
     /// Input that does not fill a block yet.

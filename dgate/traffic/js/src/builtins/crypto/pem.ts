@@ -1,4 +1,5 @@
-// PEM (RFC 7468), and the DER key and signature formats that Web Crypto does not support. Keys are converted to and from PKCS#8 and SPKI; the native functions validate the key material.
+// PEM (RFC 7468), and the DER key and signature formats that Web Crypto does not support. Keys are converted to and
+// from PKCS#8 and SPKI; the native functions validate the key material.
 import { Buffer } from "dgate:node/buffer";
 import { nodeError } from "dgate:node/errors";
 
@@ -179,7 +180,10 @@ export function signatureToDer(p1363: Uint8Array): Uint8Array {
   return encodeElement(SEQUENCE, integer(p1363.subarray(0, size)), integer(p1363.subarray(size)));
 }
 
-/** Converts an ECDSA signature from DER to IEEE P1363. `size` is the coordinate size in bytes. Returns an empty array if the signature is malformed. */
+/**
+ * Converts an ECDSA signature from DER to IEEE P1363. `size` is the coordinate size in bytes. Returns an empty array if
+ * the signature is malformed.
+ */
 export function signatureFromDer(der: Uint8Array, size: number): Uint8Array {
   const p1363 = new Uint8Array(2 * size);
   try {

@@ -15,7 +15,8 @@ use aws_lc_rs::signature::{
     RsaPublicKeyComponents, RsaSignatureEncoding,
 };
 
-/// Maximum size of a key component. Bounds the cost of key validation, which multiplies the components.
+/// Maximum size of a key component. Bounds the cost of key validation, which multiplies the
+/// components.
 const MAX_COMPONENT_BYTES: usize = 8192 / 8;
 
 const INVALID_KEY: CryptoError = CryptoError::Data("not an RSA key of 2048 to 8192 bits");
@@ -253,7 +254,8 @@ impl Private {
         Ok(out)
     }
 
-    /// Decrypts with RSA-OAEP. All failures return the same error, so that they reveal nothing about the plaintext.
+    /// Decrypts with RSA-OAEP. All failures return the same error, so that they reveal nothing
+    /// about the plaintext.
     pub(super) fn decrypt(&self, label: &[u8], text: &[u8]) -> Result<Vec<u8>, CryptoError> {
         let key = self.oaep.as_ref().ok_or(DECRYPTION_FAILED)?;
         let mut out = vec![0; key.min_output_size()];
@@ -309,7 +311,8 @@ fn number(jwk: &Jwk, name: &'static str) -> Result<Vec<u8>, CryptoError> {
     Ok(number.to_vec())
 }
 
-/// Selects the RSA-PSS parameters for a salt length. Supports 0, the length of each hash (the common case) and the maximum.
+/// Selects the RSA-PSS parameters for a salt length. Supports 0, the length of each hash (the
+/// common case) and the maximum.
 macro_rules! with_salt_length {
     ($base:ident, $salt:expr) => {
         match $salt {

@@ -4,8 +4,8 @@ use super::algorithm::{CryptoError, Hash};
 use aws_lc_rs::{hkdf, hmac, pbkdf2};
 use std::num::NonZeroU32;
 
-/// Maximum number of hash computations per PBKDF2 call. They take about a quarter of a second and cannot be
-/// interrupted.
+/// Maximum number of hash computations per PBKDF2 call. They take about a quarter of a second and
+/// cannot be interrupted.
 const MAX_ITERATIONS: u64 = 600_000;
 
 /// Maximum total input that a key derivation may rehash for the output blocks after the first.
@@ -67,7 +67,8 @@ impl Hmac {
     }
 }
 
-/// Returns whether deriving `len` bytes is too expensive, given that every output block rehashes `input_len` bytes.
+/// Returns whether deriving `len` bytes is too expensive, given that every output block rehashes
+/// `input_len` bytes.
 pub(super) fn exceeds_rehash_limit(hash: Hash, len: usize, input_len: usize) -> bool {
     let further_blocks = len.div_ceil(hash.len()).saturating_sub(1);
     further_blocks.saturating_mul(input_len) > MAX_REPEATED_BYTES

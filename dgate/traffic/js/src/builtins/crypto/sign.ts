@@ -39,7 +39,10 @@ interface Options {
 
 interface Scheme {
   material: KeyMaterial;
-  /** Candidates for the native `option` argument (the ECDSA hash or RSA-PSS salt length). Signing uses the first, and verification tries all of them. */
+  /**
+   * Candidates for the native `option` argument (the ECDSA hash or RSA-PSS salt length). Signing uses the first, and
+   * verification tries all of them.
+   */
   options: number[];
   /** The size of a coordinate, if the signature is in DER. */
   der?: number;

@@ -1,4 +1,5 @@
-//! Runs the cases of `cases.rs` in an otherwise empty engine, and passes random bytes to every function.
+//! Runs the cases of `cases.rs` in an otherwise empty engine, and passes random bytes to every
+//! function.
 
 use super::aes::Mode;
 use super::algorithm::{CryptoError, Curve, Hash};
@@ -29,8 +30,8 @@ fn natives<'js>(ctx: &Ctx<'js>) -> Object<'js> {
     native
 }
 
-/// Runs the source of a module that imports `dgate/crypto` as `c`, and returns the value that it stores in
-/// `globalThis.out`.
+/// Runs the source of a module that imports `dgate/crypto` as `c`, and returns the value that it
+/// stores in `globalThis.out`.
 fn run(source: &str) -> String {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();

@@ -43,8 +43,8 @@ impl Encoding {
         }
     }
 
-    /// Decodes a string, or returns `None` if it is not valid in this encoding. Base64 accepts both alphabets, missing padding and
-    /// line breaks.
+    /// Decodes a string, or returns `None` if it is not valid in this encoding. Base64 accepts both
+    /// alphabets, missing padding and line breaks.
     pub(super) fn decode(self, text: String) -> Option<Vec<u8>> {
         match self {
             Self::Utf8 => Some(text.into_bytes()),
@@ -55,7 +55,8 @@ impl Encoding {
     }
 }
 
-/// Base64url without padding, as in a JWK (RFC 7515, section 2). Like Node.js, it ignores unused trailing bits.
+/// Base64url without padding, as in a JWK (RFC 7515, section 2). Like Node.js, it ignores unused
+/// trailing bits.
 static LENIENT_BASE64URL: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
     let mut lenient = BASE64URL_NOPAD.specification();
     lenient.check_trailing_bits = false;

@@ -9,7 +9,8 @@ use aws_lc_rs::agreement::{self, PrivateKey, UnparsedPublicKey, X25519};
 const INVALID_KEY: CryptoError = CryptoError::Data("not an X25519 key");
 const KEY_BYTES: usize = 32;
 
-/// The fixed DER prefixes that precede the key bytes. Keys are encoded by hand because aws-lc-rs cannot encode X25519 private keys.
+/// The fixed DER prefixes that precede the key bytes. Keys are encoded by hand because aws-lc-rs
+/// cannot encode X25519 private keys.
 const SPKI_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x6e\x03\x21\x00";
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x6e\x04\x22\x04\x20";
 

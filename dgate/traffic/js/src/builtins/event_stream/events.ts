@@ -10,7 +10,10 @@ const ignore = () => {};
 /** Maps each response to its reader, so that `eventStream` can cancel the upstream body when the client disconnects. */
 const readers = new WeakMap<object, EventReader>();
 
-/** Iterates over the events in a body. This is not a generator, because a generator's `return` would block until an idle upstream sends its next event. */
+/**
+ * Iterates over the events in a body. This is not a generator, because a generator's `return` would block until an idle
+ * upstream sends its next event.
+ */
 class EventReader implements AsyncIterableIterator<ServerEvent> {
   /** Undefined once the body has ended or was cancelled. */
   #body: ReadableStreamDefaultReader<Uint8Array> | undefined;

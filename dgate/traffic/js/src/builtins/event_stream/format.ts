@@ -53,7 +53,10 @@ export class EventParser {
     else if (name === "retry" && /^\d{1,15}$/.test(value)) this.#retry = Number(value);
   }
 
-  /** Handles a blank line. A block without data produces no event, and its `id` and `retry` carry over to the next event. */
+  /**
+   * Handles a blank line. A block without data produces no event, and its `id` and `retry` carry over to the next
+   * event.
+   */
   #endEvent(events: ServerEvent[]): void {
     if (this.#data !== undefined) {
       const event: ServerEvent = { event: this.#event, id: this.#id, data: this.#data };

@@ -1,9 +1,11 @@
-//! Estimates how much memory an `HTMLRewriter` uses for a document, because `lol_html` does not report it. Each document has two parsers: one records handler calls and one applies the edits.
+//! Estimates how much memory an `HTMLRewriter` uses for a document, because `lol_html` does not
+//! report it. Each document has two parsers: one records handler calls and one applies the edits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The memory limit that `lol_html` enforces per parser, covering an incomplete token and the open elements.
+/// The memory limit that `lol_html` enforces per parser, covering an incomplete token and the open
+/// elements.
 pub(super) const MAX_PARSER_BYTES: usize = 4 * 1024 * 1024;
 
 /// The memory that both parsers use per open element, excluding its name.
@@ -23,7 +25,8 @@ pub(super) struct ByteCounter {
 }
 
 impl ByteCounter {
-    /// Counts `size` bytes until the reservation is dropped. Move the reservation into an end tag handler, which the parser drops together with the element.
+    /// Counts `size` bytes until the reservation is dropped. Move the reservation into an end tag
+    /// handler, which the parser drops together with the element.
     pub(super) fn reserve(self: &Arc<Self>, size: usize) -> Reservation {
         let before = self.current.fetch_add(size, Relaxed);
         self.peak.fetch_max(before + size, Relaxed);
@@ -59,12 +62,14 @@ pub(super) struct IncompleteToken {
     length: usize,
     /// The largest `length` so far, because a parser's buffer never shrinks.
     largest: usize,
-    /// An upper bound on the token's attribute count. It overestimates for comments and quoted values, so it is not enforced as a limit.
+    /// An upper bound on the token's attribute count. It overestimates for comments and quoted
+    /// values, so it is not enforced as a limit.
     attributes: usize,
 }
 
 impl IncompleteToken {
-    /// Accounts for an input chunk. `completed_token` is whether the parser completed a token in this chunk.
+    /// Accounts for an input chunk. `completed_token` is whether the parser completed a token in
+    /// this chunk.
     pub(super) fn add(&mut self, input: &[u8], completed_token: bool) {
         if completed_token {
             self.length = 0;

@@ -1,4 +1,5 @@
-//! Builds the `lol_html` settings from an `HTMLRewriter`'s selectors and handlers. The recording and replaying parsers use the same plan, so they make the same handler calls.
+//! Builds the `lol_html` settings from an `HTMLRewriter`'s selectors and handlers. The recording
+//! and replaying parsers use the same plan, so they make the same handler calls.
 
 use super::memory::MAX_PARSER_BYTES;
 use lol_html::html_content::{Comment, Doctype, DocumentEnd, TextChunk};
@@ -31,9 +32,11 @@ pub(super) trait Handler: Clone + Send + 'static {
 pub(super) struct Plan {
     pub(super) rules: Vec<(Option<Selector>, Rule)>,
     pub(super) encoding: AsciiCompatibleEncoding,
-    /// The selector `*`, used to count open elements. `None` if no rule has a selector, because the parsers then do not track open elements.
+    /// The selector `*`, used to count open elements. `None` if no rule has a selector, because the
+    /// parsers then do not track open elements.
     pub(super) universal_selector: Option<Selector>,
-    /// The memory that both parsers use per open element, including an entry for each matched part of a selector.
+    /// The memory that both parsers use per open element, including an entry for each matched part
+    /// of a selector.
     pub(super) element_bytes: usize,
 }
 
@@ -44,7 +47,8 @@ impl Plan {
             .with_encoding(self.encoding)
             .with_memory_settings(memory);
         for (index, (selector, rule)) in self.rules.iter().enumerate() {
-            // Each kind of handler adds decoding work, so register only the kinds that the rule uses.
+            // Each kind of handler adds decoding work, so register only the kinds that the rule
+            // uses.
             macro_rules! add {
                 ($handlers:ident . $field:ident, $method:ident, $token:ty) => {
                     if rule.$field {

@@ -1,4 +1,6 @@
-//! The first of an `HTMLRewriter`'s two parsing passes. It leaves the document unchanged and records each handler call as a JSON array for `tokens.ts`, such as `["text", 0, "hello", false]`. `replay.rs` applies the resulting edits.
+//! The first of an `HTMLRewriter`'s two parsing passes. It leaves the document unchanged and
+//! records each handler call as a JSON array for `tokens.ts`, such as
+//! `["text", 0, "hello", false]`. `replay.rs` applies the resulting edits.
 
 use super::memory::{ByteCounter, ENTRY_BYTES};
 use super::plan::{Handler, Plan};
@@ -17,7 +19,8 @@ use std::sync::Arc;
 /// Maximum total size of the records for one input chunk.
 const MAX_RECORD_BYTES: usize = 16 * 1024 * 1024;
 
-/// Counts handler calls. Periodically yields to other requests, and aborts the parser when the `cpu` limit is exceeded.
+/// Counts handler calls. Periodically yields to other requests, and aborts the parser when the
+/// `cpu` limit is exceeded.
 pub(super) struct CallCounter {
     pub(super) calls: u64,
     clock: Arc<Clock>,
@@ -74,7 +77,8 @@ impl RecordHandler {
         log.counter.count()
     }
 
-    /// Records a token. Later rules that match the same token get an `again` record instead, because they must see the edits of earlier rules.
+    /// Records a token. Later rules that match the same token get an `again` record instead,
+    /// because they must see the edits of earlier rules.
     fn token<R: Serialize>(
         &self,
         rule: usize,
@@ -174,7 +178,8 @@ impl Recorder {
         })));
         let mut settings = plan.settings(&log);
         if let Some(universal_selector) = &plan.universal_selector {
-            // Only the parser knows which tags open an element, and which elements an end tag closes.
+            // Only the parser knows which tags open an element, and which elements an end tag
+            // closes.
             let size = plan.element_bytes;
             let count = move |element: &mut Element<'_, '_>| -> HandlerResult {
                 // Each parser has up to two copies of the name.
@@ -196,7 +201,8 @@ impl Recorder {
         Self { parser, log }
     }
 
-    /// Parses a chunk, or ends the document if `input` is `None`. Returns the records as a JSON array, and whether a token was completed.
+    /// Parses a chunk, or ends the document if `input` is `None`. Returns the records as a JSON
+    /// array, and whether a token was completed.
     pub(super) fn write(&mut self, input: Option<&[u8]>) -> Result<(String, bool), RewritingError> {
         match (input, self.parser.take()) {
             (Some(input), Some(parser)) => self.parser.insert(parser).write(input)?,
@@ -212,7 +218,8 @@ impl Recorder {
         ))
     }
 
-    /// Returns the memory that both parsers use for open elements. This is the peak value, because their element stacks never shrink.
+    /// Returns the memory that both parsers use for open elements. This is the peak value, because
+    /// their element stacks never shrink.
     pub(super) fn memory_usage(&self) -> usize {
         self.log.0.lock().open_elements.peak()
     }

@@ -1,4 +1,6 @@
-//! The second of an `HTMLRewriter`'s two parsing passes. It repeats the handler calls that `record.rs` recorded, applies the edits that JavaScript made in each call, and writes the output.
+//! The second of an `HTMLRewriter`'s two parsing passes. It repeats the handler calls that
+//! `record.rs` recorded, applies the edits that JavaScript made in each call, and writes the
+//! output.
 
 use super::memory::{ByteCounter, ENTRY_BYTES};
 use super::plan::{Handler, Plan};
@@ -13,7 +15,8 @@ use serde::Deserialize;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// An edit made by a handler: the call index, the action, its content or name, and a detail. The detail is an attribute value, or `"html"` if the content must not be escaped.
+/// An edit made by a handler: the call index, the action, its content or name, and a detail. The
+/// detail is an attribute value, or `"html"` if the content must not be escaped.
 #[derive(Deserialize)]
 pub(super) struct Edit(u64, Action, String, String);
 
@@ -76,7 +79,8 @@ fn content_type(detail: &str) -> ContentType {
     }
 }
 
-/// Applies the edits that most token types support. This is a macro because `lol_html` has no common trait for them.
+/// Applies the edits that most token types support. This is a macro because `lol_html` has no
+/// common trait for them.
 macro_rules! apply_common_edit {
     ($token:ident, $action:ident, $text:ident, $detail:ident) => {
         match $action {
@@ -190,7 +194,9 @@ impl Replayer {
         self.input.extend_from_slice(input);
     }
 
-    /// Parses the buffered input and returns the output. `until` must be the position of a start tag, because splitting elsewhere would produce different text chunks than the first pass recorded.
+    /// Parses the buffered input and returns the output. `until` must be the position of a start
+    /// tag, because splitting elsewhere would produce different text chunks than the first pass
+    /// recorded.
     pub(super) fn write(
         &mut self,
         edits: Vec<Edit>,

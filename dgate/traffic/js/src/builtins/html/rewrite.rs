@@ -1,4 +1,5 @@
-//! The native state of one document in an `HTMLRewriter`: the parser that records handler calls, the parser that applies edits, and their memory accounting.
+//! The native state of one document in an `HTMLRewriter`: the parser that records handler calls,
+//! the parser that applies edits, and their memory accounting.
 
 use super::memory::{ELEMENT_BYTES, IncompleteToken};
 use super::plan::{Plan, Rule};
@@ -137,7 +138,8 @@ impl Rewrite {
 
 #[rquickjs::methods]
 impl Rewrite {
-    /// Parses a chunk, or ends the document if `input` is `null`. Returns the handler calls as JSON.
+    /// Parses a chunk, or ends the document if `input` is `null`. Returns the handler calls as
+    /// JSON.
     pub(crate) fn record<'js>(&mut self, ctx: Ctx<'js>, input: Value<'js>) -> Result<String> {
         let mut parsers = self.take(&ctx)?;
         let input = raw::copy_bytes(&input);
@@ -152,7 +154,8 @@ impl Rewrite {
         Ok(calls)
     }
 
-    /// Applies edits, and returns the output for the recorded input, up to the position `until` in the document.
+    /// Applies edits, and returns the output for the recorded input, up to the position `until` in
+    /// the document.
     pub(crate) fn replay<'js>(
         &mut self,
         ctx: Ctx<'js>,

@@ -1,4 +1,5 @@
-// The `HTMLRewriter` class. It reads a body in slices. For each slice, one native parser records the matching tokens, this file runs the user's handlers, and a second parser applies their edits (see `mod.rs`).
+// The `HTMLRewriter` class. It reads a body in slices. For each slice, one native parser records the matching tokens,
+// this file runs the user's handlers, and a second parser applies their edits (see `mod.rs`).
 
 import type { DoctypeRecord, ElementRecord, HandlerCall, OpenElement } from "dgate:html/tokens";
 import { Comment, Doctype, DocumentEnd, Element, EndTag, Text } from "dgate:html/tokens";
@@ -198,7 +199,10 @@ class Rewrite {
   }
 }
 
-/** Whether a promise is still pending after a few microtasks. Flushing for every fast handler would produce many tiny chunks. */
+/**
+ * Whether a promise is still pending after a few microtasks. Flushing for every fast handler would produce many tiny
+ * chunks.
+ */
 async function isSlow(promise: Promise<void>): Promise<boolean> {
   let pending = true;
   const settled = () => {

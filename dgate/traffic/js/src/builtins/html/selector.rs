@@ -1,9 +1,11 @@
-//! Parses CSS selectors for `HTMLRewriter`, and rejects selectors that `lol_html` would match incorrectly.
+//! Parses CSS selectors for `HTMLRewriter`, and rejects selectors that `lol_html` would match
+//! incorrectly.
 
 use lol_html::Selector;
 use rquickjs::{Ctx, Exception, Result};
 
-/// Limits on a selector's length and number of parentheses, because selectors are parsed and compiled recursively.
+/// Limits on a selector's length and number of parentheses, because selectors are parsed and
+/// compiled recursively.
 const MAX_LENGTH: usize = 1024;
 const MAX_PARENTHESES: usize = 32;
 
@@ -38,9 +40,11 @@ pub(super) fn combinators(text: &str) -> usize {
         .sum()
 }
 
-/// Detects `:not` arguments that `lol_html` misinterprets. It combines all conditions with AND, so it treats `:not(.a.b)` as `:not(.a):not(.b)`, and `:not(:not(.a, .b))` as `.a.b`.
+/// Detects `:not` arguments that `lol_html` misinterprets. It combines all conditions with AND, so
+/// it treats `:not(.a.b)` as `:not(.a):not(.b)`, and `:not(:not(.a, .b))` as `.a.b`.
 ///
-/// `text` must be a valid selector. Any other parentheses then contain only a number or an `An+B` formula, which counts as one simple selector.
+/// `text` must be a valid selector. Any other parentheses then contain only a number or an `An+B`
+/// formula, which counts as one simple selector.
 fn has_complex_negation(text: &str) -> bool {
     // For each open parenthesis: whether its current argument has begun.
     let mut argument_begun: Vec<bool> = Vec::new();

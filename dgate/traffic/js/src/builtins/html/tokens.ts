@@ -1,4 +1,6 @@
-// The tokens passed to `HTMLRewriter` handlers, each created from a record that `record.rs` produced. Tokens do not modify the document directly. They queue edits for `replay.rs`, and update their own properties so that later handlers see the changes.
+// The tokens passed to `HTMLRewriter` handlers, each created from a record that `record.rs` produced. Tokens do not
+// modify the document directly. They queue edits for `replay.rs`, and update their own properties so that later
+// handlers see the changes.
 
 import { tag } from "dgate:idl";
 

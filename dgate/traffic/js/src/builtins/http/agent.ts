@@ -1,4 +1,5 @@
-// Stand-ins for `http.Agent` and `request.socket`. The gateway pools connections itself, so these classes only carry options and events.
+// Stand-ins for `http.Agent` and `request.socket`. The gateway pools connections itself, so these classes only carry
+// options and events.
 import { type Emitter, EventEmitter } from "dgate:node/events";
 import type { Any, Callback, Options } from "dgate:node/stream/state";
 

@@ -1,4 +1,5 @@
-// `http.ClientRequest`, a writable stream on top of the gateway's HTTP client. A request that cannot be sent exactly as specified fails instead of being normalized.
+// `http.ClientRequest`, a writable stream on top of the gateway's HTTP client. A request that cannot be sent exactly as
+// specified fails instead of being normalized.
 import { RequestSocket } from "dgate:http/agent";
 import { checkOptions, originOf, readArguments, validateHeaderName, validateHeaderValue } from "dgate:http/options";
 import { FetchedMessage } from "dgate:http/response";

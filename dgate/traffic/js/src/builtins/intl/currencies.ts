@@ -1,4 +1,5 @@
-// Currency data for `Intl.NumberFormat`: symbols, English names and fraction digits. Unlisted currencies are displayed as their ISO code.
+// Currency data for `Intl.NumberFormat`: symbols, English names and fraction digits. Unlisted currencies are displayed
+// as their ISO code.
 
 // biome-ignore format: a table
 const SYMBOLS: Record<string, string> = {

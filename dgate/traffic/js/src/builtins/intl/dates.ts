@@ -55,7 +55,10 @@ function readFields(options: Options): Fields {
   };
 }
 
-/** Adds the default fields if none were requested. `kind` is undefined for the constructor, which accepts any field and defaults to the date. */
+/**
+ * Adds the default fields if none were requested. `kind` is undefined for the constructor, which accepts any field and
+ * defaults to the date.
+ */
 function addDefaults(fields: Fields, kind: Kind | undefined): void {
   const hasDate = fields.weekday || fields.year || fields.month || fields.day;
   const hasTime = fields.dayPeriod || fields.hour || fields.minute || fields.second || fields.fractionalSecondDigits;

@@ -26,10 +26,16 @@ export interface Rounding {
 
 const MODES = ["ceil", "floor", "expand", "trunc", "halfCeil", "halfFloor", "halfExpand", "halfTrunc", "halfEven"];
 const INCREMENTS = [1, 2, 5, 10, 20, 25, 50, 100, 200, 250, 500, 1000, 2000, 2500, 5000];
-/** Input is truncated to this many digits. No option displays more, and arithmetic on longer numbers cannot be interrupted. */
+/**
+ * Input is truncated to this many digits. No option displays more, and arithmetic on longer numbers cannot be
+ * interrupted.
+ */
 const MAX_DIGITS = 500;
 
-/** Converts a value to a `Decimal`, without rounding strings or `BigInt`s to a double. NaN and infinities are returned as numbers. */
+/**
+ * Converts a value to a `Decimal`, without rounding strings or `BigInt`s to a double. NaN and infinities are returned
+ * as numbers.
+ */
 export function toDecimal(value: unknown): Decimal | number {
   const number = Number(value);
   if (typeof value !== "bigint" && !Number.isFinite(number)) return number;

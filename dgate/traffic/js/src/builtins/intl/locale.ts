@@ -60,10 +60,16 @@ export function warnOnce(subject: string, text: string): void {
 const EXTENSIONS = /-[a-z\d]-.*/;
 const ADVICE = "format the value yourself, or with a package that has its own locale data";
 
-/** Locales that fall back to `en-US` without a warning. The first two request the default, and the others format numbers, lists and relative times almost identically. */
+/**
+ * Locales that fall back to `en-US` without a warning. The first two request the default, and the others format
+ * numbers, lists and relative times almost identically.
+ */
 const SILENT_FALLBACKS = ["default", "und", "en-GB", "en-CA"];
 
-/** Picks the first supported locale, falling back to its language, and returns it with the requested tag. `available` must list each language before its regional variants. */
+/**
+ * Picks the first supported locale, falling back to its language, and returns it with the requested tag. `available`
+ * must list each language before its regional variants.
+ */
 export function resolveLocale(locales: unknown, available: string[]): [locale: string, tag: string] {
   const tags = getCanonicalLocales(locales);
   const tag = tags.find((candidate) => lookup(candidate, available));
@@ -130,7 +136,10 @@ export const joinParts = (parts: Part[]): string => parts.map((part) => part.val
 export const omitUndefined = (options: object): Options =>
   Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 
-/** Adds `Symbol.toStringTag` and `supportedLocalesOf` to a class. If `callable` is set, the returned constructor also works without `new`. */
+/**
+ * Adds `Symbol.toStringTag` and `supportedLocalesOf` to a class. If `callable` is set, the returned constructor also
+ * works without `new`.
+ */
 export function defineFormatter(
   Type: new (locales?: unknown, options?: unknown) => object,
   available: string[],

@@ -8,7 +8,8 @@ use crate::engine::vm::vm;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Object, Result};
 
-/// Maximum number of locale warnings per module. The limit is needed because locales may come from client input.
+/// Maximum number of locale warnings per module. The limit is needed because locales may come from
+/// client input.
 const MAX_WARNINGS: usize = 8;
 
 pub(super) const MODULES: &[Builtin] = &[
@@ -35,7 +36,8 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("isFirstWarning", Func::from(is_first_warning))
 }
 
-/// Returns whether to warn about this locale, deduplicating across all of the module's engines. Each engine calls this at most once per locale.
+/// Returns whether to warn about this locale, deduplicating across all of the module's engines.
+/// Each engine calls this at most once per locale.
 fn is_first_warning(ctx: Ctx<'_>, Text(locale): Text) -> Result<bool> {
     let vm = vm(&ctx)?;
     // A test has only one engine.

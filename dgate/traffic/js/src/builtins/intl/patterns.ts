@@ -1,7 +1,8 @@
 // Locale data for `Intl.DateTimeFormat`: date patterns, and month and weekday names.
 //
-// In a pattern, `E` is the weekday, `y` the year, `M` the month, `d` the day, `G` the era, `h` the hour, `m` the minute,
-// `s` the second, `S` the fractional second, `a` AM or PM, `B` the day period, and `z` the time zone. A doubled letter pads the field to two digits. Text in apostrophes is a literal.
+// In a pattern, `E` is the weekday, `y` the year, `M` the month, `d` the day, `G` the era, `h` the hour, `m` the
+// minute, `s` the second, `S` the fractional second, `a` AM or PM, `B` the day period, and `z` the time zone. A doubled
+// letter pads the field to two digits. Text in apostrophes is a literal.
 
 export interface Locale {
   hourCycle: "h12" | "h23";

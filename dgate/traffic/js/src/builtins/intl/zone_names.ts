@@ -4,7 +4,8 @@ import { QUARTER_YEAR_MS, type Zone } from "dgate:intl/zones";
 export const STYLES = ["short", "long", "shortOffset", "longOffset", "shortGeneric", "longGeneric"] as const;
 
 /**
- * Each entry contains a name, its standard offset in hours, and the abbreviations or cities that use the name at that offset. "S" selects "Summer Time" instead of "Daylight Time", and "=" omits "Standard".
+ * Each entry contains a name, its standard offset in hours, and the abbreviations or cities that use the name at that
+ * offset. "S" selects "Summer Time" instead of "Daylight Time", and "=" omits "Standard".
  */
 // biome-ignore format: a table
 const NAMES: [name: string, offset: number, keys: string, form?: "S" | "="][] = [

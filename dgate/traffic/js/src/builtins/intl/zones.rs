@@ -11,11 +11,13 @@ use std::sync::LazyLock;
 /// Seconds in 400 years, after which the calendar repeats.
 const CALENDAR_CYCLE: i64 = 146_097 * 86_400;
 
-/// The IANA name of the system time zone, from `TZ` or `/etc/localtime`. `None` if it is not in the database.
+/// The IANA name of the system time zone, from `TZ` or `/etc/localtime`. `None` if it is not in the
+/// database.
 static SYSTEM_ZONE: LazyLock<Option<String>> = LazyLock::new(|| {
     let setting = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
     let setting = setting.trim_start_matches(':');
-    // A path inside `zoneinfo/` contains the zone name. Any other file may be a symlink to such a path.
+    // A path inside `zoneinfo/` contains the zone name. Any other file may be a symlink to such a
+    // path.
     let is_link = setting.starts_with('/') && !setting.contains("zoneinfo/");
     let path = if is_link {
         std::fs::read_link(setting).ok()?
@@ -44,9 +46,11 @@ fn names() -> Vec<String> {
     names.map(|name| name.as_str().to_owned()).collect()
 }
 
-/// Returns `[offset in seconds, whether it is daylight saving time, abbreviation]` for a Unix time in seconds.
+/// Returns `[offset in seconds, whether it is daylight saving time, abbreviation]` for a Unix time
+/// in seconds.
 fn offset_at(Text(name): Text, time: f64) -> Option<List<(i32, bool, String)>> {
-    // `Date` supports years up to 275760, but jiff only up to 9999. No rules change that far from the present, so map distant times into jiff's range.
+    // `Date` supports years up to 275760, but jiff only up to 9999. No rules change that far from
+    // the present, so map distant times into jiff's range.
     let time = match time as i64 {
         far_future if far_future > 10 * CALENDAR_CYCLE => {
             10 * CALENDAR_CYCLE + far_future % CALENDAR_CYCLE

@@ -1,4 +1,5 @@
-// Resolves time zones for `Intl`: IANA names such as "Europe/Zurich", offsets such as "+01:00", and the system time zone.
+// Resolves time zones for `Intl`: IANA names such as "Europe/Zurich", offsets such as "+01:00", and the system time
+// zone.
 import { natives } from "dgate:idl";
 
 /** The offset in seconds, whether it is daylight saving time, and the abbreviation in the IANA database. */
@@ -34,7 +35,8 @@ function detectSystemZone(): Zone {
   const sampleTimes = [0, 1, 2, 3].map((step) => Date.now() + step * QUARTER_YEAR_MS);
   const offsets = sampleTimes.map(offsetOfDate);
   const name = native.machineZoneName();
-  // Verify the name against the actual offsets: a container may set `TZ` without the zone's files, or mount another zone's file as UTC.
+  // Verify the name against the actual offsets: a container may set `TZ` without the zone's files, or mount another
+  // zone's file as UTC.
   let named = name === undefined ? undefined : resolveZone(name);
   if (sampleTimes.some((time, index) => named?.at(time)[0] !== offsets[index])) named = undefined;
   if (named === UTC || (named === undefined && offsets.every((offset) => offset === 0))) return UTC;

@@ -1,6 +1,7 @@
 // `localeCompare` with the default Unicode collation order, which English, German, French and many other languages use.
 //
-// Strings are compared by base letters, then by accents, then by case. The tables cover the Latin script; other letters sort after it by code point.
+// Strings are compared by base letters, then by accents, then by case. The tables cover the Latin script; other letters
+// sort after it by code point.
 import { coerceOptions, enumOption, getCanonicalLocales, languageOf, warnOnce } from "dgate:intl/locale";
 
 interface Rules {
@@ -121,7 +122,9 @@ function compareWeights(left: number[], right: number[]): number {
   return Math.sign(left.length - right.length);
 }
 
-/** A fast path that avoids building sort keys, since most strings differ in an early letter. Returns 0 if inconclusive. */
+/**
+ * A fast path that avoids building sort keys, since most strings differ in an early letter. Returns 0 if inconclusive.
+ */
 function compareAsciiPrefix(left: string, right: string): number {
   const length = Math.min(left.length, right.length);
   for (let index = 0; index < length; index++) {

@@ -1,4 +1,5 @@
-// Looks up source code for `Function.prototype.toString`. Engines do not retain source code; the gateway stores one shared copy and finds a function by its position.
+// Looks up source code for `Function.prototype.toString`. Engines do not retain source code; the gateway stores one
+// shared copy and finds a function by its position.
 import { natives } from "dgate:idl";
 
 interface Natives {

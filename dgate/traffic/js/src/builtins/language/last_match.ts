@@ -1,6 +1,8 @@
-// The legacy static `RegExp` properties: `$1` to `$9`, `lastMatch`, `lastParen`, `leftContext`, `rightContext` and `input`.
+// The legacy static `RegExp` properties: `$1` to `$9`, `lastMatch`, `lastParen`, `leftContext`, `rightContext` and
+// `input`.
 //
-// All matching methods call `exec`, so this module wraps it. The wrapper slows down matching, so it is only loaded if the engine's source code reads these properties.
+// All matching methods call `exec`, so this module wraps it. The wrapper slows down matching, so it is only loaded if
+// the engine's source code reads these properties.
 import { natives } from "dgate:idl";
 
 const { isInternalPattern } = natives<{ isInternalPattern(source: string): boolean }>("dgate:language/last_match");

@@ -1,6 +1,8 @@
-// Fixes how `Date` converts local time to a timestamp. Only loaded if the system time zone observes daylight saving time (DST).
+// Fixes how `Date` converts local time to a timestamp. Only loaded if the system time zone observes daylight saving
+// time (DST).
 //
-// QuickJS looks up the offset as if the local time were UTC, so its result is wrong by one hour for several hours around each DST transition.
+// QuickJS looks up the offset as if the local time were UTC, so its result is wrong by one hour for several hours
+// around each DST transition.
 
 const NativeDate = Date;
 const { prototype, parse: engineParse, UTC } = NativeDate;

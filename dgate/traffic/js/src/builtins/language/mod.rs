@@ -1,4 +1,5 @@
-//! Patches that make QuickJS behave like V8: `Function.prototype.toString`, `localeCompare`, `RegExp.$1`, and local time conversion in `Date`.
+//! Patches that make QuickJS behave like V8: `Function.prototype.toString`, `localeCompare`,
+//! `RegExp.$1`, and local time conversion in `Date`.
 
 mod last_match;
 
@@ -31,7 +32,8 @@ fn install_for_last_match<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()>
     native.set("isInternalPattern", Func::from(is_internal_pattern))
 }
 
-/// Returns whether this regular expression occurs as a literal in a built-in module, but not in user code.
+/// Returns whether this regular expression occurs as a literal in a built-in module, but not in
+/// user code.
 fn is_internal_pattern(ctx: Ctx<'_>, Text(pattern): Text) -> Result<bool> {
     let vm = vm(&ctx)?;
     let is_in_user_code = vm

@@ -1,4 +1,5 @@
-// The `node:assert` module. Errors have the same fields as in Node. Generated messages start with the same line, but use a simpler diff.
+// The `node:assert` module. Errors have the same fields as in Node. Generated messages start with the same line, but
+// use a simpler diff.
 import { isDeepEqual, isDeepStrictEqual } from "dgate:node/equal";
 import { invalidType, nodeError, validateFunction } from "dgate:node/errors";
 import { inspect } from "dgate:node/inspect";

@@ -1,4 +1,5 @@
-// The `node:async_hooks` module. Stores live in async context frames, which `frames.ts` propagates. As on Cloudflare Workers, async IDs are always 0 and hooks are never called.
+// The `node:async_hooks` module. Stores live in async context frames, which `frames.ts` propagates. As on Cloudflare
+// Workers, async IDs are always 0 and hooks are never called.
 import { validateFunction, validateString } from "dgate:node/errors";
 import { currentFrame, enterFrame, type Frame, runIn } from "dgate:node/frames";
 

@@ -1,6 +1,9 @@
 //! Native functions for `codec.ts`: `Buffer` encodings, and byte comparison and search.
 //!
-//! As in Node, the decoders accept any input: `"6g"` decodes to no bytes as hex, and base64 skips unknown characters. Each function runs in linear time, and allocates at most a few copies of a value that already counts towards the memory limit. Large conversions are moved off the worker thread.
+//! As in Node, the decoders accept any input: `"6g"` decodes to no bytes as hex, and base64 skips
+//! unknown characters. Each function runs in linear time, and allocates at most a few copies of a
+//! value that already counts towards the memory limit. Large conversions are moved off the worker
+//! thread.
 
 use crate::engine::long_calls::{self, estimate_for_text};
 use crate::engine::raw;
@@ -107,7 +110,8 @@ fn from_base64(text: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Decodes `utf8`, `latin1`, `ascii` or `utf16le` bytes to a string. Returns `None` for UTF-16 with a lone surrogate, which Rust strings cannot represent.
+/// Decodes `utf8`, `latin1`, `ascii` or `utf16le` bytes to a string. Returns `None` for UTF-16 with
+/// a lone surrogate, which Rust strings cannot represent.
 fn decode<'js>(
     ctx: Ctx<'js>,
     view: Value<'js>,
@@ -132,7 +136,8 @@ fn decode_bytes(bytes: Vec<u8>, encoding: &str) -> Option<String> {
     Some(text)
 }
 
-/// Returns a string's UTF-8 length. Lone surrogates need no special case, because they take three bytes, like U+FFFD.
+/// Returns a string's UTF-8 length. Lone surrogates need no special case, because they take three
+/// bytes, like U+FFFD.
 fn utf8_length(string: JsString<'_>) -> Result<usize> {
     raw::with_bytes(&string, <[u8]>::len)
 }
@@ -150,7 +155,8 @@ fn compare<'js>(a: Value<'js>, b: Value<'js>) -> i32 {
     bytes(&a).cmp(&bytes(&b)) as i32
 }
 
-/// Returns the position of the first occurrence of `needle`, or of the last occurrence if `last` is set.
+/// Returns the position of the first occurrence of `needle`, or of the last occurrence if `last` is
+/// set.
 fn find<'js>(haystack: Value<'js>, needle: Value<'js>, last: bool) -> Option<usize> {
     let search = if last { memmem::rfind } else { memmem::find };
     search(&bytes(&haystack), &bytes(&needle))

@@ -1,6 +1,7 @@
 // The `node:events` module: `EventEmitter` and its helper functions.
 //
-// `_events` has the same layout as in Node (a function or an array per event name), because packages such as readable-stream access it.
+// `_events` has the same layout as in Node (a function or an array per event name), because packages such as
+// readable-stream access it.
 import { load } from "dgate:idl";
 import {
   abortError,
@@ -160,7 +161,8 @@ class Emitter {
 
 // A function and not a class, because older packages call `EventEmitter.call(this)`.
 export function EventEmitter(this: Emitter, options?: { captureRejections?: boolean }): void {
-  // Replace an inherited `_events`, or all instances would share listeners after `Child.prototype = new EventEmitter()`.
+  // Replace an inherited `_events`, or all instances would share listeners after
+  // `Child.prototype = new EventEmitter()`.
   if (this._events === undefined || this._events === Object.getPrototypeOf(this)?._events) {
     this._events = Object.create(null);
     this._eventsCount = 0;

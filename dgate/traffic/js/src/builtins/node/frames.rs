@@ -1,4 +1,6 @@
-//! Native functions that get and set the current async context frame, which holds the values of all `AsyncLocalStorage` instances. The engine propagates the frame across promise callbacks, together with the invocation that owns them.
+//! Native functions that get and set the current async context frame, which holds the values of all
+//! `AsyncLocalStorage` instances. The engine propagates the frame across promise callbacks,
+//! together with the invocation that owns them.
 
 use crate::engine::raw::native::{self, NativeCall, Returned};
 use crate::engine::vm::vm;

@@ -1,4 +1,5 @@
-// Async context tracking. A *frame* holds the stores of all `AsyncLocalStorage` instances, and propagates through promises and microtasks.
+// Async context tracking. A *frame* holds the stores of all `AsyncLocalStorage` instances, and propagates through
+// promises and microtasks.
 import { natives } from "dgate:idl";
 import { bindCallbacksWith } from "dgate:queue";
 
@@ -22,7 +23,8 @@ export function runIn<T>(frame: Frame, action: (...args: never[]) => T, self: un
   }
 }
 
-// The gateway reads response bodies outside of any frame, so bind stream callbacks to the frame in which the stream was created.
+// The gateway reads response bodies outside of any frame, so bind stream callbacks to the frame in which the stream was
+// created.
 bindCallbacksWith((callback: (...args: never[]) => unknown) => {
   const frame = currentFrame();
   if (frame === undefined) return callback;

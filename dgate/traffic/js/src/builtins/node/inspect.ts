@@ -171,7 +171,8 @@ class NodeInspector extends Inspector {
 
   #functionName(value: object, kind = "Function"): string {
     const { name } = value as { name?: unknown };
-    // The engine does not retain source code, so detect classes by their read-only `prototype`, which otherwise only built-in constructors have.
+    // The engine does not retain source code, so detect classes by their read-only `prototype`, which otherwise only
+    // built-in constructors have.
     const isClass = ownDescriptor(value, "prototype")?.writable === false && !isBuiltIn(value);
     return isClass ? this.classLabel(name, getPrototypeOf(value)?.name) : this.functionLabel(kind, name);
   }

@@ -56,7 +56,10 @@ function columns(entries: string[], numeric: boolean, availableWidth: number, ma
   return [...rows, ...more];
 }
 
-/** Joins the entries on one or more lines. `levels` is the depth of nested objects, and `indent` is the indentation of the closing bracket. */
+/**
+ * Joins the entries on one or more lines. `levels` is the depth of nested objects, and `indent` is the indentation of
+ * the closing bracket.
+ */
 export function layout(
   { prefix, list }: Shape,
   entries: string[],

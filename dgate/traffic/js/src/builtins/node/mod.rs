@@ -1,4 +1,5 @@
-//! The Node.js modules that need no operating system access. Their results and error codes match Node 20. `node:crypto` is in the sibling module `crypto`.
+//! The Node.js modules that need no operating system access. Their results and error codes match
+//! Node 20. `node:crypto` is in the sibling module `crypto`.
 
 mod codec;
 mod frames;

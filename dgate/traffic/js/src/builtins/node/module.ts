@@ -24,7 +24,10 @@ export function createRequire(): (name: string) => unknown {
   return Object.assign(require, { resolve, cache: {} });
 }
 
-/** Exists because frameworks patch `Module.prototype.require` at load time. The patch has no effect, since the bundler has already resolved their imports. */
+/**
+ * Exists because frameworks patch `Module.prototype.require` at load time. The patch has no effect, since the bundler
+ * has already resolved their imports.
+ */
 export class Module {
   require(name: string): unknown {
     return createRequire()(name);

@@ -1,4 +1,5 @@
-//! Native functions for `node:module` (`module.ts`) that list and resolve the built-in Node.js modules.
+//! Native functions for `node:module` (`module.ts`) that list and resolve the built-in Node.js
+//! modules.
 
 use crate::builtins::node_modules;
 use crate::engine::text::Text;

@@ -1,4 +1,5 @@
-// The `node:timers` module. As in Node, timers are objects, and the global `clearTimeout` accepts them. In modules that use sockets, these functions replace the global timers. `setImmediate` is a global in all modules.
+// The `node:timers` module. As in Node, timers are objects, and the global `clearTimeout` accepts them. In modules that
+// use sockets, these functions replace the global timers. `setImmediate` is a global in all modules.
 import { validateFunction } from "dgate:node/errors";
 import promises from "dgate:node/timers_promises";
 import { type Kind, start } from "dgate:timers";

@@ -7,7 +7,10 @@ const getter = (prototype: object, name: PropertyKey) =>
   Object.getOwnPropertyDescriptor(prototype, name)?.get as () => unknown;
 const arrayName = getter(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag);
 
-/** Creates a brand check from a method that throws for any other receiver, even one with the right prototype. Checking the prototype first avoids most exceptions. */
+/**
+ * Creates a brand check from a method that throws for any other receiver, even one with the right prototype. Checking
+ * the prototype first avoids most exceptions.
+ */
 function branded(Type: { prototype: object }, method: (...args: never[]) => unknown): Test {
   return (value) => {
     try {

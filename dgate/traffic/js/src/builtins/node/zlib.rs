@@ -1,4 +1,5 @@
-//! Native compression and decompression for `node:zlib` (see `zlib_codec.ts`). Uses the same codecs as HTTP body decoding, and works in steps of bounded size.
+//! Native compression and decompression for `node:zlib` (see `zlib_codec.ts`). Uses the same codecs
+//! as HTTP body decoding, and works in steps of bounded size.
 
 use crate::bridge::coding::{Format, ZSTD_WINDOW_LOG, has_large_brotli_window};
 use crate::engine::json::time_limit_error;
@@ -21,7 +22,8 @@ use std::io;
 /// Maximum output per step, in bytes.
 const MAX_STEP_OUTPUT: usize = 64 * 1024;
 
-/// The maximum compression level and window for Brotli and zstd. With higher values, a single step could far exceed a module's limits.
+/// The maximum compression level and window for Brotli and zstd. With higher values, a single step
+/// could far exceed a module's limits.
 const MAX_LEVEL: i32 = 5;
 const WINDOW_LOG: u8 = 18;
 
@@ -102,7 +104,8 @@ enum Direction {
 }
 
 impl Direction {
-    /// Runs one step and returns whether the action is complete. A `write` is only complete at the end of the compressed data.
+    /// Runs one step and returns whether the action is complete. A `write` is only complete at the
+    /// end of the compressed data.
     fn step(
         &mut self,
         action: &str,
@@ -120,7 +123,8 @@ impl Direction {
     }
 }
 
-/// An encoder or decoder. JavaScript stores it in a private field, so user modules cannot access it.
+/// An encoder or decoder. JavaScript stores it in a private field, so user modules cannot access
+/// it.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub(crate) struct ZlibCodec {
@@ -130,7 +134,8 @@ pub(crate) struct ZlibCodec {
 
 #[rquickjs::methods]
 impl ZlibCodec {
-    /// Runs one step and returns `{read, output, isComplete}`. Throws a `TypeError` for invalid data.
+    /// Runs one step and returns `{read, output, isComplete}`. Throws a `TypeError` for invalid
+    /// data.
     fn step<'js>(&mut self, ctx: Ctx<'js>, action: Text, input: Value<'js>) -> Result<Object<'js>> {
         if vm(&ctx)?.clock.is_time_up() {
             return Err(time_limit_error(&ctx));

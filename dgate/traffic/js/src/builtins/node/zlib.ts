@@ -36,7 +36,10 @@ function convertAll(codec: Codec, input: Uint8Array, { maxOutputLength, info }: 
   return info ? { buffer, engine: { bytesWritten: codec.bytesWritten } } : buffer;
 }
 
-/** Creates the four APIs for a format: the callback function, the synchronous function, the stream factory and the stream class. */
+/**
+ * Creates the four APIs for a format: the callback function, the synchronous function, the stream factory and the
+ * stream class.
+ */
 function createApis(format: Format, direction: Direction) {
   function sync(input: unknown, options?: Options) {
     return convertAll(new Codec(format, direction, options ?? {}), inputBytes(input, "buffer"), options ?? {});

@@ -1,4 +1,5 @@
-// The codec shared by the `node:zlib` functions and streams. Adapts the native codecs to Node's options and error codes.
+// The codec shared by the `node:zlib` functions and streams. Adapts the native codecs to Node's options and error
+// codes.
 import { natives } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
 import { nodeError, validateInteger } from "dgate:node/errors";
@@ -127,7 +128,8 @@ export class Codec {
     for (let rest = chunk; rest.length > 0; ) {
       const first = rest[0] as number;
       if (this.#hasEnded) {
-        // gzip and zstd allow concatenated members, and Node ignores trailing zeros. For other formats, it ignores all trailing data.
+        // gzip and zstd allow concatenated members, and Node ignores trailing zeros. For other formats, it ignores all
+        // trailing data.
         const hasMembers = this.#format === "gzip" || this.#format === "zstd";
         if (!hasMembers || first === 0) return;
         this.reset();

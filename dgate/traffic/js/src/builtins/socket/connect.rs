@@ -1,4 +1,5 @@
-//! Outgoing WebSocket connections, opened by a `fetch` with `Upgrade: websocket`. `new WebSocket(url)` also uses `fetch`, so the same permissions apply.
+//! Outgoing WebSocket connections, opened by a `fetch` with `Upgrade: websocket`.
+//! `new WebSocket(url)` also uses `fetch`, so the same permissions apply.
 
 use super::connection::Connection;
 use super::handle::Handle;
@@ -34,7 +35,8 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
-    /// Returns whether a `fetch` with `Upgrade` should give the module a `WebSocket` object. `has_client` is set if the `fetch` forwards the client's own upgrade request.
+    /// Returns whether a `fetch` with `Upgrade` should give the module a `WebSocket` object.
+    /// `has_client` is set if the `fetch` forwards the client's own upgrade request.
     pub(crate) fn is_wanted(
         call: &Call,
         protocol: &HeaderValue,
@@ -44,7 +46,8 @@ impl Connecting {
         if !handshake::is_websocket(protocol) {
             return false;
         }
-        // A request through a service binding may arrive over an in-memory pipe, which cannot be tunnelled.
+        // A request through a service binding may arrive over an in-memory pipe, which cannot be
+        // tunnelled.
         if call.module.sockets.is_mentioned || call.module.links.caller.is_some() {
             return true;
         }
@@ -52,7 +55,8 @@ impl Connecting {
         if has_client {
             return false;
         }
-        // A modifier hook that merely copies the handshake headers, for example to an authentication service, sends a plain request.
+        // A modifier hook that merely copies the handshake headers, for example to an
+        // authentication service, sends a plain request.
         let is_handler = call.forwarding.lock().is_some();
         is_handler || !headers.contains_key(SEC_WEBSOCKET_KEY)
     }

@@ -1,4 +1,5 @@
-//! Relays messages between a module's WebSocket (through the queues in `link.rs`) and the network, and performs the closing handshake (RFC 6455 §7).
+//! Relays messages between a module's WebSocket (through the queues in `link.rs`) and the network,
+//! and performs the closing handshake (RFC 6455 §7).
 
 use super::link::{CloseStatus, LinkEnd, Received, code};
 use super::transport::Transport;
@@ -18,7 +19,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to spend flushing and draining the stream before dropping it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// After this many pings, reading pauses until the pongs are flushed, so that they cannot accumulate.
+/// After this many pings, reading pauses until the pongs are flushed, so that they cannot
+/// accumulate.
 const MAX_UNANSWERED_PINGS: u32 = 64;
 
 /// Why the message loop ended.
@@ -35,7 +37,8 @@ enum CloseCause {
 pub(super) struct Connection {
     transport: Transport,
     end: LinkEnd,
-    /// Whether the stream must be flushed first. Until then, messages stay in the link, where they count towards the buffer limit.
+    /// Whether the stream must be flushed first. Until then, messages stay in the link, where they
+    /// count towards the buffer limit.
     is_blocked: bool,
     /// The number of control frames whose replies may not have been flushed yet.
     unanswered_pings: u32,
@@ -51,7 +54,8 @@ impl Connection {
         }
     }
 
-    /// Runs until either side closes, the connection is idle for `idle_timeout`, or `stop` completes.
+    /// Runs until either side closes, the connection is idle for `idle_timeout`, or `stop`
+    /// completes.
     pub(super) async fn run(
         mut self,
         idle_timeout: Duration,
@@ -166,7 +170,8 @@ impl Connection {
         }
     }
 
-    /// Sends a close frame, or flushes the reply to the peer's close frame. Errors are ignored because the connection is closing anyway.
+    /// Sends a close frame, or flushes the reply to the peer's close frame. Errors are ignored
+    /// because the connection is closing anyway.
     async fn send_last_frame(&mut self, close_status: Option<&CloseStatus>) {
         let mut frame = close_status.and_then(to_frame);
         poll_fn(|cx| {
@@ -182,7 +187,8 @@ impl Connection {
         self.send_last_frame(unsent.as_ref()).await;
         let io = self.transport.io();
         let _ = io.shutdown().await;
-        // Drain the input, because unread bytes would cause a TCP reset and the peer could lose the close frame.
+        // Drain the input, because unread bytes would cause a TCP reset and the peer could lose the
+        // close frame.
         let _ = tokio::io::copy(io, &mut tokio::io::sink()).await;
     }
 }

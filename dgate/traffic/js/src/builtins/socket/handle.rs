@@ -1,4 +1,5 @@
-//! The native object behind a JavaScript `WebSocket`. It wraps one end of a link, the bidirectional message channel defined in `link.rs`.
+//! The native object behind a JavaScript `WebSocket`. It wraps one end of a link, the bidirectional
+//! message channel defined in `link.rs`.
 
 use super::link::{CloseStatus, LinkEnd, Received, code};
 use crate::engine::call::{Call, UnsharedOperation};
@@ -43,13 +44,15 @@ impl Handle {
         }
     }
 
-    /// Makes the current invocation the owner. Returns false if this end was already returned in a response.
+    /// Makes the current invocation the owner. Returns false if this end was already returned in a
+    /// response.
     pub fn accept(&self, ctx: Ctx<'_>) -> Result<bool> {
         let call = vm(&ctx)?.call(&ctx, "accepting a WebSocket")?;
         Ok(self.end.claim_for_script(&call))
     }
 
-    /// Sends a string or bytes. Returns whether the current invocation should delay further events because of backpressure.
+    /// Sends a string or bytes. Returns whether the current invocation should delay further events
+    /// because of backpressure.
     pub fn send<'js>(&self, ctx: Ctx<'js>, data: Value<'js>) -> Result<bool> {
         let message = match data.as_string() {
             Some(string) => Message::text(text(string)?),
@@ -58,7 +61,8 @@ impl Handle {
             })?),
         };
         self.end.send(message);
-        // Messages within one engine do not reset the invocation's limits, or a local loop could run forever.
+        // Messages within one engine do not reset the invocation's limits, or a local loop could
+        // run forever.
         if !self.end.has_remote_peer() {
             return Ok(false);
         }
@@ -72,7 +76,8 @@ impl Handle {
             .borrow()
             .as_ref()
             .is_some_and(|call| call.id == owner.id);
-        // Only the owner gets backpressure, so that one slow receiver of a broadcast does not block other senders.
+        // Only the owner gets backpressure, so that one slow receiver of a broadcast does not block
+        // other senders.
         Ok(is_current && self.end.is_congested())
     }
 

@@ -15,7 +15,8 @@ pub(super) fn is_websocket(protocol: &HeaderValue) -> bool {
     protocol.as_bytes().eq_ignore_ascii_case(b"websocket")
 }
 
-/// Generates a `Sec-WebSocket-Key`. The key is not a secret; it only matches a response to its request.
+/// Generates a `Sec-WebSocket-Key`. The key is not a secret; it only matches a response to its
+/// request.
 pub(super) fn new_key() -> HeaderValue {
     encode(&fastrand::u128(..).to_le_bytes())
 }

@@ -1,4 +1,5 @@
-//! Socket limits. They are derived from the module's memory and wall-clock limits, so they need no separate settings.
+//! Socket limits. They are derived from the module's memory and wall-clock limits, so they need no
+//! separate settings.
 
 use crate::engine::module_info::{Limits, ModuleInfo};
 use crate::engine::websockets::SocketReservation;

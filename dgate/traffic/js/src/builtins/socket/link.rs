@@ -1,4 +1,5 @@
-//! A link is an in-process channel between the two ends of a WebSocket, with one bounded message queue in each direction. Each end is used either by JavaScript or by a network connection.
+//! A link is an in-process channel between the two ends of a WebSocket, with one bounded message
+//! queue in each direction. Each end is used either by JavaScript or by a network connection.
 
 use crate::engine::call::Call;
 use crate::engine::module_info::ModuleInfo;
@@ -205,7 +206,8 @@ impl LinkEnd {
         self.peer().is_used_by_network()
     }
 
-    /// Sends a message unless this direction is closed. If the buffer overflows, both directions fail.
+    /// Sends a message unless this direction is closed. If the buffer overflows, both directions
+    /// fail.
     pub(super) fn send(&self, message: Message) {
         let mut link = self.link.lock();
         let max_buffer = link.max_buffer;
@@ -225,7 +227,8 @@ impl LinkEnd {
         link.wake();
     }
 
-    /// Closes the sending direction after the queued messages. Has no effect if it is already closed.
+    /// Closes the sending direction after the queued messages. Has no effect if it is already
+    /// closed.
     pub(super) fn close(&self, close_status: CloseStatus) {
         let mut link = self.link.lock();
         link.sides[self.peer_index()]
@@ -287,7 +290,8 @@ impl LinkEnd {
         Poll::Ready(Received::Message(message))
     }
 
-    /// Ready when a queue has overflowed. Reports the close status immediately, ahead of any queued messages.
+    /// Ready when a queue has overflowed. Reports the close status immediately, ahead of any queued
+    /// messages.
     pub(super) fn poll_overflow(&self, cx: &Context<'_>) -> Poll<CloseStatus> {
         let mut link = self.link.lock();
         let side = &link.sides[self.index];
@@ -301,7 +305,8 @@ impl LinkEnd {
         }
     }
 
-    /// Ready when both directions have ended, and JavaScript has dispatched `close` at the other end.
+    /// Ready when both directions have ended, and JavaScript has dispatched `close` at the other
+    /// end.
     pub(super) fn poll_finished(&self, cx: &Context<'_>) -> Poll<()> {
         let mut link = self.link.lock();
         let is_open = link.sides.iter().any(|side| side.close_status.is_none());
@@ -312,7 +317,8 @@ impl LinkEnd {
     }
 }
 
-/// Closes a network connection's link when an invocation ends. The guard is owned by one of the invocation's pending operations.
+/// Closes a network connection's link when an invocation ends. The guard is owned by one of the
+/// invocation's pending operations.
 pub(super) struct CloseOnDrop {
     /// The end that the connection uses.
     pub(super) end: LinkEnd,
@@ -329,7 +335,8 @@ impl Drop for CloseOnDrop {
         };
         let peer = self.end.peer();
         if peer.is_used_by_network() {
-            // The module returned an upstream's socket to the client, so queued messages must still be delivered.
+            // The module returned an upstream's socket to the client, so queued messages must still
+            // be delivered.
             self.end.close(close_status.clone());
             peer.close(close_status);
         } else {

@@ -6,7 +6,8 @@
 //! - `serve` and `connect`: the handshakes for incoming and outgoing connections.
 //! - `pipe`: replaces the network for sockets between modules.
 //!
-//! Events run in the invocation that accepted the socket. A client's socket keeps its invocation alive; all other sockets close when their invocation ends.
+//! Events run in the invocation that accepted the socket. A client's socket keeps its invocation
+//! alive; all other sockets close when their invocation ends.
 
 mod connect;
 mod connection;

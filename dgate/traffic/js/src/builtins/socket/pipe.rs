@@ -1,6 +1,8 @@
 //! In-memory pipes for WebSockets over a service binding.
 //!
-//! The calling and the called module share an `Exchange`. The caller registers one end of a pipe there, keyed by its `Sec-WebSocket-Key`, and the callee uses that end instead of the client's connection.
+//! The calling and the called module share an `Exchange`. The caller registers one end of a pipe
+//! there, keyed by its `Sec-WebSocket-Key`, and the callee uses that end instead of the client's
+//! connection.
 
 use dgate_core::Exchange;
 use http::HeaderValue;
@@ -48,7 +50,8 @@ impl Pipe {
     }
 }
 
-/// Takes the callee's end of the pipe for `key`. Returns `None` if the handshake did not come from a module.
+/// Takes the callee's end of the pipe for `key`. Returns `None` if the handshake did not come from
+/// a module.
 pub(super) fn take(exchange: &Exchange, key: &HeaderValue) -> Option<DuplexStream> {
     let Offers(offers) = exchange.vars().get::<Offers>()?.clone();
     let mut offers = offers.iter().filter_map(Weak::upgrade);

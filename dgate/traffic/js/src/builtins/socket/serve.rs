@@ -1,4 +1,5 @@
-//! Incoming WebSocket connections. When a module returns a response with a `webSocket`, this file completes the client's handshake and attaches the connection to that socket.
+//! Incoming WebSocket connections. When a module returns a response with a `webSocket`, this file
+//! completes the client's handshake and attaches the connection to that socket.
 
 use super::connection::Connection;
 use super::handle::Handle;
@@ -34,7 +35,8 @@ use tungstenite::protocol::Role;
 /// How long a shutdown waits for the `close` event.
 const CLOSE_EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Connects `socket` to the client. Validates the handshake headers in `request`, and adds the reply headers to `response`.
+/// Connects `socket` to the client. Validates the handshake headers in `request`, and adds the
+/// reply headers to `response`.
 pub(crate) fn serve<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -140,7 +142,8 @@ enum HandshakeSource {
 }
 
 impl HandshakeSource {
-    /// Returns the upgraded stream. For a network client, this waits until the response has been sent.
+    /// Returns the upgraded stream. For a network client, this waits until the response has been
+    /// sent.
     async fn open(self) -> Option<Box<dyn Io>> {
         match self {
             Self::Network(upgrade) => Some(Box::new(TokioIo::new(upgrade.await.ok()?))),

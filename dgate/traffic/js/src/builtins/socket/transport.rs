@@ -1,6 +1,7 @@
 //! Adapts `tungstenite`'s blocking WebSocket codec to an asynchronous stream.
 //!
-//! The codec never shrinks its buffers, so it is replaced after a large message. It is fed one frame at a time, because replacing it would otherwise discard the start of the next message.
+//! The codec never shrinks its buffers, so it is replaced after a large message. It is fed one
+//! frame at a time, because replacing it would otherwise discard the start of the next message.
 
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::websockets::SocketReservation;
@@ -48,7 +49,8 @@ struct BufferedIo {
 }
 
 impl Transport {
-    /// Creates a transport. `prefetched` contains any bytes that were read along with the handshake.
+    /// Creates a transport. `prefetched` contains any bytes that were read along with the
+    /// handshake.
     pub(super) fn new(io: Box<dyn Io>, prefetched: &[u8], role: Role, module: &ModuleInfo) -> Self {
         let max_message = Some(module.limits.max_socket_message());
         let config = WebSocketConfig::default()
@@ -75,12 +77,14 @@ impl Transport {
         self.wire.last_activity
     }
 
-    /// Reads the next message or control frame. Replies to pings and close frames are sent by the next flush.
+    /// Reads the next message or control frame. Replies to pings and close frames are sent by the
+    /// next flush.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Error>> {
         let result = self.codec.read(&mut SyncAdapter::new(&mut self.wire, cx));
         let message = ready!(to_poll(result))?;
         if !message.is_text() && !message.is_binary() {
-            // A control frame can arrive between the fragments of a message, so release only its own size. Client frames include a 4-byte mask.
+            // A control frame can arrive between the fragments of a message, so release only its
+            // own size. Client frames include a 4-byte mask.
             let header = if self.role == Role::Server { 6 } else { 2 };
             let rest = self
                 .wire
@@ -99,7 +103,8 @@ impl Transport {
         Poll::Ready(Ok(message))
     }
 
-    /// Queues a message. `Pending` means that the message was accepted, but the caller should flush before writing another.
+    /// Queues a message. `Pending` means that the message was accepted, but the caller should flush
+    /// before writing another.
     pub(super) fn write(
         &mut self,
         cx: &mut Context<'_>,

@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Name};
 
-/// Converts a DER certificate to JSON, with `pubkey` in base64. Returns only the fingerprints if parsing fails.
+/// Converts a DER certificate to JSON, with `pubkey` in base64. Returns only the fingerprints if
+/// parsing fails.
 pub(super) fn describe(der: &[u8]) -> Value {
     let mut fields = json!({
         "fingerprint": fingerprint(&digest::SHA1_FOR_LEGACY_USE_ONLY, der),
@@ -32,7 +33,8 @@ pub(super) fn describe(der: &[u8]) -> Value {
     fields
 }
 
-/// Returns the public key as Node does: the point for an EC key, and the whole `SubjectPublicKeyInfo` otherwise.
+/// Returns the public key as Node does: the point for an EC key, and the whole
+/// `SubjectPublicKeyInfo` otherwise.
 fn public_key<'a>(certificate: &'a X509Certificate<'_>) -> &'a [u8] {
     let info = certificate.public_key();
     match info.parsed() {

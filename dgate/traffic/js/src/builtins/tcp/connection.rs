@@ -1,6 +1,9 @@
-//! The state of a module's TCP socket, shared between its JavaScript handle and its pending operations.
+//! The state of a module's TCP socket, shared between its JavaScript handle and its pending
+//! operations.
 //!
-//! Writes go directly to the stream, and only the bytes that would block are queued. The future returned by [`Connection::drive`] flushes that queue for the lifetime of the socket. Dropping the future closes the socket.
+//! Writes go directly to the stream, and only the bytes that would block are queued. The future
+//! returned by [`Connection::drive`] flushes that queue for the lifetime of the socket. Dropping
+//! the future closes the socket.
 
 use crate::engine::metrics::CountedSocket;
 use crate::engine::raw::MemoryCharge;
@@ -20,11 +23,13 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::ReadBuf;
 
-/// Maximum size of one read. Together with the 16 KiB that a Node stream buffers, a socket reads at most 64 KiB ahead.
+/// Maximum size of one read. Together with the 16 KiB that a Node stream buffers, a socket reads at
+/// most 64 KiB ahead.
 const READ_SIZE: usize = 48 * 1024;
 
 thread_local! {
-    /// A buffer shared by all sockets on a thread, so that idle sockets need no buffer of their own.
+    /// A buffer shared by all sockets on a thread, so that idle sockets need no buffer of their
+    /// own.
     static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_SIZE]);
 }
 
@@ -53,7 +58,8 @@ struct Shared {
     bytes_written: u64,
     /// The total number of bytes sent and received.
     bytes_transferred: u64,
-    /// The waker of `drive`. All writes use it, because Tokio stores only one write waker per stream.
+    /// The waker of `drive`. All writes use it, because Tokio stores only one write waker per
+    /// stream.
     write_waker: Waker,
     read_waker: Waker,
     /// The operations that are waiting for the queue to drain.
@@ -266,7 +272,8 @@ impl Connection {
         shared.read_waker.wake_by_ref();
     }
 
-    /// Takes the TCP stream for a TLS handshake once all plaintext has been sent. Returns `None` if the socket is closed or already uses TLS.
+    /// Takes the TCP stream for a TLS handshake once all plaintext has been sent. Returns `None` if
+    /// the socket is closed or already uses TLS.
     pub(super) async fn take_plain(&self) -> Option<BatchedStream> {
         poll_fn(|cx| {
             let mut shared = self.0.lock();
@@ -285,7 +292,8 @@ impl Connection {
         .await
     }
 
-    /// Completes a TLS upgrade after the module has accepted the certificate, and sends the withheld writes.
+    /// Completes a TLS upgrade after the module has accepted the certificate, and sends the
+    /// withheld writes.
     pub(super) fn accept_peer(&self) {
         let mut shared = self.0.lock();
         if matches!(shared.transport, Transport::Secure(_))
@@ -357,7 +365,8 @@ impl Shared {
         Poll::Pending
     }
 
-    /// Attempts a write unless earlier bytes are waiting. Returns the number of bytes that do not need to be queued.
+    /// Attempts a write unless earlier bytes are waiting. Returns the number of bytes that do not
+    /// need to be queued.
     fn write_directly(&mut self, bytes: &[u8]) -> usize {
         if self.withheld.is_some() || !self.queue.is_empty() {
             return 0;

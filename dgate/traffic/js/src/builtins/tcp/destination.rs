@@ -1,4 +1,5 @@
-//! Resolves and connects to a socket's destination, enforcing the same network permissions as `fetch`.
+//! Resolves and connects to a socket's destination, enforcing the same network permissions as
+//! `fetch`.
 
 use super::connection::Connection;
 use super::errors::{self, DENIED, node_error};
@@ -12,7 +13,8 @@ use dgate_core::internal::upstream::DialError;
 use serde_json::json;
 use std::net::IpAddr;
 
-/// A module with this many open sockets on one node triggers a warning. PostgreSQL allows 100 connections by default.
+/// A module with this many open sockets on one node triggers a warning. PostgreSQL allows 100
+/// connections by default.
 const SOCKET_WARNING_THRESHOLD: usize = 80;
 
 /// The target of a connection or DNS lookup.
@@ -33,7 +35,8 @@ impl Destination {
         resources: &EngineResources,
         connection: &Connection,
     ) -> Result<Outcome, OperationError> {
-        // Deny all connections in shadow requests, because the gateway cannot distinguish database reads from writes.
+        // Deny all connections in shadow requests, because the gateway cannot distinguish database
+        // reads from writes.
         if let Err(message) = call.may_write("a TCP connection") {
             resources.discard_shadow_requests();
             return Err(node_error(DENIED, message));
@@ -89,8 +92,8 @@ impl Destination {
         Ok(addresses)
     }
 
-    /// Checks that the module may read the host's SRV and TXT records. A name does not show whether it is public, so
-    /// `permissions.net` must list it.
+    /// Checks that the module may read the host's SRV and TXT records. A name does not show whether
+    /// it is public, so `permissions.net` must list it.
     pub(super) fn check_listed(&self, call: &Call) -> Result<(), OperationError> {
         self.permitted_target(call)?;
         let mut entries = call.module.permissions.net.iter().flatten();
@@ -143,7 +146,8 @@ impl Destination {
     }
 }
 
-/// Creates an error and also logs it, because database drivers often replace it with their own error.
+/// Creates an error and also logs it, because database drivers often replace it with their own
+/// error.
 fn log_and_reject(call: &Call, code: &'static str, message: String) -> OperationError {
     call.module.log_uncaught(&call.exchange(), "warn", &message);
     node_error(code, message)

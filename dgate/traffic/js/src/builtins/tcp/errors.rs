@@ -1,4 +1,5 @@
-//! Converts socket errors to JavaScript errors with Node.js error codes. `errors.ts` adds fields such as `errno`.
+//! Converts socket errors to JavaScript errors with Node.js error codes. `errors.ts` adds fields
+//! such as `errno`.
 
 use crate::engine::operation::OperationError;
 use dgate_core::internal::upstream::DialError;
@@ -18,7 +19,8 @@ pub(super) const DENIED: &str = "ERR_ACCESS_DENIED";
 /// Converts an I/O error. `syscall` names the failed operation, such as `read` or `write`.
 pub(super) fn from_io(syscall: &str, error: &io::Error) -> OperationError {
     let code = code_of(error);
-    // Errors without an OS error number come from TLS or the gateway, and already have a descriptive message.
+    // Errors without an OS error number come from TLS or the gateway, and already have a
+    // descriptive message.
     match error.raw_os_error() {
         Some(_) if code != UNKNOWN => node_error(code, format!("{syscall} {code}")),
         _ => node_error(code, error.to_string()),
@@ -49,7 +51,8 @@ pub(super) fn not_found(host: &str) -> OperationError {
     node_error("ENOTFOUND", format!("getaddrinfo ENOTFOUND {host}"))
 }
 
-/// Maps an OpenSSL verification code to Node's code. They only differ for a host name mismatch, which Node checks itself.
+/// Maps an OpenSSL verification code to Node's code. They only differ for a host name mismatch,
+/// which Node checks itself.
 pub(super) fn certificate_code(openssl_code: &'static str) -> &'static str {
     match openssl_code {
         "HOSTNAME_MISMATCH" => "ERR_TLS_CERT_ALTNAME_INVALID",

@@ -1,4 +1,5 @@
-// `Link` wraps a native TCP connection in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets on it, and a TLS upgrade transfers the link from the plain socket to the TLS socket.
+// `Link` wraps a native TCP connection in a callback API. Both `node:net` and `cloudflare:sockets` build their sockets
+// on it, and a TLS upgrade transfers the link from the plain socket to the TLS socket.
 import { socketClosed, unreadPlainBytes, withDetails } from "dgate:tcp/errors";
 import { type Addresses, type Handle, type Handshake, native } from "dgate:tcp/native";
 import type { Upgrade } from "dgate:tcp/tls_options";
@@ -105,7 +106,8 @@ export class Link {
   #onDrained = (wasDrained: boolean): void => {
     if (this.isClosed) return;
     if (!wasDrained) {
-      // Call `keep` again to fetch the error, which `close` passes to the callbacks. The first `keep` cannot report it if it was cancelled with its request.
+      // Call `keep` again to fetch the error, which `close` passes to the callbacks. The first `keep` cannot report it
+      // if it was cancelled with its request.
       this.#handle.keep().catch(this.#onError);
       return;
     }

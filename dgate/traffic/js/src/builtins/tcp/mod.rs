@@ -1,6 +1,9 @@
-//! TCP sockets for database drivers: `node:net`, `node:tls`, `node:dns`, and the base of `cloudflare:sockets`.
+//! TCP sockets for database drivers: `node:net`, `node:tls`, `node:dns`, and the base of
+//! `cloudflare:sockets`.
 //!
-//! `connection` holds a socket's state, and `handle` exposes it to JavaScript. `destination` applies the same network permissions as `fetch`. `link.ts` wraps a handle in callbacks, on which `socket.ts` and `workers/sockets.ts` build their streams.
+//! `connection` holds a socket's state, and `handle` exposes it to JavaScript. `destination`
+//! applies the same network permissions as `fetch`. `link.ts` wraps a handle in callbacks, on which
+//! `socket.ts` and `workers/sockets.ts` build their streams.
 //!
 //! The engine decides how long a socket lives, and whose limits apply to its callbacks.
 

@@ -28,7 +28,10 @@ export interface Handshake {
   protocol?: string;
 }
 
-/** A native socket. Its promises resolve to `undefined` if the socket closes first. Call `then` on them immediately, so that the callback belongs to the engine and not to whichever request is running. */
+/**
+ * A native socket. Its promises resolve to `undefined` if the socket closes first. Call `then` on them immediately, so
+ * that the callback belongs to the engine and not to whichever request is running.
+ */
 export interface Handle {
   connect(host: string, port: number, family: number): Promise<Addresses | undefined>;
   /** Flushes queued writes in the background. Settles when the socket closes. */

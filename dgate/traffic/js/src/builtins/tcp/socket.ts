@@ -259,7 +259,10 @@ export class Socket extends Duplex {
     this.#timer ??= this.#checkIdleAfter(this.timeout);
   }
 
-  /** Schedules an idle check. The timer inspects `#lastActivity` when it fires, because restarting it would add a native operation to every read. */
+  /**
+   * Schedules an idle check. The timer inspects `#lastActivity` when it fires, because restarting it would add a native
+   * operation to every read.
+   */
   #checkIdleAfter(delay: number): ReturnType<typeof setTimeout> {
     const previousActivity = this.#lastActivity;
     const transferred = this._link?.bytesTransferred;

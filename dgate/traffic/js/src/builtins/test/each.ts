@@ -1,4 +1,5 @@
-// Parameterized tests: `test.each` and `describe.each` declare a test or group per table row, and interpolate the row's values into its name.
+// Parameterized tests: `test.each` and `describe.each` declare a test or group per table row, and interpolate the row's
+// values into its name.
 
 import { isObject } from "dgate:comparison";
 import { show } from "dgate:test/matchers";

@@ -1,4 +1,5 @@
-// The matchers for `expect`. Each returns whether a value passes, and throws a `TypeError` if it does not apply to the value.
+// The matchers for `expect`. Each returns whether a value passes, and throws a `TypeError` if it does not apply to the
+// value.
 
 import { isObject } from "dgate:comparison";
 import { inspect } from "dgate:console";

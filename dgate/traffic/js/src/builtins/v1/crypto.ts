@@ -1,4 +1,5 @@
-// The DGate 1 version of `dgate/crypto`. Unlike the current API, it returns bytes as an `ArrayBuffer` and pads `base64url`.
+// The DGate 1 version of `dgate/crypto`. Unlike the current API, it returns bytes as an `ArrayBuffer` and pads
+// `base64url`.
 import { inputBytes, native } from "dgate:crypto/native";
 import { Buffer } from "dgate:node/buffer";
 

@@ -17,7 +17,10 @@ export function sleep(time: number | string): Promise<void> {
 }
 export { sleep as asyncSleep };
 
-/** Calls `work` until it returns a truthy value. Only returns a promise if `work` does, because a promise would always satisfy `if (retry(…))`. */
+/**
+ * Calls `work` until it returns a truthy value. Only returns a promise if `work` does, because a promise would always
+ * satisfy `if (retry(…))`.
+ */
 export function retry(attempts: number, work: (attempt: number) => unknown): unknown {
   function from(attempt: number, result?: unknown): unknown {
     while (!result && attempt < attempts) result = work(attempt++);

@@ -1,4 +1,5 @@
-// Presents headers, query parameters and cookies to legacy modules: through methods for DGate 1, and as plain objects for DGate 2.
+// Presents headers, query parameters and cookies to legacy modules: through methods for DGate 1, and as plain objects
+// for DGate 2.
 import { natives } from "dgate:idl";
 
 const native = natives<{ values(headers: Headers, name: string): string[] }>("dgate:v1/fields");

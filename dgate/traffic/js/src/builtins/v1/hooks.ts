@@ -1,4 +1,5 @@
-// Wraps the hooks of a legacy module (`api: v1`) in current hooks. Legacy hooks receive a `ctx` that supports both the DGate 1 and the DGate 2 API.
+// Wraps the hooks of a legacy module (`api: v1`) in current hooks. Legacy hooks receive a `ctx` that supports both the
+// DGate 1 and the DGate 2 API.
 import { natives } from "dgate:idl";
 import { type Plain, toV1Methods } from "dgate:v1/fields";
 import { createResponseWriter, defineLazy, wrapRequest, wrapUpstreamResponse } from "dgate:v1/messages";
@@ -9,7 +10,10 @@ import type { Context, GatewayError } from "dgate";
 type LegacyHook = (ctx: object, secondArgument?: unknown) => unknown;
 type Pairs = [string, string][];
 
-/** State passed between a request's hooks in `ctx.state`: pending response headers, and whether a handler produced the response. */
+/**
+ * State passed between a request's hooks in `ctx.state`: pending response headers, and whether a handler produced the
+ * response.
+ */
 type AdapterState = { headers?: Pairs; attempt?: Pairs; isHandled?: boolean };
 const STATE_KEY = "dgate:v1";
 
@@ -33,7 +37,10 @@ function pathParams(ctx: Context): Record<string, string> {
   return rest === undefined ? ctx.params : { ...ctx.params, "*": rest };
 }
 
-/** Implements DGate 2's synchronous document API. A hook sees its own changes immediately, and they are stored after it returns. */
+/**
+ * Implements DGate 2's synchronous document API. A hook sees its own changes immediately, and they are stored after it
+ * returns.
+ */
 function documents() {
   const changes = new Map<string, [name: string, id: string, json?: string]>();
   const key = (name: string, id: string) => JSON.stringify([collection(name).name, String(id)]);
@@ -60,7 +67,11 @@ function hashString(text: string): string {
   return Math.abs(hash).toString(36).padStart(8, "0");
 }
 
-/** Returns a module's exports with adapted hooks. `declared` contains hooks that the module declares without exporting them. The flags come from static analysis: whether the module uses DGate 1 calls, and whether it reads the request or response body. */
+/**
+ * Returns a module's exports with adapted hooks. `declared` contains hooks that the module declares without exporting
+ * them. The flags come from static analysis: whether the module uses DGate 1 calls, and whether it reads the request or
+ * response body.
+ */
 export function adapt(
   exports: Plain,
   declared: Plain,

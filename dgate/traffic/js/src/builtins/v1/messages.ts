@@ -1,4 +1,5 @@
-// Legacy wrappers for the request, the upstream response and the module's own response. Each supports both the DGate 1 and the DGate 2 API, and has a `finish` function that applies the hook's changes.
+// Legacy wrappers for the request, the upstream response and the module's own response. Each supports both the DGate 1
+// and the DGate 2 API, and has a `finish` function that applies the hook's changes.
 import { natives } from "dgate:idl";
 import { applyChanges, cookie, cookiesOf, type Plain, toV1Methods, toV2Object } from "dgate:v1/fields";
 import type { Context } from "dgate";
@@ -14,7 +15,10 @@ const decode = (bytes: ArrayBuffer) => new TextDecoder().decode(bytes);
 const dataOf = (data: unknown) =>
   (data instanceof ArrayBuffer || ArrayBuffer.isView(data) ? data : String(data ?? "")) as Data;
 
-/** Wraps a body that the hook can read or replace. `bytes` is `null` if there is no body, and `undefined` if it was not buffered. */
+/**
+ * Wraps a body that the hook can read or replace. `bytes` is `null` if there is no body, and `undefined` if it was not
+ * buffered.
+ */
 function wrapBody(headers: Headers, bytes: ArrayBuffer | null | undefined) {
   let text: string | undefined;
   const body = {
@@ -50,7 +54,10 @@ function wrapBody(headers: Headers, bytes: ArrayBuffer | null | undefined) {
   return body;
 }
 
-/** Adds a writable property that is computed on first use. Paths must be lazy, because once a module reads the path, requests that contain `..` are rejected. */
+/**
+ * Adds a writable property that is computed on first use. Paths must be lazy, because once a module reads the path,
+ * requests that contain `..` are rejected.
+ */
 export function defineLazy(object: object, name: string, compute: () => unknown): void {
   function set(value: unknown) {
     Reflect.defineProperty(object, name, { value, writable: true });
@@ -82,7 +89,8 @@ export function wrapRequest(ctx: Context, bytes: ArrayBuffer | null | undefined)
     writeJson: body.writeJson,
   };
   const before = { method, path: url.pathname, query: toV2Object(url.searchParams), headers: toV2Object(headers) };
-  // DGate 2 exposes only the last value of a repeated parameter. If the module uses it, forward only that value upstream.
+  // DGate 2 exposes only the last value of a repeated parameter. If the module uses it, forward only that value
+  // upstream.
   function dropRepeats(name: string | symbol): true {
     if (typeof name === "string" && url.searchParams.getAll(name).length > 1)
       url.searchParams.set(name, String(before.query[name]));

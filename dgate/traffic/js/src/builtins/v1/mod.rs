@@ -1,4 +1,6 @@
-//! The compatibility layer for legacy modules (`api: v1`), which were written for DGate 1 or 2. `hooks.ts` adapts their hooks to the current API, and the modules in [`IMPORTS`] replace `dgate/*`.
+//! The compatibility layer for legacy modules (`api: v1`), which were written for DGate 1 or 2.
+//! `hooks.ts` adapts their hooks to the current API, and the modules in [`IMPORTS`] replace
+//! `dgate/*`.
 
 use super::builtin::Builtin;
 use super::state;
@@ -8,7 +10,8 @@ use crate::engine::code::LegacyUsage;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Function, Object, Result, Value};
 
-/// The name of the generated export that holds the hooks that a module declares without exporting them.
+/// The name of the generated export that holds the hooks that a module declares without exporting
+/// them.
 pub(crate) const DECLARED: &str = "__dgateHooks";
 
 #[rustfmt::skip]
@@ -68,7 +71,8 @@ pub(crate) fn adapt<'js>(
     ))
 }
 
-/// Lowercases a relative import, because earlier versions allowed upper-case letters in module names. Returns `None` for other imports.
+/// Lowercases a relative import, because earlier versions allowed upper-case letters in module
+/// names. Returns `None` for other imports.
 pub(crate) fn lowercase_sibling(specifier: &str) -> Option<String> {
     specifier
         .starts_with("./")

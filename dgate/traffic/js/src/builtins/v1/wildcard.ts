@@ -1,4 +1,5 @@
-// Reconstructs DGate 1's `*` path parameter. On import, the route `/files/*` becomes `/files/**`, and `/st*` becomes `/st{_rest}/**`.
+// Reconstructs DGate 1's `*` path parameter. On import, the route `/files/*` becomes `/files/**`, and `/st*` becomes
+// `/st{_rest}/**`.
 
 const REST = "{_rest}";
 

@@ -1,4 +1,5 @@
-// `Blob` and `File` (W3C File API). Their bytes are immutable and live on the JavaScript heap, so slices and clones share them.
+// `Blob` and `File` (W3C File API). Their bytes are immutable and live on the JavaScript heap, so slices and clones
+// share them.
 import { TextDecoder, TextEncoder } from "dgate:encoding";
 import { bytesOf, dictionary, isObject, requireArguments, tag, usv } from "dgate:idl";
 import { streamFrom } from "dgate:streams";

@@ -1,4 +1,5 @@
-// The `blob()` and `formData()` methods of `Request` and `Response`. Both read the body with `bytes()`, so the same limits apply.
+// The `blob()` and `formData()` methods of `Request` and `Response`. Both read the body with `bytes()`, so the same
+// limits apply.
 import { TextDecoder } from "dgate:encoding";
 import { natives } from "dgate:idl";
 import { URLSearchParams } from "dgate:url";
@@ -19,7 +20,9 @@ interface Part {
 
 const native = natives<{ parts(body: Bytes, boundary: string, maxParts: number): Part[] }>("dgate:web/body");
 
-/** A parsed field uses far more memory than its encoded form, and exhausting the heap would also fail other requests. */
+/**
+ * A parsed field uses far more memory than its encoded form, and exhausting the heap would also fail other requests.
+ */
 const MAX_FIELDS = 10_000;
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });

@@ -1,6 +1,7 @@
 // BYOB ("bring your own buffer") reads from byte streams (WHATWG Streams §4.5, §4.8 and §4.9.5).
 //
-// `streams.js` handles byte streams by itself until a BYOB read is pending. Pending reads are stored in the stream state's `pulls`.
+// `streams.js` handles byte streams by itself until a BYOB read is pending. Pending reads are stored in the stream
+// state's `pulls`.
 import { dictionary, enforceRange, tag } from "dgate:idl";
 import * as streams from "dgate:streams";
 
@@ -107,7 +108,9 @@ function fill({ queue }: StreamState, pull: PullInto): boolean {
   return isReady;
 }
 
-/** Removes the reads that the queue can complete. The caller settles them afterwards, because that may run user code. */
+/**
+ * Removes the reads that the queue can complete. The caller settles them afterwards, because that may run user code.
+ */
 function takeReady(stream: StreamState, pulls: PullInto[]): PullInto[] {
   const ready = [];
   while (pulls.length > 0 && stream.queue.total > 0 && fill(stream, pulls[0])) ready.push(...pulls.splice(0, 1));

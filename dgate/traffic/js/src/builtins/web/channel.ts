@@ -1,6 +1,7 @@
 // `MessageChannel` and `MessagePort`. Ports cannot be transferred to another engine.
 //
-// Messages are delivered in a microtask. A timer would be cancelled when its request ends, and a scheduler shared by all requests would then wait for that message forever.
+// Messages are delivered in a microtask. A timer would be cancelled when its request ends, and a scheduler shared by
+// all requests would then wait for that message forever.
 import { structuredClone } from "dgate:clone";
 import { requireArguments, tag } from "dgate:idl";
 import { MessageEvent } from "dgate:socket/events";

@@ -1,4 +1,5 @@
-// `structuredClone` (WHATWG HTML). As in the specification, `memory` maps each visited object to its clone, which preserves cycles and shared references.
+// `structuredClone` (WHATWG HTML). As in the specification, `memory` maps each visited object to its clone, which
+// preserves cycles and shared references.
 
 import { isPlatformObject, load, requireArguments } from "dgate:idl";
 

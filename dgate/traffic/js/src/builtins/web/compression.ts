@@ -1,6 +1,7 @@
 // `CompressionStream` and `DecompressionStream` (WHATWG Compression).
 //
-// These are not built on `TransformStream`, because it cannot apply backpressure within a chunk, and a small chunk may decompress to gigabytes.
+// These are not built on `TransformStream`, because it cannot apply backpressure within a chunk, and a small chunk may
+// decompress to gigabytes.
 import { bytesOf, natives, tag } from "dgate:idl";
 import { ReadableStream } from "dgate:streams";
 import { WritableStream } from "dgate:writable";
@@ -17,7 +18,10 @@ const FORMATS = ["gzip", "deflate", "deflate-raw"];
 /** Maximum input per native call. */
 const MAX_STEP_INPUT = 32 * 1024;
 
-/** Output buffer limits. The limit without a reader is higher, because Workers code often writes all input before it starts reading. */
+/**
+ * Output buffer limits. The limit without a reader is higher, because Workers code often writes all input before it
+ * starts reading.
+ */
 const MAX_BUFFERED_WITH_READER = 64 * 1024;
 const MAX_BUFFERED_WITHOUT_READER = 1024 * 1024;
 

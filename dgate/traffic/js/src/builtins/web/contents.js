@@ -1,4 +1,5 @@
-// Reads the internal state of built-in objects, which is stored in private fields or in Rust, for `console` and `toEqual`. Reading has no side effects: it never starts a stream or consumes a body.
+// Reads the internal state of built-in objects, which is stored in private fields or in Rust, for `console` and
+// `toEqual`. Reading has no side effects: it never starts a stream or consumes a body.
 import { AbortSignal, CustomEvent, Event } from "dgate:events";
 import { isPlatformPrototype, load } from "dgate:idl";
 import native from "dgate:native";

@@ -1,6 +1,9 @@
-//! Native gzip, deflate and deflate-raw codecs for `compression.ts`, which work in steps of bounded size.
+//! Native gzip, deflate and deflate-raw codecs for `compression.ts`, which work in steps of bounded
+//! size.
 //!
-//! This file handles the gzip header and trailer (RFC 1952) itself, because `flate2`'s gzip types are unsuitable: its writers produce unbounded output, and its readers withhold output until more input arrives.
+//! This file handles the gzip header and trailer (RFC 1952) itself, because `flate2`'s gzip types
+//! are unsuitable: its writers produce unbounded output, and its readers withhold output until more
+//! input arrives.
 
 use crate::engine::json::time_limit_error;
 use crate::engine::raw::{self, MemoryCharge};
@@ -18,7 +21,8 @@ const MAX_STEP_OUTPUT: usize = 64 * 1024;
 const COMPRESSOR_BYTES: usize = 320 * 1024;
 const DECOMPRESSOR_BYTES: usize = 48 * 1024;
 
-/// A minimal header: deflate compression, no file name or timestamp, and an unknown operating system.
+/// A minimal header: deflate compression, no file name or timestamp, and an unknown operating
+/// system.
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
 
 /// Maximum size of a gzip header. The extra field alone can be 64 KiB.
@@ -117,7 +121,8 @@ impl CodecState {
         }
     }
 
-    /// Advances the current stage and returns the number of input bytes consumed. `output` must be empty, and is filled at most to its capacity.
+    /// Advances the current stage and returns the number of input bytes consumed. `output` must be
+    /// empty, and is filled at most to its capacity.
     pub(super) fn step(
         &mut self,
         input: &[u8],

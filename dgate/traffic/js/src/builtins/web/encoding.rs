@@ -23,7 +23,8 @@ fn encode<'js>(ctx: Ctx<'js>, Text(text): Text) -> Result<TypedArray<'js, u8>> {
     raw::bytes_array(&ctx, text.as_bytes())
 }
 
-/// Returns `[UTF-16 units read, bytes]` for the longest prefix of whole characters that fits into `capacity` bytes.
+/// Returns `[UTF-16 units read, bytes]` for the longest prefix of whole characters that fits into
+/// `capacity` bytes.
 fn encode_into<'js>(ctx: Ctx<'js>, Text(mut text): Text, capacity: usize) -> Result<Array<'js>> {
     text.truncate(text.floor_char_boundary(capacity));
     let result = Array::new(ctx.clone())?;
@@ -110,7 +111,8 @@ fn decoder(
     )
 }
 
-/// The state of a `TextDecoder` between two chunks. It is in a private field, so modules cannot access it.
+/// The state of a `TextDecoder` between two chunks. It is in a private field, so modules cannot
+/// access it.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub(crate) struct StreamDecoder {

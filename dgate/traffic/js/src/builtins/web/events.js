@@ -1,6 +1,7 @@
 // `Event`, `CustomEvent`, `EventTarget`, `AbortSignal` and `AbortController` (WHATWG DOM).
 //
-// The module-level `let` functions are assigned in static blocks, which gives them access to private fields. `const _ = this.#field` is a brand check that throws for other receivers.
+// The module-level `let` functions are assigned in static blocks, which gives them access to private fields.
+// `const _ = this.#field` is a brand check that throws for other receivers.
 
 import native from "dgate:native";
 import { define, dictionary, enforceRange, isObject, load, requireArguments } from "dgate:idl";

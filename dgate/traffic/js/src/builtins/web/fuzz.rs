@@ -1,4 +1,5 @@
-//! The fuzz target for the body parsers that modules use: multipart forms, JSON and gzip framing. JSON and gzip results are compared with `serde_json` and `flate2`.
+//! The fuzz target for the body parsers that modules use: multipart forms, JSON and gzip framing.
+//! JSON and gzip results are compared with `serde_json` and `flate2`.
 
 use super::deflate::{CodecState, Stage};
 use super::multipart::PartReader;

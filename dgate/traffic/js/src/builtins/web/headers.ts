@@ -1,6 +1,7 @@
 // Live iterators for `Headers`, which reflect changes made during iteration.
 //
-// After a change, an iterator resumes after the last name that it returned. The specification resumes at the same index, so a loop that deletes headers would skip some. workerd does not skip any, and modules rely on that.
+// After a change, an iterator resumes after the last name that it returned. The specification resumes at the same
+// index, so a loop that deletes headers would skip some. workerd does not skip any, and modules rely on that.
 import { natives } from "dgate:idl";
 
 type Entry = [name: string, value: string];
@@ -14,7 +15,10 @@ interface Natives {
 
 const { list, version } = natives<Natives>("dgate:web/headers");
 
-/** Whether `name` is derived from `original`, as `x-old-host` is from `host`. A loop that visits the copies it creates would never end. */
+/**
+ * Whether `name` is derived from `original`, as `x-old-host` is from `host`. A loop that visits the copies it creates
+ * would never end.
+ */
 const isCopy = (name: string, original: string) => name.endsWith(`-${original}`) || name.startsWith(`${original}-`);
 
 /** Returns the entries that now follow `last`. `expected` lists the entries that followed it before the change. */

@@ -1,4 +1,5 @@
-// Cloudflare Workers' `IdentityTransformStream` and `FixedLengthStream`. They forward bytes unchanged and support BYOB readers.
+// Cloudflare Workers' `IdentityTransformStream` and `FixedLengthStream`. They forward bytes unchanged and support BYOB
+// readers.
 import { TextEncoder } from "dgate:encoding";
 import { bytesOf, enforceRange, tag } from "dgate:idl";
 import { stateOf } from "dgate:streams";

@@ -1,6 +1,7 @@
 // The base class for formatting values: primitives, proxies, accessors and built-in objects.
 //
-// Subclasses add limits and layout. The `console` subclass has no options, never runs user code, and truncates its output for the log. The `util.inspect` subclass matches Node's output.
+// Subclasses add limits and layout. The `console` subclass has no options, never runs user code, and truncates its
+// output for the log. The `util.inspect` subclass matches Node's output.
 import native from "dgate:native";
 
 type Entry = [key: unknown, value: unknown];

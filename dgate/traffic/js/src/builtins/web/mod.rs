@@ -1,9 +1,10 @@
 //! The web platform APIs that need no I/O, such as URLs, streams, encodings and events.
 //!
-//! Importing `dgate:web` defines the globals. The modules expect these functions: `native.load(name)` loads a module
-//! and returns its exports, `native.log(level, text)` writes to the log, `native.mapStack(text)` is optional and maps
-//! positions in errors, `native.now()` is the clock of `performance`, and `native.timeout(ms)` returns a promise.
-//! `native.prototypes` and `native.peekBody` are optional, and expose native classes such as `Request` for inspection.
+//! Importing `dgate:web` defines the globals. The modules expect these functions:
+//! `native.load(name)` loads a module and returns its exports, `native.log(level, text)` writes to
+//! the log, `native.mapStack(text)` is optional and maps positions in errors, `native.now()` is the
+//! clock of `performance`, and `native.timeout(ms)` returns a promise. `native.prototypes` and
+//! `native.peekBody` are optional, and expose native classes such as `Request` for inspection.
 
 mod deflate;
 mod encoding;
@@ -47,8 +48,8 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("peek", Function::new(ctx.clone(), peek)?)
 }
 
-/// Returns the internal state of a value: `["proxy", target]` for a proxy, `[state, result]` for a promise, otherwise
-/// `None`.
+/// Returns the internal state of a value: `["proxy", target]` for a proxy, `[state, result]` for a
+/// promise, otherwise `None`.
 fn peek<'js>(ctx: Ctx<'js>, value: Value<'js>) -> Result<Option<Array<'js>>> {
     let (kind, inner) = if let Some(proxy) = value.as_proxy() {
         ("proxy", proxy.target().ok().map(Object::into_value))

@@ -1,6 +1,8 @@
 //! Splits a `multipart/form-data` body (RFC 7578) into parts, for `formData()` in `body.ts`.
 //!
-//! Names are parsed as browsers encode them: a backslash is an ordinary character, and a quote is `%22`. Existing crates are not used because they are asynchronous, copy each part, and treat backslashes as escapes.
+//! Names are parsed as browsers encode them: a backslash is an ordinary character, and a quote is
+//! `%22`. Existing crates are not used because they are asynchronous, copy each part, and treat
+//! backslashes as escapes.
 
 use crate::engine::json::time_limit_error;
 use crate::engine::pausable::may_continue;
@@ -21,7 +23,8 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("parts", Func::from(parts))
 }
 
-/// Returns `{name, filename, encodedFilename, type, start, end}` for each of the first `max_parts` parts.
+/// Returns `{name, filename, encodedFilename, type, start, end}` for each of the first `max_parts`
+/// parts.
 fn parts<'js>(
     ctx: Ctx<'js>,
     body: Value<'js>,
@@ -87,7 +90,8 @@ impl<'a> PartReader<'a> {
         Ok(reader)
     }
 
-    /// Returns whether the boundary that ends at `at` is a complete delimiter and not the prefix of a longer line. If so, advances to the next part.
+    /// Returns whether the boundary that ends at `at` is a complete delimiter and not the prefix of
+    /// a longer line. If so, advances to the next part.
     fn ends_delimiter(&mut self, at: usize) -> bool {
         let rest = &self.body[at..];
         let is_last = rest.starts_with(b"--");
@@ -177,7 +181,8 @@ impl Part {
     }
 }
 
-/// Splits at the closing quote. Some clients escape quotes as `\"`, so that sequence only ends the value at the end of a parameter.
+/// Splits at the closing quote. Some clients escape quotes as `\"`, so that sequence only ends the
+/// value at the end of a parameter.
 fn split_at_quote(text: &str) -> Option<(&str, &str)> {
     let mut quotes = text.match_indices('"');
     quotes.find_map(|(at, _)| {

@@ -1,6 +1,7 @@
 //! Native functions for `URLPattern` (`pattern.ts`), based on the `urlpattern` crate.
 //!
-//! The crate compiles a pattern to regular expressions. The JavaScript engine executes them, so that the `cpu` limit applies.
+//! The crate compiles a pattern to regular expressions. The JavaScript engine executes them, so
+//! that the `cpu` limit applies.
 
 use super::url::time_to_parse;
 use crate::engine::json::time_limit_error;
@@ -41,7 +42,8 @@ impl RegExp for RegexSource {
         Ok(Self(pattern.to_owned()))
     }
 
-    /// The parser only calls this to test the protocol against six special schemes, such as `https`.
+    /// The parser only calls this to test the protocol against six special schemes, such as
+    /// `https`.
     fn matches<'a>(&self, text: &'a str) -> Option<Vec<Option<&'a str>>> {
         let regex = RegexBuilder::new(&self.0)
             .size_limit(MAX_PROTOCOL_REGEX_BYTES)
@@ -54,7 +56,8 @@ impl RegExp for RegexSource {
     }
 }
 
-/// Parses `[pattern, base]`, and returns each component's normalized pattern, regular expression and group names.
+/// Parses `[pattern, base]`, and returns each component's normalized pattern, regular expression
+/// and group names.
 fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     if json.len() > MAX_PATTERN {
         return Err(Exception::throw_type(
@@ -82,7 +85,8 @@ fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     })
 }
 
-/// Normalises the components of a URL that is given as an object. The result is null if they are invalid.
+/// Normalises the components of a URL that is given as an object. The result is null if they are
+/// invalid.
 fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     let init: UrlPatternInit = serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
     run_catching_panics(&ctx, time_to_parse(&json), move || {
@@ -91,7 +95,8 @@ fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
     })
 }
 
-/// Runs a `urlpattern` function. The crate asserts on its input, and a panic must not terminate the engine.
+/// Runs a `urlpattern` function. The crate asserts on its input, and a panic must not terminate the
+/// engine.
 fn run_catching_panics<T: Serialize>(
     ctx: &Ctx<'_>,
     estimate: Duration,

@@ -17,7 +17,10 @@ const native = natives<{ compile(json: string): string; components(json: string)
 const each = <T>(make: (name: (typeof NAMES)[number]) => T) =>
   Object.fromEntries(NAMES.map((name) => [name, make(name)])) as Components<T>;
 
-/** Converts an argument to a string or a `URLPatternInit` with only the known members. A `URL` is treated as an init object. */
+/**
+ * Converts an argument to a string or a `URLPatternInit` with only the known members. A `URL` is treated as an init
+ * object.
+ */
 function inputOf(value: unknown): Input {
   if (value === undefined || value === null) return {};
   if (!isObject(value)) return usv(value);
@@ -30,7 +33,8 @@ function inputOf(value: unknown): Input {
 }
 
 function regexpOf(source: string, flags: string): RegExp {
-  // The specification requires the `v` flag. Fall back to `u` for classes such as `[a-z-]`, which older runtimes accept.
+  // The specification requires the `v` flag. Fall back to `u` for classes such as `[a-z-]`, which older runtimes
+  // accept.
   for (const syntax of ["v", "u"]) {
     try {
       return new RegExp(source, flags + syntax);

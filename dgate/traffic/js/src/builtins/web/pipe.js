@@ -1,4 +1,5 @@
-// Implements `tee`, `pipeTo` and `pipeThrough` for `ReadableStream`. The functions operate on the internal stream states from `streams.js` and `writable.js`.
+// Implements `tee`, `pipeTo` and `pipeThrough` for `ReadableStream`. The functions operate on the internal stream
+// states from `streams.js` and `writable.js`.
 import { isSignal, onAbort } from "dgate:events";
 import { copyOf, dictionary, load } from "dgate:idl";
 import { Deferred, markHandled } from "dgate:queue";

@@ -1,4 +1,5 @@
-// `ByteLengthQueuingStrategy` and `CountQueuingStrategy` (WHATWG Streams). `const _ = this.#field` is a brand check that throws for other receivers.
+// `ByteLengthQueuingStrategy` and `CountQueuingStrategy` (WHATWG Streams). `const _ = this.#field` is a brand check
+// that throws for other receivers.
 import { isObject, requireArguments, tag } from "dgate:idl";
 
 function readHighWaterMark(init, what) {

@@ -1,4 +1,5 @@
-// `ReadableStream` with its default reader and controllers (WHATWG Streams). Rarely used features are loaded on demand: piping and `tee` from `pipe.js`, and BYOB reads from `bytes.ts`.
+// `ReadableStream` with its default reader and controllers (WHATWG Streams). Rarely used features are loaded on demand:
+// piping and `tee` from `pipe.js`, and BYOB reads from `bytes.ts`.
 //
 // The classes are thin wrappers. Most functions operate on the internal state that `create` returns.
 import { define, dictionary, enforceRange, isObject, load, requireArguments, tag } from "dgate:idl";

@@ -1,4 +1,5 @@
-// `TransformStream` and its controller (WHATWG Streams). The functions operate on an internal state that connects a writable side (`writable.js`) to a readable side (`streams.js`).
+// `TransformStream` and its controller (WHATWG Streams). The functions operate on an internal state that connects a
+// writable side (`writable.js`) to a readable side (`streams.js`).
 
 import { isObject, tag } from "dgate:idl";
 import { Deferred, callAsPromise, getCallback, parseStrategy } from "dgate:queue";

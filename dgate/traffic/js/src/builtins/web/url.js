@@ -1,4 +1,5 @@
-// `URL` and `URLSearchParams` (WHATWG URL). `url.rs` does the parsing. A URL is stored as its href plus component offsets, and search parameters as a flat list of alternating names and values.
+// `URL` and `URLSearchParams` (WHATWG URL). `url.rs` does the parsing. A URL is stored as its href plus component
+// offsets, and search parameters as a flat list of alternating names and values.
 
 import native from "dgate:native";
 import { define, isObject, requireArguments, tag, usv } from "dgate:idl";

@@ -1,7 +1,8 @@
 //! Native functions for `URL` and `URLSearchParams` (`url.js`), based on the `url` crate.
 //!
-//! The classes are written in JavaScript. There, a URL is its href and the offsets of its parts, so that a getter only
-//! slices a string and needs no native call. Parsing, setters and form encoding are native.
+//! The classes are written in JavaScript. There, a URL is its href and the offsets of its parts, so
+//! that a getter only slices a string and needs no native call. Parsing, setters and form encoding
+//! are native.
 
 use crate::engine::json::{StepCounter, time_limit_error};
 use crate::engine::long_calls::{self, estimate_for_text};
@@ -21,7 +22,8 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("queryText", Function::new(ctx.clone(), query_text)?)
 }
 
-/// Estimates the time to parse a URL or component. Punycode makes non-ASCII hosts about a hundred times slower.
+/// Estimates the time to parse a URL or component. Punycode makes non-ASCII hosts about a hundred
+/// times slower.
 pub(super) fn time_to_parse(text: &str) -> Duration {
     let factor = if text.is_ascii() { 1 } else { 100 };
     estimate_for_text(text.len().saturating_mul(factor))
@@ -50,7 +52,8 @@ fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Value<'js>> {
     let port_end = end(Position::AfterPort);
     // If a URL has no host and its path starts with two slashes, `/.` is written before the path.
     let path_start = url.as_str().len() - url[Position::AfterPath..].len() - url.path().len();
-    // Without a password, `url` 2.5 would treat the `@` of `http://user@host/` as one, and panic in debug builds.
+    // Without a password, `url` 2.5 would treat the `@` of `http://user@host/` as one, and panic in
+    // debug builds.
     let (password_start, password_end) = match url.password() {
         Some(_) => (end(Position::BeforePassword), end(Position::AfterPassword)),
         None => (end(Position::AfterUsername), end(Position::AfterUsername)),
@@ -75,7 +78,8 @@ fn href_with_offsets<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Value<'js>> {
     Ok(LightValue::array(ctx, record)?.into_value())
 }
 
-/// Applies a component setter to a URL. Returns `None` if the specification says to ignore the value.
+/// Applies a component setter to a URL. Returns `None` if the specification says to ignore the
+/// value.
 fn set<'js>(
     ctx: Ctx<'js>,
     Text(href): Text,

@@ -1,4 +1,5 @@
-// Installs the web platform globals, most of them lazily, and re-exports the internal functions that `runtime.js` needs.
+// Installs the web platform globals, most of them lazily, and re-exports the internal functions that `runtime.js`
+// needs.
 
 import { defineLazyGlobals } from "dgate:idl";
 import "dgate:events";

@@ -1,4 +1,6 @@
-// A stub for the global `WebAssembly`, which DGate does not support. Some frameworks start compiling WebAssembly at load time even if no request uses it, so these functions fail with the error type that callers expect and a message that explains why.
+// A stub for the global `WebAssembly`, which DGate does not support. Some frameworks start compiling WebAssembly at
+// load time even if no request uses it, so these functions fail with the error type that callers expect and a message
+// that explains why.
 
 class CompileError extends Error {}
 class LinkError extends Error {}

@@ -1,4 +1,6 @@
-// `WritableStream` with its writer and controller (WHATWG Streams). The classes are thin wrappers around functions that operate on an internal state. The functions are named after the specification's abstract operations, without the `WritableStream` prefix.
+// `WritableStream` with its writer and controller (WHATWG Streams). The classes are thin wrappers around functions that
+// operate on an internal state. The functions are named after the specification's abstract operations, without the
+// `WritableStream` prefix.
 
 import { isObject, tag } from "dgate:idl";
 import { abortSignal, newSignal } from "dgate:events";

@@ -5,10 +5,16 @@ const native = natives<{ fetch(module: string, input: unknown, init: unknown): P
   "dgate:workers/bindings",
 );
 
-/** Whether `await`, `JSON.stringify` or the language reads this key implicitly, which does not count as using the binding. */
+/**
+ * Whether `await`, `JSON.stringify` or the language reads this key implicitly, which does not count as using the
+ * binding.
+ */
 const isProbe = (key: string | symbol) => typeof key === "symbol" || key === "then" || key === "toJSON";
 
-/** Creates a stub for an unsupported feature. Calling the stub or one of its properties throws, as does converting it to a string. Reading a property does not throw, because libraries scan `env` to find their bindings. */
+/**
+ * Creates a stub for an unsupported feature. Calling the stub or one of its properties throws, as does converting it to
+ * a string. Reading a property does not throw, because libraries scan `env` to find their bindings.
+ */
 export function unsupportedStub<T extends object>(message: string, target: T): T {
   function fail(): never {
     throw new Error(message);

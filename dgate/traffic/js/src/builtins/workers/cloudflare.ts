@@ -1,4 +1,5 @@
-// The `cloudflare:workers` module. Exports that need RPC, Durable Objects or Workflows are stubs, which can be imported and extended but never run.
+// The `cloudflare:workers` module. Exports that need RPC, Durable Objects or Workflows are stubs, which can be imported
+// and extended but never run.
 import { displayOverrides } from "dgate:web/inspector";
 import { unsupportedStub } from "dgate:workers/bindings";
 import { Entrypoint, WorkerEntrypoint } from "dgate:workers/entrypoint";

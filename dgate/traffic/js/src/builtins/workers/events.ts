@@ -1,4 +1,5 @@
-// Global event listeners: `fetch` and `scheduled` for Workers in the service worker syntax, plus `unhandledrejection` and `error`.
+// Global event listeners: `fetch` and `scheduled` for Workers in the service worker syntax, plus `unhandledrejection`
+// and `error`.
 import { dictionary, requireArguments, tag } from "dgate:idl";
 import { type Env, expose, owner } from "dgate:workers/env";
 
@@ -122,7 +123,10 @@ for (const type of [ErrorEvent, PromiseRejectionEvent, FetchEvent, ScheduledEven
 
 type Handlers = Record<"fetch" | "scheduled", Set<Listener>>;
 
-/** Listeners by module index. They bypass `EventTarget`, which would catch exceptions that must fail the request or scheduled run. */
+/**
+ * Listeners by module index. They bypass `EventTarget`, which would catch exceptions that must fail the request or
+ * scheduled run.
+ */
 const handlers: Handlers[] = [];
 
 function handlersOf(module: number): Handlers {

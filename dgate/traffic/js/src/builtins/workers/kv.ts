@@ -44,7 +44,10 @@ function validateKey(key: unknown): string {
   return text;
 }
 
-/** Escapes a key, because document IDs cannot contain control characters. Each becomes `␛` plus two hex digits, and `␛` itself becomes `␛ff`. */
+/**
+ * Escapes a key, because document IDs cannot contain control characters. Each becomes `␛` plus two hex digits, and `␛`
+ * itself becomes `␛ff`.
+ */
 const escapeKey = (key: string) =>
   key.replace(/[\p{Cc}␛]/gu, (character) => `␛${Math.min(character.charCodeAt(0), 255).toString(16).padStart(2, "0")}`);
 const unescapeKey = (id: string) =>

@@ -1,4 +1,5 @@
-//! Cloudflare Workers compatibility: `env` bindings, the `cloudflare:*` modules, global event listeners, `process` and `scheduler`.
+//! Cloudflare Workers compatibility: `env` bindings, the `cloudflare:*` modules, global event
+//! listeners, `process` and `scheduler`.
 
 use super::builtin::Builtin;
 use super::fetch;
@@ -120,7 +121,8 @@ pub(crate) fn listener<'js>(
     }
 }
 
-/// Dispatches `unhandledrejection` events. Rejections that no listener cancels remain queued for logging.
+/// Dispatches `unhandledrejection` events. Rejections that no listener cancels remain queued for
+/// logging.
 pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
     let Some(Ok(announce)) = vm
         .loaded(EVENTS)

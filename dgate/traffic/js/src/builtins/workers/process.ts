@@ -1,4 +1,5 @@
-// A minimal `process` object: `process.env`, and the properties that packages read at load time. It deliberately does not identify the runtime as Node.js.
+// A minimal `process` object: `process.env`, and the properties that packages read at load time. It deliberately does
+// not identify the runtime as Node.js.
 import { load } from "dgate:idl";
 import { queueTick } from "dgate:timers";
 import { current, type Env, jsonNames } from "dgate:workers/env";
@@ -90,7 +91,9 @@ export function getBuiltinModule(name: string): unknown {
 
 type Method = (...args: unknown[]) => unknown;
 
-/** Wraps an `EventEmitter` method, loading `node:events` on first use. The runtime itself never emits process events. */
+/**
+ * Wraps an `EventEmitter` method, loading `node:events` on first use. The runtime itself never emits process events.
+ */
 function emitterMethod(name: string): Method {
   return (...args) => {
     const { EventEmitter } = load<typeof import("dgate:node/events")>("dgate:node/events");

@@ -78,7 +78,8 @@ class Socket {
       close: () => this.#endOutput(),
       abort: () => (this.upgraded ? undefined : this.#link.close()),
     };
-    // Send from `size`, which runs synchronously on `write`, so that `close` and `startTls` are ordered after all earlier chunks.
+    // Send from `size`, which runs synchronously on `write`, so that `close` and `startTls` are ordered after all
+    // earlier chunks.
     this.writable = new WritableStream(sink, { highWaterMark: WRITE_AHEAD, size: (chunk) => this.#send(chunk) });
   }
 

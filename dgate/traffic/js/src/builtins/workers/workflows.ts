@@ -1,4 +1,5 @@
-// The `cloudflare:workflows` module, which only exports an error class. Workflows are not supported, so using a workflow binding throws.
+// The `cloudflare:workflows` module, which only exports an error class. Workflows are not supported, so using a
+// workflow binding throws.
 
 export class NonRetryableError extends Error {
   constructor(message: string, name = "NonRetryableError") {

@@ -1,10 +1,12 @@
-//! Stores an engine's main userdata in the QuickJS context's opaque pointer. Almost every native function needs this data, so avoiding a table lookup matters.
+//! Stores an engine's main userdata in the QuickJS context's opaque pointer. Almost every native
+//! function needs this data, so avoiding a table lookup matters.
 
 use rquickjs::{Ctx, Error, JsLifetime, Result, qjs};
 use std::any::TypeId;
 use std::ops::Deref;
 
-/// The target of the opaque pointer. The type is private, so only the runtime can remove it from the userdata.
+/// The target of the opaque pointer. The type is private, so only the runtime can remove it from
+/// the userdata.
 #[repr(C)]
 struct Stored<'js, T> {
     type_id: TypeId,
@@ -49,7 +51,8 @@ pub(crate) fn set<'js, T: JsLifetime<'js>>(ctx: &Ctx<'js>, value: T) -> Result<(
     ctx.store_userdata(stored).map_err(|_| Error::Unknown)?;
     let stored = ctx.userdata::<Stored<'js, T>>().ok_or(Error::Unknown)?;
     let pointer = std::ptr::from_ref::<Stored<'js, T>>(&stored).cast_mut();
-    // SAFETY: the userdata is boxed, so it keeps its address. It resets the pointer when it is dropped.
+    // SAFETY: the userdata is boxed, so it keeps its address. It resets the pointer when it is
+    // dropped.
     unsafe { qjs::JS_SetContextOpaque(ctx.as_raw().as_ptr(), pointer.cast()) };
     Ok(())
 }
@@ -57,7 +60,8 @@ pub(crate) fn set<'js, T: JsLifetime<'js>>(ctx: &Ctx<'js>, value: T) -> Result<(
 /// Returns the userdata if it is set and has type `T`.
 #[inline]
 pub(crate) fn get<'a, 'js, T: JsLifetime<'js>>(ctx: &'a Ctx<'js>) -> Option<DataRef<'a, T>> {
-    // SAFETY: the pointer is null or comes from `set`. Each `Stored` begins with the id of its type.
+    // SAFETY: the pointer is null or comes from `set`. Each `Stored` begins with the id of its
+    // type.
     unsafe {
         let pointer = qjs::JS_GetContextOpaque(ctx.as_raw().as_ptr());
         if *pointer.cast::<TypeId>().as_ref()? != TypeId::of::<T::Changed<'static>>() {

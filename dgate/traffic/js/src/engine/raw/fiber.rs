@@ -1,6 +1,9 @@
-//! Runs JavaScript on separate stacks, which allow deep recursion on any thread and let synchronous code be suspended.
+//! Runs JavaScript on separate stacks, which allow deep recursion on any thread and let synchronous
+//! code be suspended.
 //!
-//! [`run`] starts a *fiber* (a stackful coroutine). When the fiber calls [`pause`], `run` returns, and a spawned task resumes the fiber in between the worker's other tasks. A fiber never migrates to another thread, because its frames hold locks and pointers to thread-locals.
+//! [`run`] starts a *fiber* (a stackful coroutine). When the fiber calls [`pause`], `run` returns,
+//! and a spawned task resumes the fiber in between the worker's other tasks. A fiber never migrates
+//! to another thread, because its frames hold locks and pointers to thread-locals.
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -16,7 +19,8 @@ use tokio::sync::oneshot;
 /// The JavaScript stack limit, which allows about 10,000 nested calls, as in V8.
 pub(crate) const JAVASCRIPT_BYTES: usize = 6 * 1024 * 1024;
 
-/// The total stack size. Loading an optional module resets the JavaScript stack limit, and native code needs space too. Only touched pages use memory.
+/// The total stack size. Loading an optional module resets the JavaScript stack limit, and native
+/// code needs space too. Only touched pages use memory.
 const STACK_BYTES: usize = 2 * JAVASCRIPT_BYTES + 4 * 1024 * 1024;
 
 /// Maximum number of unused stacks that a thread keeps.
@@ -66,7 +70,8 @@ pub(crate) fn can_pause() -> bool {
     RUNNING.get().is_some()
 }
 
-/// Runs `work` on a stack large enough for JavaScript, using the current fiber's stack if possible. Returns `None` if allocation fails.
+/// Runs `work` on a stack large enough for JavaScript, using the current fiber's stack if possible.
+/// Returns `None` if allocation fails.
 pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
     if can_pause() {
         return Some(work());
@@ -81,7 +86,8 @@ pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
 pub(crate) fn pause(until: ResumeEvent) {
     let Some(yielder) = RUNNING.get() else { return };
     let _restore = RestoreRunning(Some(yielder));
-    // SAFETY: `RUNNING` points to a yielder only while the thread is on the fiber stack that holds it.
+    // SAFETY: `RUNNING` points to a yielder only while the thread is on the fiber stack that holds
+    // it.
     unsafe { yielder.as_ref() }.suspend(until);
 }
 
@@ -102,7 +108,8 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     let mut coroutine =
         Coroutine::with_stack(stack, move |yielder: &Yielder<(), ResumeEvent>, ()| {
             RUNNING.set(Some(NonNull::from(yielder)));
-            // SAFETY: this line runs in the first `resume` below, while the variable exists and nothing else uses it.
+            // SAFETY: this line runs in the first `resume` below, while the variable exists and
+            // nothing else uses it.
             let work = unsafe { (*work_ptr).take() };
             work.expect("a coroutine starts once")()
         });
@@ -123,13 +130,15 @@ fn resume<R: 'static>(
     coroutine.resume(())
 }
 
-/// A suspended fiber. It is leaked if the Tokio runtime shuts down first, because QuickJS frames cannot unwind.
+/// A suspended fiber. It is leaked if the Tokio runtime shuts down first, because QuickJS frames
+/// cannot unwind.
 struct PausedFiber<R: 'static> {
     coroutine: ManuallyDrop<Coroutine<(), ResumeEvent, R>>,
     thread: ThreadId,
 }
 
-// SAFETY: only `finish` accesses the coroutine, and only on the original thread. Dropping this value does not drop the coroutine.
+// SAFETY: only `finish` accesses the coroutine, and only on the original thread. Dropping this
+// value does not drop the coroutine.
 unsafe impl<R: Send + 'static> Send for PausedFiber<R> {}
 
 impl<R: Send + 'static> PausedFiber<R> {
@@ -153,7 +162,8 @@ impl<R: Send + 'static> PausedFiber<R> {
     }
 }
 
-/// Spawns a task that runs the fiber to completion, even if the result is no longer needed. The `cpu` limit bounds its run time.
+/// Spawns a task that runs the fiber to completion, even if the result is no longer needed. The
+/// `cpu` limit bounds its run time.
 #[cold]
 fn continue_in_task<R: Send + 'static>(
     coroutine: Coroutine<(), ResumeEvent, R>,

@@ -1,6 +1,7 @@
 //! A fast hash map keyed by invocation or operation ID.
 //!
-//! The gateway generates these IDs, so the hasher needs no HashDoS resistance. The default hasher is several times slower, and a `BTreeMap` shifts its entries whenever the oldest one is removed.
+//! The gateway generates these IDs, so the hasher needs no HashDoS resistance. The default hasher
+//! is several times slower, and a `BTreeMap` shifts its entries whenever the oldest one is removed.
 
 use rquickjs::JsLifetime;
 use std::collections::HashMap;

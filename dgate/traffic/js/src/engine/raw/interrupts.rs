@@ -1,8 +1,14 @@
 //! Makes QuickJS call its interrupt handler often enough to enforce the CPU limit.
 //!
-//! QuickJS counts calls and jumps (*steps*) down from 10,000 and calls the handler at 0. A native call is one step however long it takes, so a loop over `Array.prototype.join` could overrun its limit by minutes. There is no API for changing the counter, so this module locates it in the context's memory and writes to it directly. This is required for correctness and is not an optimization.
+//! QuickJS counts calls and jumps (*steps*) down from 10,000 and calls the handler at 0. A native
+//! call is one step however long it takes, so a loop over `Array.prototype.join` could overrun its
+//! limit by minutes. There is no API for changing the counter, so this module locates it in the
+//! context's memory and writes to it directly. This is required for correctness and is not an
+//! optimization.
 //!
-//! Only the thread running the engine writes to the counter. Other threads set an [`InterruptFlag`], which takes effect at the step after the next allocation, or after at most [`MAX_STEPS`].
+//! Only the thread running the engine writes to the counter. Other threads set an
+//! [`InterruptFlag`], which takes effect at the step after the next allocation, or after at most
+//! [`MAX_STEPS`].
 
 use rquickjs::{Context, Function, qjs};
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
@@ -18,7 +24,8 @@ const MAX_STEPS_BETWEEN_CHECKS: i32 = 10_000;
 #[derive(Debug, Default)]
 pub(crate) struct InterruptFlag {
     is_requested: AtomicBool,
-    /// The step counter, while an [`InterruptHandler`] keeps its context alive. Otherwise it is null.
+    /// The step counter, while an [`InterruptHandler`] keeps its context alive. Otherwise it is
+    /// null.
     counter: AtomicPtr<i32>,
 }
 
@@ -46,7 +53,8 @@ impl InterruptFlag {
     unsafe fn set_counter(&self, steps: i32) {
         let counter = self.counter.load(Relaxed);
         if !counter.is_null() {
-            // SAFETY: the context is alive, and no other thread accesses it. Each value of the counter is valid.
+            // SAFETY: the context is alive, and no other thread accesses it. Each value of the
+            // counter is valid.
             unsafe { counter.write(steps) };
         }
     }
@@ -59,7 +67,8 @@ pub(crate) struct InterruptHandler {
 }
 
 impl InterruptHandler {
-    /// Makes the engine call `must_stop` after each interrupt request, and every [`MAX_STEPS_BETWEEN_CHECKS`] steps. `memory` must belong to the same engine.
+    /// Makes the engine call `must_stop` after each interrupt request, and every
+    /// [`MAX_STEPS_BETWEEN_CHECKS`] steps. `memory` must belong to the same engine.
     pub(crate) fn install(
         context: &Context,
         memory: &super::Memory,
@@ -93,7 +102,8 @@ impl InterruptHandler {
                 stops = must_stop();
             }
             if stops {
-                // `new Promise` turns the interruption into a rejection, so the next step must be interrupted too.
+                // `new Promise` turns the interruption into a rejection, so the next step must be
+                // interrupted too.
                 interrupt_flag.request();
             }
             // A request suggests that steps are slow, so the check interval restarts at one step.
@@ -126,13 +136,15 @@ impl Drop for InterruptHandler {
     }
 }
 
-/// Locates the step counter, which is the only word in the context that every function call decrements.
+/// Locates the step counter, which is the only word in the context that every function call
+/// decrements.
 fn find_counter() -> Option<usize> {
     // Use the counting allocator, because it reports exact allocation sizes.
     let (context, _) = super::engine(usize::MAX).ok()?;
     context.with(|ctx| {
         let raw = ctx.as_raw().as_ptr();
-        // SAFETY: the context is one zero-initialized allocation of the engine, which does not run during the copy.
+        // SAFETY: the context is one zero-initialized allocation of the engine, which does not run
+        // during the copy.
         let words = || unsafe {
             let size = qjs::js_malloc_usable_size(raw, raw.cast()) as usize;
             std::slice::from_raw_parts(raw.cast::<i32>(), size / size_of::<i32>()).to_vec()
@@ -156,7 +168,8 @@ fn find_counter() -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// Requests an interrupt in a loop's 1,000th iteration, and returns how many more iterations run.
+    /// Requests an interrupt in a loop's 1,000th iteration, and returns how many more iterations
+    /// run.
     fn iterations_after_request(body: &str) -> i32 {
         let (context, memory) = crate::engine::raw::engine(usize::MAX).unwrap();
         let is_due = Arc::new(AtomicBool::new(false));

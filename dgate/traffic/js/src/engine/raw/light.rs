@@ -1,6 +1,9 @@
-//! Lightweight wrappers for QuickJS values and atoms, used in hot native loops such as JSON parsing.
+//! Lightweight wrappers for QuickJS values and atoms, used in hot native loops such as JSON
+//! parsing.
 //!
-//! Every rquickjs [`Value`] holds a counted reference to its context and queries its type on each conversion, which takes a third of such a loop's time. A [`LightValue`] borrows the context instead.
+//! Every rquickjs [`Value`] holds a counted reference to its context and queries its type on each
+//! conversion, which takes a third of such a loop's time. A [`LightValue`] borrows the context
+//! instead.
 
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::{Ctx, Error, JsLifetime, Object, Result, Value, qjs};
@@ -9,7 +12,8 @@ use std::ffi::c_int;
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 
-/// The flags of an object literal's properties: configurable, writable and enumerable. A failed definition throws.
+/// The flags of an object literal's properties: configurable, writable and enumerable. A failed
+/// definition throws.
 const DATA_PROPERTY: c_int = (qjs::JS_PROP_C_W_E | qjs::JS_PROP_THROW) as c_int;
 
 /// The initial elements of a new array.
@@ -68,7 +72,8 @@ impl<'c, 'js> LightValue<'c, 'js> {
     pub(crate) fn array(ctx: &'c Ctx<'js>, items: FirstItems<'c, 'js>) -> Result<Self> {
         let count = c_int::try_from(items.len()).map_err(|_| Error::Allocation)?;
         let items: SmallVec<[qjs::JSValue; 8]> = items.into_iter().map(Self::into_raw).collect();
-        // SAFETY: the engine takes over the references of the items, even if it fails. The result is ours.
+        // SAFETY: the engine takes over the references of the items, even if it fails. The result
+        // is ours.
         unsafe {
             let raw = qjs::JS_NewArrayFrom(pointer(ctx), count, items.as_ptr());
             Self::from_result(ctx, raw)
@@ -152,7 +157,8 @@ impl<'c, 'js> LightValue<'c, 'js> {
 
     /// Whether the direct prototype is this object.
     pub(crate) fn has_prototype(&self, prototype: &Object<'js>) -> Result<bool> {
-        // SAFETY: the values are alive, and the result is ours. Only the pointers of objects are compared.
+        // SAFETY: the values are alive, and the result is ours. Only the pointers of objects are
+        // compared.
         unsafe {
             let own = qjs::JS_GetPrototype(pointer(self.ctx), self.raw);
             let own = Self::from_result(self.ctx, own)?;
@@ -189,12 +195,14 @@ impl<'c, 'js> LightValue<'c, 'js> {
         Ok(u32::try_from(length).unwrap_or(u32::MAX))
     }
 
-    /// Defines a data property. Unlike an assignment, this does not invoke setters such as `__proto__`.
+    /// Defines a data property. Unlike an assignment, this does not invoke setters such as
+    /// `__proto__`.
     #[inline]
     pub(crate) fn define(&self, key: AtomRef<'_, 'js>, value: Self) -> Result<()> {
         let ctx = pointer(self.ctx);
         let value = value.into_raw();
-        // SAFETY: the object and the atom are alive. The engine takes over the value, even if it fails.
+        // SAFETY: the object and the atom are alive. The engine takes over the value, even if it
+        // fails.
         check(unsafe { qjs::JS_DefinePropertyValue(ctx, self.raw, key.raw, value, DATA_PROPERTY) })
     }
 
@@ -228,12 +236,14 @@ impl<'c, 'js> LightValue<'c, 'js> {
         Ok(OwnKeys { ctx, table, count })
     }
 
-    /// Passes a string's bytes to `read` without copying. They are UTF-8, except for lone surrogates.
+    /// Passes a string's bytes to `read` without copying. They are UTF-8, except for lone
+    /// surrogates.
     #[inline]
     pub(crate) fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> Result<T> {
         let ctx = pointer(self.ctx);
         let mut length = 0;
-        // SAFETY: the engine returns this number of bytes or null, and keeps the bytes until they are freed.
+        // SAFETY: the engine returns this number of bytes or null, and keeps the bytes until they
+        // are freed.
         unsafe {
             let text = qjs::JS_ToCStringLen(ctx, &raw mut length, self.raw);
             if text.is_null() {
@@ -334,7 +344,8 @@ impl<'js> OwnedAtom<'js> {
                 let length = text.len() as qjs::size_t;
                 qjs::JS_NewAtomLen(pointer(ctx), text.as_ptr().cast(), length)
             } else {
-                // `JS_NewAtomLen` compares the bytes with known keys in Latin-1, and would find `Ã¤` for `ä`.
+                // `JS_NewAtomLen` compares the bytes with known keys in Latin-1, and would find
+                // `Ã¤` for `ä`.
                 let string = LightValue::string(ctx, text)?;
                 qjs::JS_ValueToAtom(pointer(ctx), string.raw)
             }

@@ -1,8 +1,14 @@
 //! Safe wrappers around all of the engine's `unsafe` code.
 //!
-//! This file loads bytecode, reads buffers and strings, and enforces the memory limit. The submodules switch stacks (`fiber`), observe promises (`promises`), enforce CPU limits (`interrupts`), speed up frequent calls (`light`, `data`, `native`) and replace the regular expression matcher (`regexp`).
+//! This file loads bytecode, reads buffers and strings, and enforces the memory limit. The
+//! submodules switch stacks (`fiber`), observe promises (`promises`), enforce CPU limits
+//! (`interrupts`), speed up frequent calls (`light`, `data`, `native`) and replace the regular
+//! expression matcher (`regexp`).
 //!
-//! Loading untrusted bytecode is equivalent to running native code. [`Bytecode`] can therefore only be created by [`compile`] in this process, and is never persisted or transmitted, so [`load`] always reads valid code. Buffer contents are copied before any other code can run, so no slice into the JavaScript heap can dangle.
+//! Loading untrusted bytecode is equivalent to running native code. [`Bytecode`] can therefore only
+//! be created by [`compile`] in this process, and is never persisted or transmitted, so [`load`]
+//! always reads valid code. Buffer contents are copied before any other code can run, so no slice
+//! into the JavaScript heap can dangle.
 
 #![allow(unsafe_code)]
 
@@ -32,8 +38,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 /// The compiled code of a module, created in this process.
 pub(crate) struct Bytecode(Box<[u8]>);
 
-/// Compiles a module. Syntax errors and unresolved imports are exceptions. `with_positions` keeps lines and columns for stack
-/// traces.
+/// Compiles a module. Syntax errors and unresolved imports are exceptions. `with_positions` keeps
+/// lines and columns for stack traces.
 pub(crate) fn compile<'js>(
     ctx: &Ctx<'js>,
     name: &str,
@@ -65,7 +71,8 @@ pub(crate) fn copy_bytes(value: &Value<'_>) -> Option<Vec<u8>> {
 
 fn copy_object_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
     if let Some(array) = object.as_typed_array::<u8>() {
-        // QuickJS reports the view's initial length, which is stale if the view tracks a resizable buffer.
+        // QuickJS reports the view's initial length, which is stale if the view tracks a resizable
+        // buffer.
         let length: Option<usize> = object.get("byteLength").ok();
         // SAFETY: the getter has already run, and the slice is copied immediately.
         let bytes = unsafe { array.as_bytes() }.filter(|bytes| Some(bytes.len()) == length);
@@ -80,7 +87,8 @@ fn copy_object_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
     copy_view_bytes(object)
 }
 
-/// Copies the bytes of other views from the offset and length that they report, which are checked against the buffer.
+/// Copies the bytes of other views from the offset and length that they report, which are checked
+/// against the buffer.
 fn copy_view_bytes(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
     let buffer = ArrayBuffer::from_object(object.get("buffer").ok()?)?;
     let offset: usize = object.get("byteOffset").ok()?;
@@ -96,7 +104,8 @@ pub(crate) fn with_bytes<T>(string: &JsString<'_>, read: impl FnOnce(&[u8]) -> T
     light::LightValue::from_value(string).with_bytes(read)
 }
 
-/// Casts a value to an object. This is faster than [`Value::as_object`], which first distinguishes six kinds of object.
+/// Casts a value to an object. This is faster than [`Value::as_object`], which first distinguishes
+/// six kinds of object.
 pub(crate) fn object<'a, 'js>(value: &'a Value<'js>) -> Option<&'a rquickjs::Object<'js>> {
     // SAFETY: the value has the tag of an object.
     value.is_object().then(|| unsafe { value.ref_object() })
@@ -110,7 +119,8 @@ pub(crate) fn address_of_string(value: &Value<'_>) -> Option<usize> {
     unsafe { qjs::JS_IsString(value).then(|| qjs::JS_VALUE_GET_PTR(value).addr()) }
 }
 
-/// Whether a job is queued. On an empty queue, this costs a fifth as much as [`Ctx::execute_pending_job`].
+/// Whether a job is queued. On an empty queue, this costs a fifth as much as
+/// [`Ctx::execute_pending_job`].
 #[inline]
 pub(crate) fn has_pending_job(ctx: &Ctx<'_>) -> bool {
     // SAFETY: the context is alive, and the functions only read it.
@@ -125,8 +135,8 @@ pub(crate) fn is_plain(object: &rquickjs::Object<'_>) -> bool {
     object.is_array() || unsafe { qjs::JS_GetClassID(object.as_raw()) } == OBJECT
 }
 
-/// Creates an `ArrayBuffer`. The bytes are copied, because the engine would not count memory that it has not allocated,
-/// and `transfer` could resize it without a limit.
+/// Creates an `ArrayBuffer`. The bytes are copied, because the engine would not count memory that
+/// it has not allocated, and `transfer` could resize it without a limit.
 pub(crate) fn buffer<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<ArrayBuffer<'js>> {
     ArrayBuffer::new_copy(ctx.clone(), bytes)
 }
@@ -136,8 +146,8 @@ pub(crate) fn bytes_array<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<TypedArra
     TypedArray::from_arraybuffer(buffer(ctx, bytes)?)
 }
 
-/// Additional memory above the limit for the engine's own needs: to create an error, to unwind, and to run the jobs of
-/// other requests.
+/// Additional memory above the limit for the engine's own needs: to create an error, to unwind, and
+/// to run the jobs of other requests.
 const RESERVE_BYTES: usize = 512 * 1024;
 
 /// Extra memory for creating an interrupt's error, on top of the engine's current usage.
@@ -152,7 +162,8 @@ const HEADROOM: usize = 8 * 1024 * 1024;
 /// How much an engine may grow between two checks of [`HEADROOM`].
 const GROWTH_STEP: usize = 2 * 1024 * 1024;
 
-/// Whether the process can allocate `size` more bytes, which `ulimit -v` or `ulimit -d` may prevent.
+/// Whether the process can allocate `size` more bytes, which `ulimit -v` or `ulimit -d` may
+/// prevent.
 pub(crate) fn process_has_room(size: usize) -> bool {
     // The memory is never written, so it takes no pages.
     let mut probe = Vec::<u8>::new();
@@ -163,7 +174,8 @@ pub(crate) fn process_has_room(size: usize) -> bool {
 
 thread_local! { static IS_LIMIT_SUSPENDED: Cell<bool> = const { Cell::new(false) }; }
 
-/// Runs a bounded step in which QuickJS cannot safely handle allocation failure. Exceeding the limit is recorded but not enforced.
+/// Runs a bounded step in which QuickJS cannot safely handle allocation failure. Exceeding the
+/// limit is recorded but not enforced.
 fn without_memory_limit<T>(step: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
@@ -175,7 +187,9 @@ fn without_memory_limit<T>(step: impl FnOnce() -> T) -> T {
     step()
 }
 
-/// Tracks and limits an engine's memory. QuickJS's built-in limit is not sufficient: it throws `null` when it cannot allocate an error, and drops jobs that it cannot queue, so their promises never settle.
+/// Tracks and limits an engine's memory. QuickJS's built-in limit is not sufficient: it throws
+/// `null` when it cannot allocate an error, and drops jobs that it cannot queue, so their promises
+/// never settle.
 #[derive(Debug)]
 pub(crate) struct Memory {
     limit: usize,
@@ -202,7 +216,9 @@ impl Memory {
         self.interrupt_flag.request();
     }
 
-    /// Reserves memory for an interrupt's error. Call this before interrupting, or QuickJS may throw a catchable `null` instead, which aborts the process if it happens at the end of an async function.
+    /// Reserves memory for an interrupt's error. Call this before interrupting, or QuickJS may
+    /// throw a catchable `null` instead, which aborts the process if it happens at the end of an
+    /// async function.
     pub(crate) fn reserve_for_interrupt(&self) {
         let limit = self.total().saturating_add(INTERRUPT_RESERVE);
         self.interrupt_limit.store(limit, Relaxed);
@@ -309,8 +325,8 @@ impl CountingAllocator {
     }
 }
 
-// SAFETY: `RustAllocator` allocates, measures and frees all memory according to the contract. This type only returns
-// null in some cases, which the contract allows.
+// SAFETY: `RustAllocator` allocates, measures and frees all memory according to the contract. This
+// type only returns null in some cases, which the contract allows.
 unsafe impl Allocator for CountingAllocator {
     fn alloc(&mut self, size: usize) -> *mut u8 {
         if self.has_room(size) {

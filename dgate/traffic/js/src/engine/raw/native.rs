@@ -1,6 +1,9 @@
-//! Low-overhead calls between Rust and JavaScript for frequently used functions, built on the public QuickJS API.
+//! Low-overhead calls between Rust and JavaScript for frequently used functions, built on the
+//! public QuickJS API.
 //!
-//! Compared with rquickjs functions, they save 28 % of the instructions in a request that responds with JSON. Modules see no difference: errors are the same, and unlike QuickJS C functions they add no frame to stack traces.
+//! Compared with rquickjs functions, they save 28 % of the instructions in a request that responds
+//! with JSON. Modules see no difference: errors are the same, and unlike QuickJS C functions they
+//! add no frame to stack traces.
 
 use rquickjs::class::JsClass;
 use rquickjs::function::OnceFn;
@@ -67,7 +70,8 @@ impl<'js> NativeCall<'_, 'js> {
     /// The index is less than `count`.
     #[inline]
     unsafe fn argument(&self, index: usize) -> Value<'js> {
-        // SAFETY: the arguments are valid until the call returns. They may be unaligned on 32-bit systems.
+        // SAFETY: the arguments are valid until the call returns. They may be unaligned on 32-bit
+        // systems.
         unsafe {
             let value = self.arguments.add(index).read_unaligned();
             owned(self.ctx().clone(), value)
@@ -88,7 +92,8 @@ unsafe fn owned(ctx: Ctx<'_>, value: qjs::JSValue) -> Value<'_> {
     }
 }
 
-/// The return value of a [`Native`]. It owns a reference that only QuickJS frees, so it must be returned immediately.
+/// The return value of a [`Native`]. It owns a reference that only QuickJS frees, so it must be
+/// returned immediately.
 #[must_use]
 pub(crate) struct Returned<'js>(qjs::JSValue, PhantomData<Ctx<'js>>);
 
@@ -149,7 +154,8 @@ pub(crate) fn function<'js>(
 ) -> Result<Function<'js>> {
     let FunctionClass(class) = FunctionClass::find_or_register(ctx)?;
     let prototype = Function::prototype(ctx.clone());
-    // SAFETY: the class is registered, and only `call_native` reads its opaque pointer. The new object is ours.
+    // SAFETY: the class is registered, and only `call_native` reads its opaque pointer. The new
+    // object is ours.
     let function = unsafe {
         let object = qjs::JS_NewObjectProtoClass(ctx.as_raw().as_ptr(), prototype.as_raw(), class);
         if qjs::JS_IsException(object) {
@@ -170,7 +176,8 @@ unsafe extern "C" fn call_native(
     _flags: c_int,
 ) -> qjs::JSValue {
     let mut class = 0;
-    // SAFETY: the engine calls this only for the objects of `function`, whose opaque pointer is a `Native` of this runtime.
+    // SAFETY: the engine calls this only for the objects of `function`, whose opaque pointer is a
+    // `Native` of this runtime.
     let native = unsafe {
         let opaque = qjs::JS_GetAnyOpaque(function, &raw mut class);
         std::mem::transmute::<*mut c_void, Native<'_>>(opaque)
@@ -191,7 +198,8 @@ unsafe extern "C" fn call_native(
         .unwrap_or_else(|panic| throw(call.ctx(), move || resume_unwind(panic)))
 }
 
-/// Throws an error, or propagates a panic across QuickJS frames. rquickjs does this only for its own functions, so a temporary one is called.
+/// Throws an error, or propagates a panic across QuickJS frames. rquickjs does this only for its
+/// own functions, so a temporary one is called.
 #[cold]
 fn throw<'js>(ctx: &Ctx<'js>, fail: impl FnOnce() -> Error + 'js) -> qjs::JSValue {
     let fail = OnceFn::new(move || Err::<(), _>(fail()));
@@ -212,7 +220,8 @@ pub(crate) fn call<'js, const N: usize>(
 ) -> Result<Value<'js>> {
     let ctx = function.ctx();
     let mut arguments = arguments.map(Value::as_raw);
-    // SAFETY: the caller keeps the function and the arguments alive, and the engine copies them. The result is ours.
+    // SAFETY: the caller keeps the function and the arguments alive, and the engine copies them.
+    // The result is ours.
     let result = unsafe {
         let result = qjs::JS_Call(
             ctx.as_raw().as_ptr(),
@@ -230,7 +239,8 @@ pub(crate) fn call<'js, const N: usize>(
     Ok(result)
 }
 
-/// Resumes a native function's panic, if any. rquickjs resumes panics when one of its operations fails, and converting the exception marker fails without changing the pending exception.
+/// Resumes a native function's panic, if any. rquickjs resumes panics when one of its operations
+/// fails, and converting the exception marker fails without changing the pending exception.
 #[cold]
 fn raise(marker: Value<'_>) -> Error {
     let ctx = marker.ctx().clone();

@@ -1,4 +1,5 @@
-//! Observes promises, and adds reactions and jobs without running module code. Uses only the public QuickJS API.
+//! Observes promises, and adds reactions and jobs without running module code. Uses only the public
+//! QuickJS API.
 
 use rquickjs::{Ctx, Error, Object, Result, Value, qjs};
 use std::ffi::{c_int, c_void};
@@ -6,7 +7,8 @@ use std::ptr::NonNull;
 
 /// Receives promise lifecycle events. Its methods must not panic, and their errors are ignored.
 pub(crate) trait PromiseObserver {
-    /// Called when a promise is created. If `then` created it, the reaction is about to be added to `parent`.
+    /// Called when a promise is created. If `then` created it, the reaction is about to be added to
+    /// `parent`.
     fn created<'js>(promise: &Object<'js>, parent: &Value<'js>) -> Result<()>;
 
     /// Called before a job invokes `then` on the thenable that this promise was resolved with.
@@ -90,7 +92,8 @@ unsafe extern "C" fn hook<O: PromiseObserver>(
     let Some(context) = NonNull::new(raw_ctx) else {
         return;
     };
-    // SAFETY: QuickJS calls this hook with the engine's lock held and with live values. Each value is duplicated, and nothing outlives the call.
+    // SAFETY: QuickJS calls this hook with the engine's lock held and with live values. Each value
+    // is duplicated, and nothing outlives the call.
     let [promise, parent] = unsafe {
         let ctx = Ctx::from_raw(context);
         [promise, parent]

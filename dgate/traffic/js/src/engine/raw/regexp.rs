@@ -1,6 +1,10 @@
-//! Redirects calls to `lre_exec`, the QuickJS regular expression matcher, to the faster matcher in `engine/regexp`.
+//! Redirects calls to `lre_exec`, the QuickJS regular expression matcher, to the faster matcher in
+//! `engine/regexp`.
 //!
-//! QuickJS has no hook for this, so the linker redirects the calls: `dgate/build.rs` passes `--wrap=lre_exec`, and the binary defines the wrapper with [`wrap_regexp_matcher!`](crate::wrap_regexp_matcher). Other binaries keep the original matcher. Debug builds run both matchers and abort if they disagree.
+//! QuickJS has no hook for this, so the linker redirects the calls: `dgate/build.rs` passes
+//! `--wrap=lre_exec`, and the binary defines the wrapper with
+//! [`wrap_regexp_matcher!`](crate::wrap_regexp_matcher). Other binaries keep the original matcher.
+//! Debug builds run both matchers and abort if they disagree.
 
 use super::{Memory, MemoryCharge};
 use crate::engine::regexp::{Charge, Exceeded, Header, Host, Matcher, Unit};
@@ -12,7 +16,8 @@ use std::ptr::{NonNull, null};
 use std::slice;
 use std::sync::Arc;
 
-/// Maximum size of an engine's pattern cache, which is also capped at a sixteenth of the memory limit.
+/// Maximum size of an engine's pattern cache, which is also capped at a sixteenth of the memory
+/// limit.
 const MAX_CACHE_BYTES: usize = 4 * 1024 * 1024;
 
 // Return codes of `lre_exec`.
@@ -27,8 +32,8 @@ unsafe extern "C" {
     fn lre_check_timeout(context: *mut qjs::JSContext) -> c_int;
 }
 
-/// Defines the function that `--wrap=lre_exec` calls. It is a macro because only a program that is linked with this
-/// argument may name `__real_lre_exec`.
+/// Defines the function that `--wrap=lre_exec` calls. It is a macro because only a program that is
+/// linked with this argument may name `__real_lre_exec`.
 #[macro_export]
 macro_rules! wrap_regexp_matcher {
     () => {
@@ -77,7 +82,8 @@ impl RegexpCall {
     pub unsafe fn run(&self, in_engine: impl FnOnce() -> c_int) -> c_int {
         // SAFETY: the caller guarantees the same.
         let compiled = catch_unwind(AssertUnwindSafe(|| unsafe { self.run_compiled() }));
-        // A panic cannot unwind through QuickJS. Release builds fall back to the original matcher, and debug builds abort.
+        // A panic cannot unwind through QuickJS. Release builds fall back to the original matcher,
+        // and debug builds abort.
         debug_assert!(compiled.is_ok(), "the matcher has panicked");
         let Ok(Some(status)) = compiled else {
             return in_engine();
@@ -107,7 +113,9 @@ impl RegexpCall {
     unsafe fn run_compiled(&self) -> Option<c_int> {
         let start = usize::try_from(self.start).ok()?;
         let length = usize::try_from(self.length).ok()?;
-        // SAFETY: this thread holds the engine's lock, even while the match is suspended. QuickJS keeps the bytecode and input strings alive during the call, and has allocated as many slots as the header specifies.
+        // SAFETY: this thread holds the engine's lock, even while the match is suspended. QuickJS
+        // keeps the bytecode and input strings alive during the call, and has allocated as many
+        // slots as the header specifies.
         unsafe {
             let ctx = Ctx::from_raw(NonNull::new(self.context.cast())?);
             let data = ctx.userdata::<MatcherData>()?;
@@ -187,7 +195,8 @@ impl Host for EngineHost<'_, '_> {
     }
 
     fn is_time_up(&self) -> bool {
-        // SAFETY: the context is alive and locked by this thread. The function calls the interrupt handler.
+        // SAFETY: the context is alive and locked by this thread. The function calls the interrupt
+        // handler.
         unsafe { lre_check_timeout(self.ctx.as_raw().as_ptr()) != 0 }
     }
 
@@ -205,7 +214,8 @@ impl Host for EngineHost<'_, '_> {
 
 #[cfg(test)]
 pub(crate) mod reference {
-    //! The QuickJS pattern compiler and matcher, as a reference for tests. Test binaries are linked without `--wrap`.
+    //! The QuickJS pattern compiler and matcher, as a reference for tests. Test binaries are linked
+    //! without `--wrap`.
 
     use super::*;
     use std::ffi::{CString, c_char};
@@ -249,7 +259,8 @@ pub(crate) mod reference {
             let context = ctx.as_raw().as_ptr();
             let mut length = 0;
             let mut error = [0; 64];
-            // SAFETY: each pointer comes with its length. The result belongs to the allocator of the context.
+            // SAFETY: each pointer comes with its length. The result belongs to the allocator of
+            // the context.
             unsafe {
                 let code = lre_compile(
                     &raw mut length,
@@ -272,7 +283,8 @@ pub(crate) mod reference {
             &self.0
         }
 
-        /// Returns the capture positions, which are empty if there is no match. Returns `None` if interrupted.
+        /// Returns the capture positions, which are empty if there is no match. Returns `None` if
+        /// interrupted.
         pub(crate) fn find<U: Unit>(
             &self,
             ctx: &Ctx<'_>,
@@ -284,7 +296,8 @@ pub(crate) mod reference {
             let mut slots = vec![null(); header.all_slots()];
             let base = text.as_ptr().cast::<u8>();
             let is_wide = c_int::from(size_of::<U>() == 2);
-            // SAFETY: QuickJS generated the bytecode, and `slots` has the length that its header specifies.
+            // SAFETY: QuickJS generated the bytecode, and `slots` has the length that its header
+            // specifies.
             let status = unsafe {
                 lre_exec(
                     slots.as_mut_ptr(),

@@ -1,6 +1,9 @@
-//! Compiles and runs classic (non-strict) scripts, because rquickjs supports bytecode only for modules.
+//! Compiles and runs classic (non-strict) scripts, because rquickjs supports bytecode only for
+//! modules.
 //!
-//! The script is wrapped in an `async` function, as in a wrangler bundle. Its declarations therefore cannot replace globals that built-in modules use, and it evaluates to a promise, like a module.
+//! The script is wrapped in an `async` function, as in a wrangler bundle. Its declarations
+//! therefore cannot replace globals that built-in modules use, and it evaluates to a promise, like
+//! a module.
 
 use super::without_memory_limit;
 use rquickjs::{Ctx, Error, Promise, Result, Value, qjs};
@@ -26,7 +29,8 @@ impl Script {
         let context = ctx.as_raw().as_ptr();
         let eval_flags = (qjs::JS_EVAL_TYPE_GLOBAL | qjs::JS_EVAL_FLAG_COMPILE_ONLY) as i32;
         let write_flags = (qjs::JS_WRITE_OBJ_BYTECODE | qjs::JS_WRITE_OBJ_STRIP_SOURCE) as i32;
-        // SAFETY: both strings are NUL-terminated. QuickJS returns `size` bytes or null, and the bytes are copied before they are freed.
+        // SAFETY: both strings are NUL-terminated. QuickJS returns `size` bytes or null, and the
+        // bytes are copied before they are freed.
         unsafe {
             let function = qjs::JS_Eval(
                 context,
@@ -57,7 +61,8 @@ impl Script {
     pub(crate) fn run<'js>(&self, ctx: &Ctx<'js>) -> Result<Promise<'js>> {
         let context = ctx.as_raw().as_ptr();
         let flags = qjs::JS_READ_OBJ_BYTECODE as i32;
-        // SAFETY: only `compile` creates the bytes. `JS_EvalFunction` frees the function, and returns a value that we own.
+        // SAFETY: only `compile` creates the bytes. `JS_EvalFunction` frees the function, and
+        // returns a value that we own.
         let value = unsafe {
             let function = without_memory_limit(|| {
                 qjs::JS_ReadObject(context, self.0.as_ptr(), self.0.len() as _, flags)

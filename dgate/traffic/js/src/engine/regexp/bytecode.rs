@@ -1,13 +1,16 @@
-//! Decodes the bytecode produced by libregexp, the QuickJS regular expression compiler. Only this file depends on the format.
+//! Decodes the bytecode produced by libregexp, the QuickJS regular expression compiler. Only this
+//! file depends on the format.
 //!
-//! The format is internal to QuickJS, so its version is pinned. After an upgrade, compare this file with `libregexp-opcode.h` and `lre_exec_backtrack`.
+//! The format is internal to QuickJS, so its version is pinned. After an upgrade, compare this file
+//! with `libregexp-opcode.h` and `lre_exec_backtrack`.
 
 use super::class::{Case, Class, LINE_ENDS, Range, SPACES, complement};
 use super::host::Host;
 use super::step::{Assertion, Index, Loop, Step};
 use std::collections::BTreeMap;
 
-/// The header contains flags (2 bytes), the group count (1), the register count (1) and the code length (4).
+/// The header contains flags (2 bytes), the group count (1), the register count (1) and the code
+/// length (4).
 const HEADER_BYTES: usize = 8;
 
 const FLAG_UNICODE: u16 = 1 << 4;
@@ -66,7 +69,8 @@ mod op {
 pub(crate) struct Header(pub(crate) [u8; HEADER_BYTES]);
 
 impl Header {
-    /// Returns the size of the header and code, excluding the trailing group names, which matching does not need.
+    /// Returns the size of the header and code, excluding the trailing group names, which matching
+    /// does not need.
     pub(crate) fn total_bytes(self) -> usize {
         let [.., a, b, c, d] = self.0;
         HEADER_BYTES + u32::from_ne_bytes([a, b, c, d]) as usize
@@ -101,7 +105,8 @@ pub(super) struct Pattern {
     pub(super) classes: Vec<Class>,
 }
 
-/// Decodes a pattern. Returns `None` if it is too long, or contains a backreference inside a lookbehind or to a duplicate group name.
+/// Decodes a pattern. Returns `None` if it is too long, or contains a backreference inside a
+/// lookbehind or to a duplicate group name.
 pub(super) fn decode(bytecode: &[u8], host: &dyn Host) -> Option<Pattern> {
     let length = Index::try_from(bytecode.len()).ok()?;
     let header = Header(*bytecode.first_chunk()?);

@@ -1,6 +1,7 @@
 //! Detects frequently used regular expressions and caches their compiled programs.
 //!
-//! Patterns are keyed by bytecode content instead of address, because addresses are reused, and `new RegExp` and `split` recompile the same pattern repeatedly.
+//! Patterns are keyed by bytecode content instead of address, because addresses are reused, and
+//! `new RegExp` and `split` recompile the same pattern repeatedly.
 
 use super::host::{Charge, Host};
 use super::program::Program;
@@ -9,7 +10,8 @@ use std::collections::hash_map::Entry as MapEntry;
 
 const LOG_TARGET: &str = "dgate::js::engine::regexp";
 
-/// A pattern is compiled once its estimated matching cost in QuickJS reaches the cost of compiling it. Costs are measured in input positions.
+/// A pattern is compiled once its estimated matching cost in QuickJS reaches the cost of compiling
+/// it. Costs are measured in input positions.
 const COMPILE_COST: usize = 1024;
 const COMPILE_COST_PER_BYTE: usize = 2;
 const CALL_COST: usize = 16;
@@ -20,7 +22,8 @@ const ENTRY_BYTES: usize = 192;
 /// Maximum number of patterns per fingerprint, because a lookup may compare against all of them.
 const MAX_VARIANTS: usize = 8;
 
-/// A full cache is cleared after this many misses. Clearing it immediately would make a module with too many patterns recompile them constantly.
+/// A full cache is cleared after this many misses. Clearing it immediately would make a module with
+/// too many patterns recompile them constantly.
 const MISSES_BEFORE_RESET: u32 = 100_000;
 
 pub(super) struct Cache {
@@ -83,7 +86,8 @@ impl Cache {
         }
     }
 
-    /// Returns the program for a search over `positions` start positions, or `None` to fall back to QuickJS.
+    /// Returns the program for a search over `positions` start positions, or `None` to fall back to
+    /// QuickJS.
     pub(super) fn program(
         &mut self,
         bytecode: &[u8],
@@ -142,7 +146,8 @@ impl Variant {
     }
 }
 
-/// Hashes bytecode. Long bytecode is sampled, because one Unicode class can take thousands of bytes.
+/// Hashes bytecode. Long bytecode is sampled, because one Unicode class can take thousands of
+/// bytes.
 fn fingerprint(bytecode: &[u8]) -> u64 {
     const SAMPLES: usize = 16;
     const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

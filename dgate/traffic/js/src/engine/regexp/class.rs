@@ -1,4 +1,5 @@
-//! Character classes for the regular expression matcher. Literals, `.`, `\s` and `[a-z]` are all represented as classes.
+//! Character classes for the regular expression matcher. Literals, `.`, `\s` and `[a-z]` are all
+//! represented as classes.
 
 use super::host::Host;
 use super::symbols::{NON_LATIN1, Symbols};
@@ -43,7 +44,8 @@ impl Case {
 
 /// A set of characters.
 pub(super) struct Class {
-    /// An exact bitset for Latin-1. If it contains [`NON_LATIN1`], other characters are looked up in `ranges`.
+    /// An exact bitset for Latin-1. If it contains [`NON_LATIN1`], other characters are looked up
+    /// in `ranges`.
     pub(super) symbols: Symbols,
     ranges: Box<[Range]>,
     case: Case,

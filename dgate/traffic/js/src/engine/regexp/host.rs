@@ -1,4 +1,5 @@
-//! The interface through which the regular expression matcher accesses Unicode tables and the module's resource limits.
+//! The interface through which the regular expression matcher accesses Unicode tables and the
+//! module's resource limits.
 
 use std::any::Any;
 
@@ -16,7 +17,8 @@ pub(crate) trait Host {
     /// Reserves memory that a match requires. Returns `None` if the module exceeds its limit.
     fn charge(&self, bytes: usize) -> Option<Charge>;
 
-    /// Reserves optional memory for caching. Returns `None` without failing the module if it is near its limit.
+    /// Reserves optional memory for caching. Returns `None` without failing the module if it is
+    /// near its limit.
     fn charge_if_spare(&self, bytes: usize) -> Option<Charge>;
 }
 

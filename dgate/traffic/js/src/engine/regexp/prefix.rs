@@ -1,13 +1,16 @@
-//! Computes two-character lookahead sets for each instruction of a regular expression, so the matcher can skip paths that cannot match.
+//! Computes two-character lookahead sets for each instruction of a regular expression, so the
+//! matcher can skip paths that cannot match.
 //!
-//! The sets are conservative: they may be too large, but never too small. For example, `a*b` must start with `a` or `b`, while a backreference may start with anything.
+//! The sets are conservative: they may be too large, but never too small. For example, `a*b` must
+//! start with `a` or `b`, while a backreference may start with anything.
 
 use super::class::Class;
 use super::simplify::Simplified;
 use super::step::{Assertion, Index, Repeat, Step};
 use super::symbols::{END, NON_LATIN1, Symbols};
 
-/// Bounds the compile time, because compilation cannot yield. Each level of loop nesting may need another pass.
+/// Bounds the compile time, because compilation cannot yield. Each level of loop nesting may need
+/// another pass.
 const MAX_PASSES: usize = 12;
 
 const TEXT_END: Symbols = Symbols::NONE.with(END);
@@ -74,7 +77,8 @@ pub(super) enum Positions {
     Later,
 }
 
-/// Computes each step's prefix by fixed-point iteration. Returns `None` if loops are nested too deeply.
+/// Computes each step's prefix by fixed-point iteration. Returns `None` if loops are nested too
+/// deeply.
 pub(super) fn prefixes(
     code: &Simplified,
     classes: &[Class],

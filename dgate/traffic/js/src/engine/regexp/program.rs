@@ -1,4 +1,5 @@
-//! A compiled regular expression: its instructions, and lookahead tables for skipping paths that cannot match.
+//! A compiled regular expression: its instructions, and lookahead tables for skipping paths that
+//! cannot match.
 
 use super::bytecode::{self, Header};
 use super::class::Class;
@@ -75,7 +76,8 @@ impl Program {
     }
 }
 
-/// A large alternation. Its tables map each symbol to a bitmask of viable alternatives, with bit 0 for the first.
+/// A large alternation. Its tables map each symbol to a bitmask of viable alternatives, with bit 0
+/// for the first.
 pub(super) struct Choice {
     pub(super) alternatives: Box<[Index]>,
     by_first: [u32; symbols::COUNT],

@@ -1,4 +1,5 @@
-//! The backtracking interpreter for compiled regular expressions. It explores paths in the same order as QuickJS, but skips any that the next input character rules out.
+//! The backtracking interpreter for compiled regular expressions. It explores paths in the same
+//! order as QuickJS, but skips any that the next input character rules out.
 
 use super::class::{Case, Class};
 use super::host::{Exceeded, Host};
@@ -44,7 +45,8 @@ struct Run {
     end: usize,
 }
 
-/// Finds the first match at or after `start`. On success, `stack.slots` holds the capture positions.
+/// Finds the first match at or after `start`. On success, `stack.slots` holds the capture
+/// positions.
 pub(super) fn search<U: Unit>(
     program: &Program,
     units: &[U],

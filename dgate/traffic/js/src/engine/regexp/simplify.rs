@@ -1,11 +1,13 @@
-//! Peephole optimizations for regular expressions: a loop over one character class becomes a `Repeat`, and a large alternation becomes a table-driven `Choose`.
+//! Peephole optimizations for regular expressions: a loop over one character class becomes a
+//! `Repeat`, and a large alternation becomes a table-driven `Choose`.
 
 use super::step::{Index, Repeat, Step};
 
 /// Fewer alternatives are not worth the memory of a table.
 const MIN_ALTERNATIVES: usize = 8;
 
-/// A lookup table has one bit per alternative. Larger alternations are nested in the first alternative.
+/// A lookup table has one bit per alternative. Larger alternations are nested in the first
+/// alternative.
 const MAX_ALTERNATIVES: usize = u32::BITS as usize;
 
 /// The optimized steps, and the jump targets for each [`Step::Choose`].
@@ -55,7 +57,8 @@ fn loop_starts(steps: &mut [Step]) -> Vec<bool> {
     is_loop_start
 }
 
-/// Recognizes a single-class loop at `at`. Returns the `Repeat` and the number of steps it replaces.
+/// Recognizes a single-class loop at `at`. Returns the `Repeat` and the number of steps it
+/// replaces.
 fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
     let start = at as Index;
     let unbounded = |class, min, is_greedy| Repeat {
@@ -105,7 +108,8 @@ fn repeat_at(steps: &[Step], at: usize) -> Option<(Repeat, usize)> {
     }
 }
 
-/// Recognizes a large alternation at `start` and returns its jump targets. For `a|b|c`, QuickJS emits a split to `c`, a split to `b`, and then `a`.
+/// Recognizes a large alternation at `start` and returns its jump targets. For `a|b|c`, QuickJS
+/// emits a split to `c`, a split to `b`, and then `a`.
 fn alternatives_at(steps: &[Step], start: usize, is_loop_start: &[bool]) -> Option<Vec<Index>> {
     let mut alternatives = Vec::new();
     let mut at = start;
@@ -129,7 +133,8 @@ fn alternatives_at(steps: &[Step], start: usize, is_loop_start: &[bool]) -> Opti
     Some(alternatives)
 }
 
-/// Collapses chains of jumps, which arise because each alternative jumps to the end of the next one.
+/// Collapses chains of jumps, which arise because each alternative jumps to the end of the next
+/// one.
 fn shorten_jumps(steps: &mut [Step]) {
     for at in (0..steps.len()).rev() {
         if let Step::Jump(target) = steps[at]

@@ -6,7 +6,8 @@ use super::step::Index;
 /// The value of a slot that has not been set.
 pub(super) const UNSET: u32 = u32::MAX;
 
-/// Stack capacity retained between matches (3 KiB). Additional frames count towards the memory limit and are freed after the match.
+/// Stack capacity retained between matches (3 KiB). Additional frames count towards the memory
+/// limit and are freed after the match.
 const RETAINED_FRAMES: usize = 256;
 
 /// An action to take when backtracking. QuickJS limits string length, so positions fit in a `u32`.
@@ -90,8 +91,8 @@ impl Stack {
         self.push(Frame::Restore { slot, value }, host)
     }
 
-    /// Removes the innermost [`Frame::Look`], and the alternatives within its body. Returns that frame, and the number
-    /// of frames after it.
+    /// Removes the innermost [`Frame::Look`], and the alternatives within its body. Returns that
+    /// frame, and the number of frames after it.
     pub(super) fn leave_look(&mut self) -> Option<(Frame, usize)> {
         let start = self
             .frames

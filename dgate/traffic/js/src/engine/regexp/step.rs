@@ -1,11 +1,13 @@
-//! The instruction set of the regular expression matcher. `bytecode.rs` decodes instructions from QuickJS bytecode, and `simplify.rs` merges them into `Repeat` and `Choose`.
+//! The instruction set of the regular expression matcher. `bytecode.rs` decodes instructions from
+//! QuickJS bytecode, and `simplify.rs` merges them into `Repeat` and `Choose`.
 
 /// The index of a step, class, choice or slot. Bytecode size is limited so that every index fits.
 pub(super) type Index = u16;
 
 /// One instruction. On success, execution continues with the next step unless noted otherwise.
 ///
-/// *Slots* hold the start and end of each capture group, followed by loop counters and loop positions.
+/// *Slots* hold the start and end of each capture group, followed by loop counters and loop
+/// positions.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
     /// Consumes one character from a class.
@@ -35,7 +37,8 @@ pub(super) enum Step {
         first: Index,
         last: Index,
     },
-    /// Fails if the position equals the one saved in a slot, which prevents endless loops over empty matches.
+    /// Fails if the position equals the one saved in a slot, which prevents endless loops over
+    /// empty matches.
     RequireProgress(Index),
     /// Initializes a loop counter with the maximum number of iterations.
     SetCounter {
@@ -44,7 +47,8 @@ pub(super) enum Step {
     },
     /// Ends one iteration of a counted loop.
     Loop(Loop),
-    /// Starts a lookahead or lookbehind. Its body follows, and `after` is the first step after the body.
+    /// Starts a lookahead or lookbehind. Its body follows, and `after` is the first step after the
+    /// body.
     Look {
         is_negative: bool,
         after: Index,
@@ -81,7 +85,8 @@ pub(super) enum Assertion {
     TextEnd,
     LineStart,
     LineEnd,
-    /// `\b`, or `\B` if negated. With both the `i` and `u` flags, U+017F and U+212A are also word characters.
+    /// `\b`, or `\B` if negated. With both the `i` and `u` flags, U+017F and U+212A are also word
+    /// characters.
     WordBoundary {
         is_negative: bool,
         ignores_case: bool,

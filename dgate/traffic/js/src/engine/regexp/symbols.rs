@@ -1,4 +1,5 @@
-//! A reduced alphabet that lets the regular expression matcher store character sets as small, fixed-size bitsets.
+//! A reduced alphabet that lets the regular expression matcher store character sets as small,
+//! fixed-size bitsets.
 //!
 //! A *symbol* is a Latin-1 character, [`NON_LATIN1`] or [`END`].
 

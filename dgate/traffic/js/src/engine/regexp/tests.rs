@@ -1,4 +1,5 @@
-//! Compares the regular expression matcher with QuickJS on seeded random patterns, and tests its limits and cache.
+//! Compares the regular expression matcher with QuickJS on seeded random patterns, and tests its
+//! limits and cache.
 
 use super::program::Program;
 use super::search::search;
@@ -68,7 +69,8 @@ impl Host for Limits {
     }
 }
 
-/// Runs a test in an engine whose matcher gives up after 10,000 steps, since some random patterns take exponential time.
+/// Runs a test in an engine whose matcher gives up after 10,000 steps, since some random patterns
+/// take exponential time.
 fn in_engine(test: impl FnOnce(&Ctx<'_>)) {
     let runtime = Runtime::new().unwrap();
     runtime.set_interrupt_handler(Some(Box::new(|| true)));

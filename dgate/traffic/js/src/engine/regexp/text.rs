@@ -1,4 +1,5 @@
-//! Reads characters from the input of a regular expression. Positions are in code units, as in JavaScript.
+//! Reads characters from the input of a regular expression. Positions are in code units, as in
+//! JavaScript.
 
 use super::class::{LINE_ENDS, is_in};
 use super::step::Assertion;
@@ -71,7 +72,8 @@ impl<U: Unit> Text<'_, U> {
             && matches!(self.unit_before(position), Some(0xd800..=0xdbff))
     }
 
-    /// Tests an assertion. Code units are sufficient, because surrogates are neither line terminators nor word characters.
+    /// Tests an assertion. Code units are sufficient, because surrogates are neither line
+    /// terminators nor word characters.
     #[inline]
     pub(super) fn satisfies(&self, assertion: Assertion, position: usize) -> bool {
         let ends_line = |unit| is_in(LINE_ENDS, unit);

@@ -1,4 +1,5 @@
-//! Detects permanent failures of clients created at the top level, such as database connections. Node would crash and be restarted in these cases, so `invocation/group` replaces the engine.
+//! Detects permanent failures of clients created at the top level, such as database connections.
+//! Node would crash and be restarted in these cases, so `invocation/group` replaces the engine.
 
 use super::Vm;
 use crate::engine::call::{Call, Role};
@@ -26,7 +27,8 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Stops tracking promises that settled during loading, because a new engine would produce the same result.
+    /// Stops tracking promises that settled during loading, because a new engine would produce the
+    /// same result.
     pub(crate) fn forget_settled_promises(&self) {
         self.top_level_promises.borrow_mut().retain(|value| {
             let promise = value.as_promise();
@@ -34,7 +36,8 @@ impl<'js> Vm<'js> {
         });
     }
 
-    /// Marks the engine as broken if a hook awaited a rejected top-level promise. Other callers are ignored, because drivers that reconnect handle their own rejections.
+    /// Marks the engine as broken if a hook awaited a rejected top-level promise. Other callers are
+    /// ignored, because drivers that reconnect handle their own rejections.
     pub(super) fn check_awaited_rejection(&self, rejected: usize) {
         let tracked = self.top_level_promises.borrow();
         if tracked.iter().any(|promise| address(promise) == rejected)

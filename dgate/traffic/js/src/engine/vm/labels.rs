@@ -1,6 +1,9 @@
-//! Propagates the async context across `await` and `then`. The context consists of the *owner* (the request that the code runs for) and the *frame* (its `AsyncLocalStorage` stores).
+//! Propagates the async context across `await` and `then`. The context consists of the *owner* (the
+//! request that the code runs for) and the *frame* (its `AsyncLocalStorage` stores).
 //!
-//! QuickJS has no hook for this, but it runs promise jobs in FIFO order. A *label* is an extra job that is queued immediately before a real job and restores its context. That context stays current until the next label.
+//! QuickJS has no hook for this, but it runs promise jobs in FIFO order. A *label* is an extra job
+//! that is queued immediately before a real job and restores its context. That context stays
+//! current until the next label.
 //!
 //! | Code | When the label is added |
 //! | --- | --- |
@@ -9,11 +12,15 @@
 //! | `then` on a subclass | When QuickJS creates the result promise |
 //! | `queueMicrotask`, `process.nextTick` | In the function itself |
 //!
-//! Two common cases need no label: a job added to an empty queue, and the first reaction to a newly started operation.
+//! Two common cases need no label: a job added to an empty queue, and the first reaction to a newly
+//! started operation.
 //!
-//! Awaiting a custom thenable creates a promise that is indistinguishable from any other. An engine that uses thenables or `AsyncLocalStorage` therefore labels every promise: each one receives a label as its first reaction, and stores it for the job that calls `then`.
+//! Awaiting a custom thenable creates a promise that is indistinguishable from any other. An engine
+//! that uses thenables or `AsyncLocalStorage` therefore labels every promise: each one receives a
+//! label as its first reaction, and stores it for the job that calls `then`.
 //!
-//! QuickJS treats a label as a rejection handler, so this module detects unhandled rejections itself: a rejection is unhandled if no real reaction follows its labels.
+//! QuickJS treats a label as a rejection handler, so this module detects unhandled rejections
+//! itself: a rejection is unhandled if no real reaction follows its labels.
 
 use super::owners::Owner;
 use super::{Rejection, Vm, vm};
@@ -41,7 +48,8 @@ struct Label<'js> {
     rejection: Option<LabelledPromise>,
 }
 
-/// Identifies a label's promise by address. A reference would form a cycle, keeping everything that awaits an abandoned promise alive until the next garbage collection.
+/// Identifies a label's promise by address. A reference would form a cycle, keeping everything that
+/// awaits an abandoned promise alive until the next garbage collection.
 #[derive(Clone, Copy)]
 struct LabelledPromise {
     address: usize,
@@ -106,7 +114,8 @@ struct Rejected<'js> {
 pub(super) struct Labels<'js> {
     /// The value of `Promise.prototype.constructor`.
     promise_class: RefCell<Option<Value<'js>>>,
-    /// The property in which a promise stores its creation label. Set only when every promise is labelled.
+    /// The property in which a promise stores its creation label. Set only when every promise is
+    /// labelled.
     key: RefCell<Option<Symbol<'js>>>,
     /// The current `AsyncLocalStorage` frame.
     frame: RefCell<Option<Value<'js>>>,
@@ -123,12 +132,14 @@ pub(super) struct Labels<'js> {
     is_creating: Cell<bool>,
     /// Whether the running job may be a reaction in module code, as opposed to a label.
     is_reaction: Cell<bool>,
-    /// The rejection that the previous job labelled. It counts as handled if a real reaction runs next.
+    /// The rejection that the previous job labelled. It counts as handled if a real reaction runs
+    /// next.
     announced: RefCell<Option<Rejected<'js>>>,
     /// The most recent rejection that was found to be handled.
     handled: RefCell<Option<Rejected<'js>>>,
     is_in_job: Cell<bool>,
-    /// Callbacks that jobs passed to `process.nextTick`. As in Node, they run once the job queue is empty.
+    /// Callbacks that jobs passed to `process.nextTick`. As in Node, they run once the job queue is
+    /// empty.
     ticks: RefCell<Vec<Tick<'js>>>,
 }
 
@@ -141,7 +152,8 @@ struct Tick<'js> {
 }
 
 impl<'js> Vm<'js> {
-    /// Starts observing promises and installs the native functions that `dgate:runtime` uses for labels.
+    /// Starts observing promises and installs the native functions that `dgate:runtime` uses for
+    /// labels.
     pub(crate) fn install_labels(&self, ctx: &Ctx<'js>, natives: &Object<'js>) -> Result<()> {
         promises::observe::<Observer>(ctx);
         let class = ctx.globals().get("Promise")?;
@@ -202,7 +214,8 @@ impl<'js> Vm<'js> {
                 labels.handled.replace(Some(rejected));
             }
             if self.labels_all() {
-                // Reset the frame, because this job may have called `enterWith` and the next job may share its label.
+                // Reset the frame, because this job may have called `enterWith` and the next job
+                // may share its label.
                 let frame = labels.labelled_frame.borrow().clone();
                 self.set_frame(frame);
             }
@@ -275,7 +288,8 @@ impl<'js> Vm<'js> {
         promises::enqueue(&label, reason)
     }
 
-    /// Treats the next job as the rejection handler of a failed operation, because an operation's first reaction has no label.
+    /// Treats the next job as the rejection handler of a failed operation, because an operation's
+    /// first reaction has no label.
     pub(super) fn announce_if_rejected(&self, promise: &Promise<'js>) {
         if promise.state() == PromiseState::Rejected {
             self.labels.announced.replace(Some(Rejected {
@@ -346,7 +360,8 @@ impl<'js> Vm<'js> {
     /// Labels the job that the running code queues next.
     #[inline]
     fn label_job(&self, ctx: &Ctx<'js>) -> Result<()> {
-        // With `AsyncLocalStorage`, even an empty queue needs a label, because the frame can change before the job runs.
+        // With `AsyncLocalStorage`, even an empty queue needs a label, because the frame can change
+        // before the job runs.
         if !raw::has_pending_job(ctx) && !self.labels_all() {
             return Ok(());
         }

@@ -1,6 +1,8 @@
-//! Starts socket operations and timers that may outlive their request. `engine/resources.rs` defines their lifetimes.
+//! Starts socket operations and timers that may outlive their request. `engine/resources.rs`
+//! defines their lifetimes.
 //!
-//! Operations started by top-level code are deferred until the first request, so validating a module never connects to a database.
+//! Operations started by top-level code are deferred until the first request, so validating a
+//! module never connects to a database.
 
 use super::owners::Owner;
 use super::{PendingOperation, Vm};
@@ -79,7 +81,8 @@ impl<'js> Vm<'js> {
         Ok(resources.add_socket(self.next_id(), opener, connection))
     }
 
-    /// Starts a socket operation. If its request or engine ends first, the promise never settles. The next code to await the promise resumes as the socket's owner.
+    /// Starts a socket operation. If its request or engine ends first, the promise never settles.
+    /// The next code to await the promise resumes as the socket's owner.
     ///
     /// `create` receives the current call, or an engine-owned call for top-level code.
     pub(crate) fn start_socket_operation<F: Future<Output = Outcome> + Send + 'static>(
@@ -97,7 +100,9 @@ impl<'js> Vm<'js> {
         Ok(self.start_long_lived(ctx, call, options, create)?.1)
     }
 
-    /// Starts a timer for `setTimeout`, `setInterval` or `setImmediate`. An interval reuses its `id`. Top-level code may always start an immediate, because packages use `setImmediate` whenever it exists.
+    /// Starts a timer for `setTimeout`, `setInterval` or `setImmediate`. An interval reuses its
+    /// `id`. Top-level code may always start an immediate, because packages use `setImmediate`
+    /// whenever it exists.
     pub(crate) fn start_global_timer(
         &self,
         ctx: &Ctx<'js>,
@@ -122,7 +127,8 @@ impl<'js> Vm<'js> {
         !self.deferred.borrow().is_empty()
     }
 
-    /// Returns the current call, or `None` if top-level code is running and its operation can be deferred.
+    /// Returns the current call, or `None` if top-level code is running and its operation can be
+    /// deferred.
     fn caller(&self, ctx: &Ctx<'js>, what: &str, may_defer: bool) -> Result<Option<Arc<Call>>> {
         let is_persistent = self.resources.lifetimes == Lifetimes::PerEngine;
         if is_persistent && self.resources.is_closed() {

@@ -1,6 +1,10 @@
-//! An engine's Rust-side state: the current invocation, pending operations, and the JavaScript functions that Rust calls. It is stored as runtime userdata, because a JavaScript value that outlived the runtime would abort the process.
+//! An engine's Rust-side state: the current invocation, pending operations, and the JavaScript
+//! functions that Rust calls. It is stored as runtime userdata, because a JavaScript value that
+//! outlived the runtime would abort the process.
 //!
-//! `labels` propagates async context through promises, `owners` attributes running code to requests, `long_lived` starts sockets and timers, and `broken` detects permanently failed clients.
+//! `labels` propagates async context through promises, `owners` attributes running code to
+//! requests, `long_lived` starts sockets and timers, and `broken` detects permanently failed
+//! clients.
 
 mod broken;
 mod labels;
@@ -49,7 +53,8 @@ struct PendingOperation<'js> {
     resolvers: Resolvers<'js>,
     owner: Owner,
     abort: Option<AbortHandle>,
-    /// Whether this is a timer or socket operation. These may end without settling their promise, through `clearTimeout` or with their invocation.
+    /// Whether this is a timer or socket operation. These may end without settling their promise,
+    /// through `clearTimeout` or with their invocation.
     timer: bool,
     /// The ID of the socket that the operation uses.
     socket: Option<u64>,
@@ -90,7 +95,8 @@ struct RegisteredCall<'js> {
     settled: Option<Settled<'js>>,
 }
 
-/// The `ctx` objects of running hooks, by invocation ID. The newest is stored inline, because most hooks finish synchronously.
+/// The `ctx` objects of running hooks, by invocation ID. The newest is stored inline, because most
+/// hooks finish synchronously.
 #[derive(Default, JsLifetime)]
 pub(crate) struct Contexts<'js> {
     newest: u64,
@@ -157,9 +163,11 @@ pub(crate) struct Vm<'js> {
     owners: Owners,
     pub(crate) resources: Arc<EngineResources>,
     deferred: RefCell<Vec<DeferredOperation>>,
-    /// The promises that were still pending after loading. Tracked only in engines with persistent sockets.
+    /// The promises that were still pending after loading. Tracked only in engines with persistent
+    /// sockets.
     top_level_promises: RefCell<Vec<Value<'js>>>,
-    /// The exports of loaded optional built-in modules. An entry is `None` while its module is being evaluated.
+    /// The exports of loaded optional built-in modules. An entry is `None` while its module is
+    /// being evaluated.
     pub(crate) optional_exports: RefCell<BTreeMap<String, Option<Object<'js>>>>,
     /// Each module's load-time environment.
     pub(crate) top_level: Arc<[TopLevel]>,
@@ -312,7 +320,8 @@ impl<'js> Vm<'js> {
         Ok(url)
     }
 
-    /// Starts an operation for the current invocation and returns its ID and promise. The `Call` argument proves that an invocation exists.
+    /// Starts an operation for the current invocation and returns its ID and promise. The `Call`
+    /// argument proves that an invocation exists.
     pub(crate) fn start(
         &self,
         ctx: &Ctx<'js>,
@@ -332,7 +341,8 @@ impl<'js> Vm<'js> {
         self.abortable(ctx, None, false, work)
     }
 
-    /// Like [`Self::start`], for an internal timer. If the timer is cancelled, its promise never settles.
+    /// Like [`Self::start`], for an internal timer. If the timer is cancelled, its promise never
+    /// settles.
     pub(crate) fn start_timer(
         &self,
         ctx: &Ctx<'js>,
@@ -443,7 +453,9 @@ impl<'js> Vm<'js> {
         Ok(())
     }
 
-    /// Removes an ended invocation's operations. Timer promises are dropped. [`Self::settle_orphans`] rejects the other promises, because module globals may still reference them.
+    /// Removes an ended invocation's operations. Timer promises are dropped.
+    /// [`Self::settle_orphans`] rejects the other promises, because module globals may still
+    /// reference them.
     pub(crate) fn abandon(&self, call: &Call, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let abandoned = operations.iter().filter_map(|id| pending.remove(id));
@@ -537,7 +549,8 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Returns an open invocation that can take over the remaining work of `except`. Picks the newest, because it has the most time left.
+    /// Returns an open invocation that can take over the remaining work of `except`. Picks the
+    /// newest, because it has the most time left.
     pub(crate) fn other_open_call(&self, except: u64) -> Option<Arc<Call>> {
         let mut newest: Option<Arc<Call>> = None;
         // Compare IDs before upgrading, because thousands of clients may disconnect simultaneously.
@@ -565,8 +578,8 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Passes the result of a pending promise to [`Self::settle`] as soon as there is one. The invocation must be
-    /// registered.
+    /// Passes the result of a pending promise to [`Self::settle`] as soon as there is one. The
+    /// invocation must be registered.
     pub(crate) fn watch(&self, id: u64, promise: Promise<'js>) -> Result<()> {
         // The reaction only stores the result, so it needs no async context.
         self.skip_next_label(&promise);
@@ -576,7 +589,8 @@ impl<'js> Vm<'js> {
         Ok(())
     }
 
-    /// Takes the hook's result if its promise has settled, and unregisters the invocation unless it has background work.
+    /// Takes the hook's result if its promise has settled, and unregisters the invocation unless it
+    /// has background work.
     pub(crate) fn take_settled(&self, call: &Call) -> Option<Settled<'js>> {
         let mut calls = self.calls.borrow_mut();
         let settled = calls.get_mut(&call.id)?.settled.take()?;
@@ -587,13 +601,15 @@ impl<'js> Vm<'js> {
         Some(settled)
     }
 
-    /// Records that an invocation has background work after its response, until [`Self::background_ended`].
+    /// Records that an invocation has background work after its response, until
+    /// [`Self::background_ended`].
     pub(crate) fn begin_background_work(&self, call: &Arc<Call>) {
         self.register(call);
         call.background.fetch_add(1, Relaxed);
     }
 
-    /// Stores the result of a watched promise. It may belong to an invocation other than the current one.
+    /// Stores the result of a watched promise. It may belong to an invocation other than the
+    /// current one.
     pub(crate) fn settle(&self, id: u64, settled: Settled<'js>) {
         let mut calls = self.calls.borrow_mut();
         let Some(entry) = calls.get_mut(&id) else {
@@ -630,7 +646,8 @@ impl<'js> Vm<'js> {
 
     /// Removes the secrets of the engine's namespace, and the request's credentials, from a string.
     pub(crate) fn without_secrets<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        // Dry runs return load errors, so redacting them would let a module without secrets confirm guessed values.
+        // Dry runs return load errors, so redacting them would let a module without secrets confirm
+        // guessed values.
         let mut secrets = self
             .top_level
             .iter()

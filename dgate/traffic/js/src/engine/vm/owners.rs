@@ -1,8 +1,12 @@
 //! Attributes running code to a request, so that the correct limits and permissions apply.
 //!
-//! An *entry* is one synchronous run of JavaScript, and the call that starts it is the *initiator*. If the initiator resolves a promise that another call awaits, that call resumes within the same entry under its own limits. `labels.rs` detects these switches.
+//! An *entry* is one synchronous run of JavaScript, and the call that starts it is the *initiator*.
+//! If the initiator resolves a promise that another call awaits, that call resumes within the same
+//! entry under its own limits. `labels.rs` detects these switches.
 //!
-//! Code that belongs to no active request runs in an engine-owned call, with the module's own `env` and permissions. With persistent sockets, that call lives as long as the engine. Otherwise each entry creates a new one, which ends like a hook's background work.
+//! Code that belongs to no active request runs in an engine-owned call, with the module's own `env`
+//! and permissions. With persistent sockets, that call lives as long as the engine. Otherwise each
+//! entry creates a new one, which ends like a hook's background work.
 
 use super::Vm;
 use crate::engine::call::{Call, Role};
@@ -213,7 +217,8 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Runs all pending jobs and switches back to the initiator. Returns false if the initiator has exceeded its CPU limit.
+    /// Runs all pending jobs and switches back to the initiator. Returns false if the initiator has
+    /// exceeded its CPU limit.
     #[inline]
     pub(crate) fn run_jobs(&self, ctx: &Ctx<'js>) -> bool {
         if !raw::has_pending_job(ctx) && !self.clock.has_interrupted() {
@@ -245,7 +250,9 @@ impl<'js> Vm<'js> {
         !is_exceeded && !self.clock.has_interrupted()
     }
 
-    /// Ends the current call after it exceeded its CPU limit. Its promises are now in an undefined state, so the engine is retired. Its remaining jobs get a grace period, because other calls may depend on them.
+    /// Ends the current call after it exceeded its CPU limit. Its promises are now in an undefined
+    /// state, so the engine is retired. Its remaining jobs get a grace period, because other calls
+    /// may depend on them.
     #[cold]
     fn after_interrupt(&self) {
         let owners = &self.owners;
@@ -254,7 +261,8 @@ impl<'js> Vm<'js> {
         };
         let is_engine_owned = call.role != Role::Hook;
         if is_engine_owned && owners.grace.get().is_some() {
-            // The grace period is over too. Leave the clock expired, so every engine-owned job is interrupted at its second step.
+            // The grace period is over too. Leave the clock expired, so every engine-owned job is
+            // interrupted at its second step.
             return;
         }
         self.resources.retire();

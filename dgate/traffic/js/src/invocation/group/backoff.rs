@@ -1,4 +1,5 @@
-//! Throttles the replacement of broken engines, so that a database outage does not reload the module for every request.
+//! Throttles the replacement of broken engines, so that a database outage does not reload the
+//! module for every request.
 
 use dgate_core::internal::backoff::ExponentialBackoff;
 use std::time::{Duration, Instant};

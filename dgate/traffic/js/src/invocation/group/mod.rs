@@ -1,6 +1,10 @@
 //! Manages the engines for a *group*, which is a set of compiled modules that import each other.
 //!
-//! Each worker and each `isolation: thread` thread has its own pool of engines. All other threads share the first pool and pick an engine that is not in use. A thread without an engine steals an idle one from another pool, so the number of engines scales with load instead of core count. If none is idle, a new engine is created on a helper thread, because evaluating the modules may take seconds. `sweeper` frees engines that stay idle.
+//! Each worker and each `isolation: thread` thread has its own pool of engines. All other threads
+//! share the first pool and pick an engine that is not in use. A thread without an engine steals an
+//! idle one from another pool, so the number of engines scales with load instead of core count. If
+//! none is idle, a new engine is created on a helper thread, because evaluating the modules may
+//! take seconds. `sweeper` frees engines that stay idle.
 
 mod backoff;
 mod sweeper;
@@ -31,7 +35,8 @@ const LOG_TARGET: &str = "dgate::js::invocation::group";
 /// Idle time after which an engine is freed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The idle timeout for a group's last engine, which is longer because its globals may hold cached data.
+/// The idle timeout for a group's last engine, which is longer because its globals may hold cached
+/// data.
 const LAST_ENGINE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// While the process has at most this many engines, every group keeps one even if it is unused.
@@ -50,7 +55,8 @@ pub(crate) struct Group {
     /// One pool per worker, followed by one per `isolation: thread` thread.
     pools: Box<[Mutex<EnginePool>]>,
     workers: usize,
-    /// Maximum number of engines per pool. A pool normally grows beyond one only if several threads share it.
+    /// Maximum number of engines per pool. A pool normally grows beyond one only if several threads
+    /// share it.
     max_engines: usize,
     services: Arc<Services>,
     /// The same modules with separate engines, created by the first shadow request.
@@ -64,7 +70,8 @@ pub(crate) struct Group {
 struct EnginePool {
     /// The engines and their idle times.
     engines: Vec<(Arc<EngineInstance>, Duration)>,
-    /// Requests that may call another hook. They pin the engines to this pool, so that all their hooks see the same globals.
+    /// Requests that may call another hook. They pin the engines to this pool, so that all their
+    /// hooks see the same globals.
     requests: Vec<WeakExchange>,
     /// Requests that are waiting for a new engine.
     waiting: Vec<oneshot::Sender<EngineResult>>,
@@ -90,7 +97,8 @@ impl EnginePool {
             if s.queue.is_busy() {
                 !group.should_bypass(s)
             } else {
-                // A socket callback may still be running on the previous worker. Wait for it, because a new engine would open another connection pool.
+                // A socket callback may still be running on the previous worker. Wait for it,
+                // because a new engine would open another connection pool.
                 !s.is_entered() || s.resources.lifetimes == Lifetimes::PerEngine && on_worker()
             }
         });
@@ -214,7 +222,8 @@ impl EngineChoice {
 }
 
 impl Group {
-    /// Creates a group and verifies that its modules can be evaluated. Pools that were in use in the `older` version are prewarmed, so requests do not wait after a configuration change.
+    /// Creates a group and verifies that its modules can be evaluated. Pools that were in use in
+    /// the `older` version are prewarmed, so requests do not wait after a configuration change.
     pub(crate) fn new(
         code: Arc<Code>,
         services: Arc<Services>,
@@ -266,7 +275,8 @@ impl Group {
         Ok(group)
     }
 
-    /// Returns the group that serves a request. Shadow requests use separate engines, because live requests must not see their globals, such as the rejected promise of a denied write.
+    /// Returns the group that serves a request. Shadow requests use separate engines, because live
+    /// requests must not see their globals, such as the rejected promise of a denied write.
     pub(crate) fn for_request<'a>(self: &'a Arc<Self>, request: &Exchange) -> &'a Arc<Self> {
         if !request.is_shadow() {
             return self;
@@ -324,7 +334,8 @@ impl Group {
         EngineChoice::Pending(self.clone(), 0)
     }
 
-    /// Selects an engine on the current worker. `request` is `None` if an earlier hook has already pinned the pool.
+    /// Selects an engine on the current worker. `request` is `None` if an earlier hook has already
+    /// pinned the pool.
     pub(crate) fn engine_for(self: &Arc<Self>, request: Option<&Exchange>) -> EngineChoice {
         let index = dgate_core::upstream::worker().min(self.workers - 1);
         let mut pool = self.pools[index].lock();
@@ -339,7 +350,8 @@ impl Group {
         }
     }
 
-    /// Selects the engine of an `isolation: thread` thread. No other thread uses that engine, so there is no contention for it.
+    /// Selects the engine of an `isolation: thread` thread. No other thread uses that engine, so
+    /// there is no contention for it.
     pub(crate) fn engine_for_thread(self: &Arc<Self>, thread: usize) -> EngineChoice {
         EngineChoice::Pending(self.clone(), self.workers + thread)
     }
@@ -360,7 +372,8 @@ impl Group {
         let _ = self.code.own_modules.set(modules);
     }
 
-    /// Whether requests should bypass this engine because it is stalled. Requests with several hooks cannot, because their hooks must see the same globals.
+    /// Whether requests should bypass this engine because it is stalled. Requests with several
+    /// hooks cannot, because their hooks must see the same globals.
     fn should_bypass(&self, engine: &EngineInstance) -> bool {
         !self.several_hooks && !self.is_shadow && engine.is_stalled()
     }
@@ -437,7 +450,8 @@ impl Group {
     /// Creates an engine without adding it to a pool, as `isolation: request` requires.
     pub(crate) fn new_engine(&self) -> EngineResult {
         let created = EngineInstance::new(&self.code).map(Arc::new);
-        // No client waits for a shadow request, and its infinite loop must not delay the worker's live requests.
+        // No client waits for a shadow request, and its infinite loop must not delay the worker's
+        // live requests.
         if self.is_shadow
             && let Ok(engine) = &created
         {

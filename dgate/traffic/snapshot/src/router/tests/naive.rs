@@ -7,7 +7,8 @@ use http::HeaderValue;
 use super::super::*;
 use super::{TestRoute, entry, router};
 
-/// A segment's precedence: its kind, negated literal length, parameter count and shape. Lower ranks match first.
+/// A segment's precedence: its kind, negated literal length, parameter count and shape. Lower ranks
+/// match first.
 type Rank = (u8, i32, usize, String);
 
 fn splits(pattern: &str, segment: &str) -> Option<Vec<String>> {

@@ -1,4 +1,5 @@
-//! Compares a live response with the candidate's response during a shadow rollout. The result contains no values, only header and field names that [`names`] considers safe to show.
+//! Compares a live response with the candidate's response during a shadow rollout. The result
+//! contains no values, only header and field names that [`names`] considers safe to show.
 
 use super::diff::{ITEMS, MAX_NAMES, RouteDiff};
 use super::names;
@@ -52,7 +53,8 @@ enum Bodies {
     NotCompared,
 }
 
-/// Compares two responses. `params` contains the path parameter values, which are redacted from JSON keys. Large comparisons wait for one of the `permits`.
+/// Compares two responses. `params` contains the path parameter values, which are redacted from
+/// JSON keys. Large comparisons wait for one of the `permits`.
 pub(super) async fn responses(
     live: Outcome,
     copy: Outcome,
@@ -110,7 +112,8 @@ fn is_encoded(outcome: &Outcome) -> bool {
     codings.any(|coding| coding != "identity")
 }
 
-/// Decompresses the body, blocking the thread. Returns `None` if decoding fails or the result is too large.
+/// Decompresses the body, blocking the thread. Returns `None` if decoding fails or the result is
+/// too large.
 fn decoded(outcome: &Outcome) -> Option<Cow<'_, [u8]>> {
     let body = outcome.body()?;
     if !is_encoded(outcome) {

@@ -1,4 +1,5 @@
-//! Aggregates the differences between live and candidate responses in a shadow rollout, by status, header and JSON path. The diff contains no response values and is kept only in memory.
+//! Aggregates the differences between live and candidate responses in a shadow rollout, by status,
+//! header and JSON path. The diff contains no response values and is kept only in memory.
 //!
 //! The same merge operation adds a single comparison or another node's whole diff.
 

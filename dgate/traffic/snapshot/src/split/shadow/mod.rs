@@ -1,4 +1,6 @@
-//! A rollout's `shadow` step. The candidate receives copies of GET and HEAD requests, which [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's statistics, and `compare` adds its differences to the [`Diff`].
+//! A rollout's `shadow` step. The candidate receives copies of GET and HEAD requests, which
+//! [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's
+//! statistics, and `compare` adds its differences to the [`Diff`].
 
 mod compare;
 pub mod diff;
@@ -81,13 +83,15 @@ impl Split {
         self.rollout.serving_step() == Step::Shadow
     }
 
-    /// Prepares a copy of the request if it should be mirrored. Call this before anything modifies the request.
+    /// Prepares a copy of the request if it should be mirrored. Call this before anything modifies
+    /// the request.
     pub fn copy(self: &Arc<Self>, ctx: &Exchange, req: &Request) -> Option<PreparedCopy> {
         let is_copied = self.is_shadowing()
             && matches!(*req.method(), Method::GET | Method::HEAD)
             && !self.is_suspended()
             && !self.is_previewed(req)
-            // An application layer that retries the request routes it again, which must not copy it twice.
+            // An application layer that retries the request routes it again, which must not copy it
+            // twice.
             && !ctx.has_rollout_observer();
         if !is_copied {
             return None;
@@ -140,7 +144,8 @@ impl Destination for Pair {
     ) -> BoxFuture<()> {
         let live = self.live.as_ref();
         let candidate = self.candidate.as_ref();
-        // Discard a 429 from a shared upstream, because the original request may have exhausted its quota.
+        // Discard a 429 from a shared upstream, because the original request may have exhausted its
+        // quota.
         let has_same_upstream = live.zip(candidate).is_some_and(|(live, candidate)| {
             !live.info.service_urls.is_empty()
                 && live.info.service_urls == candidate.info.service_urls

@@ -1,4 +1,6 @@
-//! Redacts header names and JSON keys in a shadow rollout's diff. A JSON key is either a field name or user data, such as an ID or email address. JSON does not distinguish the two, so uncertain keys are redacted.
+//! Redacts header names and JSON keys in a shadow rollout's diff. A JSON key is either a field name
+//! or user data, such as an ID or email address. JSON does not distinguish the two, so uncertain
+//! keys are redacted.
 
 use serde_json::{Map, Value};
 
@@ -26,7 +28,8 @@ pub(super) fn field(key: &str) -> &str {
     if is_field(key) { key } else { HIDDEN }
 }
 
-/// True for `unit_price`, `createdAt`, `@type` and `line2`. False for `42`, `user_7`, `a1b2` and `ann@example.com`.
+/// True for `unit_price`, `createdAt`, `@type` and `line2`. False for `42`, `user_7`, `a1b2` and
+/// `ann@example.com`.
 fn is_field(key: &str) -> bool {
     let name = key.strip_prefix(['@', '$']).unwrap_or(key).as_bytes();
     let is_known = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-');
@@ -46,7 +49,9 @@ fn is_field(key: &str) -> bool {
     (digits == 0 || digits <= 2 && numbered) && (case_changes < 3 || case_changes * 5 <= name.len())
 }
 
-/// Returns whether an object is a map whose keys are all data. This is assumed if it is very large, if most keys do not look like field names, or if it has at least three values that are all objects with the same keys.
+/// Returns whether an object is a map whose keys are all data. This is assumed if it is very large,
+/// if most keys do not look like field names, or if it has at least three values that are all
+/// objects with the same keys.
 pub(super) fn is_map(object: &Map<String, Value>) -> bool {
     let mut values = object.values().map(Value::as_object);
     let first = values.next().flatten().filter(|first| !first.is_empty());

@@ -1,4 +1,5 @@
-//! Parses and matches `.assetsignore`, which uses `.gitignore` syntax. As in Wrangler, matching is case-insensitive.
+//! Parses and matches `.assetsignore`, which uses `.gitignore` syntax. As in Wrangler, matching is
+//! case-insensitive.
 
 use crate::input::text::numbered_lines;
 use dgate_core::content::is_hidden_name;
@@ -14,7 +15,8 @@ struct Pattern {
 }
 
 impl IgnoreList {
-    /// Parses an ignore file. An invalid pattern is an error, because skipping it could publish private files.
+    /// Parses an ignore file. An invalid pattern is an error, because skipping it could publish
+    /// private files.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut patterns = Vec::new();
         for (_, line) in numbered_lines(text) {
@@ -28,14 +30,16 @@ impl IgnoreList {
         Ok(Self(patterns))
     }
 
-    /// Whether a path such as `/css/site.css` is ignored. The caller does not enter ignored folders.
+    /// Whether a path such as `/css/site.css` is ignored. The caller does not enter ignored
+    /// folders.
     pub(super) fn ignores(&self, path: &str, is_folder: bool) -> bool {
         let matches = |pattern: &&Pattern| {
             (is_folder || !pattern.is_for_folders) && pattern.regex.is_match(path)
         };
         let last = self.0.iter().rfind(matches);
         match last {
-            // A negated pattern can include a hidden file, which then causes a warning on its module.
+            // A negated pattern can include a hidden file, which then causes a warning on its
+            // module.
             Some(pattern) => !pattern.is_negated,
             None => path.rsplit('/').next().is_some_and(is_hidden_name),
         }

@@ -1,4 +1,5 @@
-//! Loads static assets from disk. Each module's `assets.directory` in a bundle is replaced with `files` and `contents`, so no other code needs to handle directories.
+//! Loads static assets from disk. Each module's `assets.directory` in a bundle is replaced with
+//! `files` and `contents`, so no other code needs to handle directories.
 
 mod ignore;
 
@@ -12,11 +13,13 @@ use std::path::{Path, PathBuf};
 
 const IGNORE_FILE: &str = ".assetsignore";
 
-/// Files that are ignored by default, in addition to hidden files, in case the assets directory is the project root. `!NAME` in the ignore file overrides an entry.
+/// Files that are ignored by default, in addition to hidden files, in case the assets directory is
+/// the project root. `!NAME` in the ignore file overrides an entry.
 const DEFAULT_IGNORES: &str =
     "/_headers\n/_redirects\n/dgate.yaml\n/wrangler.json\n/wrangler.jsonc\n/wrangler.toml";
 
-/// The maximum number of directory entries revisited through symbolic links. Links can multiply the entries exponentially, and empty directories never trigger the file limit.
+/// The maximum number of directory entries revisited through symbolic links. Links can multiply the
+/// entries exponentially, and empty directories never trigger the file limit.
 const MAX_REPEATED_ENTRIES: usize = 2 * MAX_ASSET_FILES;
 
 /// The key prefix for asset paths in a bundle's map of input files.
@@ -27,7 +30,8 @@ pub fn has_assets(files: &BTreeMap<String, PathBuf>) -> bool {
     files.keys().any(|key| key.starts_with(KEY_PREFIX))
 }
 
-/// The key prefix for symbolic link warnings in the same map. The value is the ignore file that could exclude the link.
+/// The key prefix for symbolic link warnings in the same map. The value is the ignore file that
+/// could exclude the link.
 const LINK_PREFIX: &str = "link ";
 
 /// Returns a warning for each symbolic link that points outside its assets directory.
@@ -46,9 +50,11 @@ pub fn asset_link_warnings(files: &BTreeMap<String, PathBuf>) -> Vec<String> {
     warnings
 }
 
-/// Replaces each `assets.directory` with its contents. `dir` returns the base directory for a relative path at a given position.
+/// Replaces each `assets.directory` with its contents. `dir` returns the base directory for a
+/// relative path at a given position.
 ///
-/// Every file that was read, and one path in each directory, is added to `files` so that it can be watched. These keys are not JSON pointers.
+/// Every file that was read, and one path in each directory, is added to `files` so that it can be
+/// watched. These keys are not JSON pointers.
 ///
 /// Returns the errors, with pointers from the root of the bundle.
 pub fn inline_assets(
@@ -84,7 +90,8 @@ pub fn inline_assets(
     errors
 }
 
-/// Populates `assets` from the directory `root`. Adds the paths to watch and any external links to `files`.
+/// Populates `assets` from the directory `root`. Adds the paths to watch and any external links to
+/// `files`.
 fn fill(
     assets: &mut Node,
     root: &Path,
@@ -138,7 +145,8 @@ fn fill(
     Ok(())
 }
 
-/// Reads `_headers` or `_redirects`, unless it is too large to be valid in any encoding. UTF-16 takes up to twice the bytes, plus a byte order mark.
+/// Reads `_headers` or `_redirects`, unless it is too large to be valid in any encoding. UTF-16
+/// takes up to twice the bytes, plus a byte order mark.
 fn optional_rules(path: &Path) -> Result<Option<String>, String> {
     let size = path.metadata().map_or(0, |metadata| metadata.len());
     if size > 2 * MAX_RULES.bytes() + 2 {
@@ -184,7 +192,8 @@ struct ListedFile {
 impl Listing {
     /// Adds a folder whose files are served below `prefix`. Links are followed, as wrangler does.
     ///
-    /// `folder` is the user-facing path. `resolved` is the same location with its parents' links resolved, which avoids following them again for every entry.
+    /// `folder` is the user-facing path. `resolved` is the same location with its parents' links
+    /// resolved, which avoids following them again for every entry.
     fn add_folder(&mut self, folder: &Path, resolved: &Path, prefix: &str) -> Result<(), String> {
         let canonical = resolved
             .canonicalize()

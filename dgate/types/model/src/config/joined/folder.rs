@@ -7,10 +7,12 @@ use std::{fs, io};
 use super::super::load::ConfigError;
 use crate::input::Format;
 
-/// The maximum number of directory entries to scan. A larger directory was probably given by mistake.
+/// The maximum number of directory entries to scan. A larger directory was probably given by
+/// mistake.
 const MAX_ENTRIES: usize = 200_000;
 
-/// Replaces each directory in `paths` with its YAML files, sorted by path. Skips files that are listed explicitly in `paths` or `except`, or were already found through another path.
+/// Replaces each directory in `paths` with its YAML files, sorted by path. Skips files that are
+/// listed explicitly in `paths` or `except`, or were already found through another path.
 ///
 /// # Errors
 /// Fails if a directory is unreadable, contains a broken link, or contains no YAML files.
@@ -40,7 +42,8 @@ pub fn expand_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathB
     Ok(all)
 }
 
-/// Returns each YAML file with its canonical path. Symbolic links come last, so that deduplication prefers a file's direct path.
+/// Returns each YAML file with its canonical path. Symbolic links come last, so that deduplication
+/// prefers a file's direct path.
 fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
     let mut files = Vec::new();
     let mut visited = HashSet::new();
@@ -49,7 +52,8 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
     let real_root = root.canonicalize().map_err(read_error(root))?;
     while let Some(path) = pending.pop_front() {
         let is_yaml = Format::from_path(&path) == Some(Format::Yaml);
-        // A broken link is an error, because skipping a linked directory would make `--owner` delete its resources.
+        // A broken link is an error, because skipping a linked directory would make `--owner`
+        // delete its resources.
         let real = path.canonicalize().map_err(|error| {
             if path.is_symlink() {
                 io::Error::other(format!(
@@ -87,7 +91,8 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
         }
         entries.sort_by_cached_key(fs::DirEntry::file_name);
         for entry in entries {
-            // This also skips a Kubernetes ConfigMap's `..data` directory, whose files are linked from its parent.
+            // This also skips a Kubernetes ConfigMap's `..data` directory, whose files are linked
+            // from its parent.
             let name = entry.file_name();
             if name.as_encoded_bytes().starts_with(b".") || name == "node_modules" {
                 continue;

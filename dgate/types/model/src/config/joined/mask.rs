@@ -1,6 +1,7 @@
 //! Hides the values of environment variables in the output of `dgate diff --hide-variables`.
 //!
-//! Values are located by field instead of by string search, because a variable's previous value is unknown and a short value would match too often.
+//! Values are located by field instead of by string search, because a variable's previous value is
+//! unknown and a short value would match too often.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,7 +19,8 @@ const MIN_SUBSTRING_LEN: usize = 6;
 /// Replaces the values of variables with their `${NAME}` expressions.
 #[derive(Default)]
 pub struct Mask {
-    /// Maps a resource's kind and path to the pointer and unexpanded value of each field with variables.
+    /// Maps a resource's kind and path to the pointer and unexpanded value of each field with
+    /// variables.
     fields: HashMap<(Kind, String), Vec<(String, String)>>,
     /// Each variable's value and its `${NAME}` expression, longest value first.
     values: Vec<(String, String)>,
@@ -80,7 +82,8 @@ impl Mask {
         error
     }
 
-    /// Hides variable values in a message, which may quote them in truncated, escaped or partial form.
+    /// Hides variable values in a message, which may quote them in truncated, escaped or partial
+    /// form.
     pub fn text(&self, text: &str) -> String {
         let hidden = self.hide_long_values(text);
         let quoted_variable = |quoted: &'_ str| {
@@ -106,7 +109,8 @@ impl Mask {
         parts.collect::<Vec<_>>().join("`")
     }
 
-    /// Returns the unexpanded form of a field value, or of each component of a resource key. This also hides short values.
+    /// Returns the unexpanded form of a field value, or of each component of a resource key. This
+    /// also hides short values.
     fn as_written<'a>(&'a self, text: &'a str) -> String {
         let step = |step: &'a str| self.unexpanded.get(step).map_or(step, String::as_str);
         self.unexpanded
@@ -136,7 +140,8 @@ impl Mask {
         let fields = self.fields.get(&(kind, key.to_owned()));
         let fields = fields.map(Vec::as_slice).unwrap_or_default();
         if change["op"] == "delete" {
-            // Hide the whole resource, because no file shows which of its values came from variables.
+            // Hide the whole resource, because no file shows which of its values came from
+            // variables.
             change["key"] = self.hide_long_values(key).into();
             change["before"] = Json::Null;
             return;

@@ -1,6 +1,9 @@
 //! Joins the files of `apply`, `diff` and `check` into one bundle.
 //!
-//! A [`BundleReader`] reads the overlays first and then the files. It concatenates the resource lists and applies the overlays before resolving variables and file references, so overridden values need not be resolvable. Every value keeps a position that identifies its file (`source_files.rs`).
+//! A [`BundleReader`] reads the overlays first and then the files. It concatenates the resource
+//! lists and applies the overlays before resolving variables and file references, so overridden
+//! values need not be resolvable. Every value keeps a position that identifies its file
+//! (`source_files.rs`).
 
 mod folder;
 mod mask;
@@ -44,7 +47,8 @@ pub struct JoinedBundle {
     pub variables: Variables,
     /// Whether one of the files is the output of `dgate get`.
     pub has_get_output: bool,
-    /// The server settings in configuration files, such as `proxy.plugins`. They are not part of the bundle.
+    /// The server settings in configuration files, such as `proxy.plugins`. They are not part of
+    /// the bundle.
     pub skipped_settings: BTreeSet<String>,
     source_files: SourceFiles,
     uses: Vec<VariableUse>,
@@ -82,7 +86,8 @@ impl JoinedBundle {
         self.source_files.empty_file()
     }
 
-    /// Returns the tree that contains the value at `pointer`, and the pointer relative to that tree.
+    /// Returns the tree that contains the value at `pointer`, and the pointer relative to that
+    /// tree.
     fn containing_tree<'p>(&self, pointer: &'p str) -> (Cow<'_, Node>, &'p str) {
         let (item, rest) = split_item(pointer);
         let at = item
@@ -94,7 +99,8 @@ impl JoinedBundle {
         }
     }
 
-    /// Resolves a diagnostic's pointer to a file and position. The pointer may also refer to a document.
+    /// Resolves a diagnostic's pointer to a file and position. The pointer may also refer to a
+    /// document.
     pub fn problem(&self, error: &Diagnostic) -> Problem {
         let (tree, pointer) = self.containing_tree(&error.pointer);
         let detail = match &*error.pointer {
@@ -216,7 +222,8 @@ fn kind_from_plural(list: &str) -> Option<Kind> {
     Kind::EVERY.into_iter().find(|kind| kind.plural() == list)
 }
 
-/// Returns the key of an unvalidated resource. If `env` is given, variables in its names are expanded.
+/// Returns the key of an unvalidated resource. If `env` is given, variables in its names are
+/// expanded.
 pub fn key_of(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
     let text = |field: &str| {
         let text = item.get(field)?.as_str()?;

@@ -9,7 +9,8 @@ use crate::input::validate::nearest;
 use crate::input::{Diagnostic, Node, Value};
 use crate::resource::{Key, Kind};
 
-/// The maximum number of errors with a spelling suggestion, because each suggestion compares all names.
+/// The maximum number of errors with a spelling suggestion, because each suggestion compares all
+/// names.
 const MAX_SUGGESTIONS: usize = 10;
 
 /// The unapplied patches for each resource, in file order.
@@ -72,7 +73,8 @@ impl Patches {
         self.0.into_values().flatten()
     }
 
-    /// Reports the patches that matched no resource. `declared` returns the declared keys of a kind.
+    /// Reports the patches that matched no resource. `declared` returns the declared keys of a
+    /// kind.
     pub(super) fn unused(&self, declared: impl Fn(Kind) -> Vec<Key>) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         for (at, (key, patches)) in self.0.iter().enumerate() {

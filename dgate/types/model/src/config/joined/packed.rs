@@ -1,4 +1,5 @@
-//! A compact representation of parsed documents. A file may contain very many documents, and a syntax tree takes five times the memory of its JSON.
+//! A compact representation of parsed documents. A file may contain very many documents, and a
+//! syntax tree takes five times the memory of its JSON.
 
 use super::source_files::each_span;
 use crate::input::{Format, Node, Span, Value, parse};

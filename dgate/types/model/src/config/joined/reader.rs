@@ -79,7 +79,8 @@ impl<'e> BundleReader<'e> {
 
     /// Adds an overlay. All overlays must be added before the first file.
     pub fn overlay(&mut self, path: &Path, bytes: &[u8]) {
-        // Reject empty overlays, or a failed generator script could deploy staging values to production.
+        // Reject empty overlays, or a failed generator script could deploy staging values to
+        // production.
         if bytes.trim_ascii().is_empty() {
             let detail = "the overlay is empty: write `{}` if it changes nothing";
             let error = Diagnostic::new("", Span::NONE, detail);
@@ -230,7 +231,8 @@ impl<'e> BundleReader<'e> {
     /// Applies the overlays, and replaces variables and file references.
     ///
     /// # Errors
-    /// Returns the errors from all files. Validating individual resources is normally left to the gateway.
+    /// Returns the errors from all files. Validating individual resources is normally left to the
+    /// gateway.
     pub fn finish(mut self, unset: OnUnsetVariable) -> Result<JoinedBundle, Vec<ConfigError>> {
         for (key, list) in &mut self.lists {
             if let Some(kind) = kind_from_plural(&key.text)
@@ -369,7 +371,8 @@ fn outlines(path: &Path, bytes: &[u8]) -> Option<Vec<Node>> {
     .ok()
 }
 
-/// Finds export markers in a separate pass, because documents are streamed before the rest of their bundle is parsed.
+/// Finds export markers in a separate pass, because documents are streamed before the rest of their
+/// bundle is parsed.
 fn exports_in(path: &Path, bytes: &[u8]) -> MarkedBundles {
     if !export_mark::may_contain_marker(bytes) {
         return MarkedBundles::default();
@@ -386,7 +389,8 @@ fn is_settings(tree: &Node) -> bool {
     tree.get("version").is_some() && !is_get_output(tree)
 }
 
-/// Returns whether a file is a bundle as opposed to a configuration file. Files with syntax errors count as bundles, because only a [`BundleReader`] can report an error in a later YAML document.
+/// Returns whether a file is a bundle as opposed to a configuration file. Files with syntax errors
+/// count as bundles, because only a [`BundleReader`] can report an error in a later YAML document.
 pub fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
     outlines(path, bytes).is_none_or(|trees| {
         trees

@@ -1,4 +1,6 @@
-//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff` can validate the rest. Exports omit these fields, and CI runs for pull requests from forks have no access to secrets.
+//! Substitutes placeholders for missing sensitive fields, so that `dgate check` and `dgate diff`
+//! can validate the rest. Exports omit these fields, and CI runs for pull requests from forks have
+//! no access to secrets.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +72,8 @@ fn field_at(pointer: &str) -> Option<(&'static SensitiveField, &'static str)> {
 }
 
 impl JoinedBundle {
-    /// Removes sensitive fields that use an unset variable, along with their errors. Empty variables count as unset, because CI systems pass withheld secrets as empty strings.
+    /// Removes sensitive fields that use an unset variable, along with their errors. Empty
+    /// variables count as unset, because CI systems pass withheld secrets as empty strings.
     pub(super) fn omit_unset(&mut self, errors: &mut Vec<Diagnostic>) {
         let mut maps = BTreeSet::new();
         for usage in &self.uses {
@@ -101,7 +104,8 @@ impl JoinedBundle {
         errors.retain(|error| !is_omitted(&error.pointer));
     }
 
-    /// Makes resources with a missing sensitive field valid for an empty gateway, and warns about each.
+    /// Makes resources with a missing sensitive field valid for an empty gateway, and warns about
+    /// each.
     pub fn stub_absent_secrets(&mut self) {
         for (field, item, _) in self.incomplete() {
             if !self.omitted.contains(&item) {
@@ -141,7 +145,8 @@ impl JoinedBundle {
         }
     }
 
-    /// Makes resources with an omitted field valid for a dry run. `stored` fetches a resource from the gateway.
+    /// Makes resources with an omitted field valid for a dry run. `stored` fetches a resource from
+    /// the gateway.
     pub fn stub_omitted_secrets<E>(
         &mut self,
         mut stored: impl FnMut(&Key) -> Result<Option<Json>, E>,

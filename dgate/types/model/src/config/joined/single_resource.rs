@@ -1,6 +1,7 @@
 //! Turns the output of `dgate get` into a bundle, so that `dgate apply` accepts it.
 //!
-//! That output does not include the resource's kind, so it is inferred from the fields. For example, only a service has `urls`.
+//! That output does not include the resource's kind, so it is inferred from the fields. For
+//! example, only a service has `urls`.
 
 use super::super::environment::escape_node;
 use crate::input::{Diagnostic, Node, Value};
@@ -17,7 +18,8 @@ pub fn is_get_output(resource: &Node) -> bool {
     resource.get("created_at").is_some() && resource.get("updated_at").is_some()
 }
 
-/// Wraps the output of `dgate get` in a bundle, escaping any `${NAME}`. Other YAML documents are returned unchanged.
+/// Wraps the output of `dgate get` in a bundle, escaping any `${NAME}`. Other YAML documents are
+/// returned unchanged.
 pub(super) fn into_bundle(tree: Node, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let span = tree.span;
     if !is_get_output(&tree) {
@@ -41,14 +43,16 @@ pub(super) fn into_bundle(tree: Node, warnings: &mut Vec<Diagnostic>) -> Result<
     Ok(bundle)
 }
 
-/// Returns whether a document contains resource lists. A route's list of module names does not count.
+/// Returns whether a document contains resource lists. A route's list of module names does not
+/// count.
 fn has_lists_of_resources(tree: &Node) -> bool {
     Kind::EVERY
         .iter()
         .any(|kind| tree.at(&format!("/{}/0/name", kind.plural())).is_some())
 }
 
-/// Infers the kind whose schema matches the most fields. This tolerates a misspelt field, which validation reports later.
+/// Infers the kind whose schema matches the most fields. This tolerates a misspelt field, which
+/// validation reports later.
 fn kind_by_fields(resource: &Node) -> Option<Kind> {
     let counts = Kind::EVERY.map(|kind| (kind, count_known_fields(kind, resource)));
     let highest = counts.iter().map(|(_, count)| *count).max()?;

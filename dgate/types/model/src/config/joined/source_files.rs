@@ -1,6 +1,7 @@
 //! Tracks source positions across multiple files.
 //!
-//! Lines are numbered as if all files were concatenated, so a position identifies its file even after an overlay has been merged.
+//! Lines are numbered as if all files were concatenated, so a position identifies its file even
+//! after an overlay has been merged.
 
 use std::path::{Path, PathBuf};
 

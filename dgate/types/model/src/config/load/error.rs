@@ -62,7 +62,8 @@ impl ConfigError {
 // Internal API, used by `dgate-program` and other DGate crates.
 #[doc(hidden)]
 impl ConfigError {
-    /// Creates an error from diagnostics found after loading. Re-reads the file to resolve their pointers to positions.
+    /// Creates an error from diagnostics found after loading. Re-reads the file to resolve their
+    /// pointers to positions.
     pub fn with_positions(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
         // A pipe has already been read, and reading it again would block forever.
         let again = file.filter(|file| file.is_file());

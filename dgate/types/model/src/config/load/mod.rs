@@ -1,5 +1,5 @@
-//! Loads a [`Config`]: finds the file, parses it, replaces variables, applies overrides from the environment, and
-//! validates the result.
+//! Loads a [`Config`]: finds the file, parses it, replaces variables, applies overrides from the
+//! environment, and validates the result.
 //!
 //! ```no_run
 //! # use dgate_model as dgate;
@@ -88,9 +88,10 @@ pub struct Loaded {
     pub base_dir: PathBuf,
 }
 
-/// Finds and loads the configuration. The first existing one of these is used: `explicit` (`--config`), the file in
-/// `DGATE_CONFIG`, `dgate.{yaml,yml,json,toml}` in the directory `cwd`, and `/etc/dgate/dgate.yaml`. Without a file,
-/// this returns [`Config::default_for_no_file`]. Environment variables override fields.
+/// Finds and loads the configuration. The first existing one of these is used: `explicit`
+/// (`--config`), the file in `DGATE_CONFIG`, `dgate.{yaml,yml,json,toml}` in the directory `cwd`,
+/// and `/etc/dgate/dgate.yaml`. Without a file, this returns [`Config::default_for_no_file`].
+/// Environment variables override fields.
 ///
 /// An empty `cwd` means the working directory, and keeps file names in messages short.
 ///
@@ -171,7 +172,8 @@ pub fn load_file(path: &Path, env: &Environment) -> Result<Loaded, ConfigError> 
     Ok(loaded)
 }
 
-/// Loads the defaults with overrides from the environment. Relative paths are resolved against `base`.
+/// Loads the defaults with overrides from the environment. Relative paths are resolved against
+/// `base`.
 pub fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
     let tree = Node::from_json(&serde_json::json!({ "version": 1 }));
     load_tree(tree, None, or_current_dir(base), env, true)
@@ -225,7 +227,8 @@ pub fn resolve(
     Ok((files, variables))
 }
 
-/// Removes extension fields and substitutes variables. Also returns the plugin values that [`numbers::convert`] deferred.
+/// Removes extension fields and substitutes variables. Also returns the plugin values that
+/// [`numbers::convert`] deferred.
 fn substitute(tree: &mut Node, env: &Environment) -> (SubstitutionReport, Vec<String>) {
     tree.retain(|name, _| !is_extension(name));
     if let Some(resources) = tree.at_mut("/resources") {
@@ -329,7 +332,8 @@ fn or_current_dir(dir: &Path) -> PathBuf {
     }
 }
 
-/// Turns the tree of a file into a configuration: replaces variables, applies overrides, reads files, and validates.
+/// Turns the tree of a file into a configuration: replaces variables, applies overrides, reads
+/// files, and validates.
 fn load_tree(
     mut tree: Node,
     source: Option<&Path>,
@@ -393,8 +397,8 @@ fn load_tree(
     }
 
     let result = Config::from_node(&tree);
-    // An unset variable is not an error if an override has replaced its field. Errors about the text `${VAR}` itself
-    // are consequences of the unset variable.
+    // An unset variable is not an error if an override has replaced its field. Errors about the
+    // text `${VAR}` itself are consequences of the unset variable.
     let is_replaced = |at: &str| overrides.iter().any(|(above, _)| is_below(at, above));
     input_errors.retain(|error| !is_replaced(&error.pointer));
     add_new_errors(&mut input_errors, override_errors);
@@ -425,7 +429,8 @@ fn load_tree(
         result => {
             let mut errors = result.err().unwrap_or_default();
             explain_misplaced_resources(&mut errors);
-            // Errors in the resources are reported together with those in the settings, as far as possible.
+            // Errors in the resources are reported together with those in the settings, as far as
+            // possible.
             if let Some(Err(found)) = resources.map(crate::resource::read_bundle) {
                 let below = found.into_iter().filter(|d| !d.pointer.is_empty());
                 errors.extend(below.map(|d| d.below("/resources")));
@@ -478,7 +483,8 @@ pub(super) fn is_below(pointer: &str, above: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns the variable that caused a problem, by setting the value or one of its parents, or by creating a map that lacks a required field.
+/// Returns the variable that caused a problem, by setting the value or one of its parents, or by
+/// creating a map that lacks a required field.
 fn responsible_variable<'a>(
     problem: &Diagnostic,
     overrides: &'a [(String, String)],

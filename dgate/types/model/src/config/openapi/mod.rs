@@ -68,7 +68,8 @@ pub(super) fn is_entry(name: Option<&str>, pointer: &str) -> bool {
     }
 }
 
-/// Calls `visit` on a node, temporarily removing the OpenAPI document if the node is an `openapi` plugin entry.
+/// Calls `visit` on a node, temporarily removing the OpenAPI document if the node is an `openapi`
+/// plugin entry.
 pub(super) fn without_document(node: &mut Node, pointer: &str, visit: impl FnOnce(&mut Node)) {
     let mut detached = None;
     if is_entry(node.get("name").and_then(Node::as_str), pointer) {

@@ -1,6 +1,7 @@
 //! Makes an OpenAPI document self-contained by embedding the targets of its `$ref`s to local files.
 //!
-//! Paths and operations are inlined. Other targets move to `x-bundled`, because they may be shared or recursive. Unreferenced parts of a file are omitted, because the document may be published.
+//! Paths and operations are inlined. Other targets move to `x-bundled`, because they may be shared
+//! or recursive. Unreferenced parts of a file are omitted, because the document may be published.
 
 use super::{MAX_BYTES, TOO_LARGE, digest, syntax};
 use crate::input::{Node, Span, Value};

@@ -47,7 +47,8 @@ pub fn parse(text: &str) -> Result<Node, String> {
     })
 }
 
-/// Rewrites out-of-range integers as floats, because JavaScript generators emit bounds such as `-9223372036854776000`.
+/// Rewrites out-of-range integers as floats, because JavaScript generators emit bounds such as
+/// `-9223372036854776000`.
 fn round_integers(text: &str) -> String {
     let mut out = String::new();
     for part in text.split_inclusive([',', '}', '\n']) {

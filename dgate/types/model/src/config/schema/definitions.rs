@@ -1,4 +1,5 @@
-//! Merges the `$defs` of separately generated JSON Schemas into one map, renaming conflicting definitions.
+//! Merges the `$defs` of separately generated JSON Schemas into one map, renaming conflicting
+//! definitions.
 
 use super::walk::walk;
 use super::{name_of, type_name};
@@ -30,13 +31,14 @@ impl Definitions {
         json!({"$ref": format!("{}{name}", self.location)})
     }
 
-    /// Moves a schema's `$defs` into this map and returns the remaining schema. Conflicting names are prefixed with `root`, the schema's name.
+    /// Moves a schema's `$defs` into this map and returns the remaining schema. Conflicting names
+    /// are prefixed with `root`, the schema's name.
     pub fn hoist(&mut self, root: &str, schema: &Json) -> Json {
         self.hoist_with_prefix(root, None, schema)
     }
 
-    /// Adds the configuration of each plugin, such as `RateLimitPluginConfig`. Returns the names of the plugins, each
-    /// with a reference.
+    /// Adds the configuration of each plugin, such as `RateLimitPluginConfig`. Returns the names of
+    /// the plugins, each with a reference.
     pub fn add_plugins(&mut self, plugins: &Registry) -> Vec<(&'static str, Json)> {
         let mut added = Vec::new();
         for plugin in plugins.names().filter_map(|name| plugins.get(name)) {
@@ -48,7 +50,8 @@ impl Definitions {
         added
     }
 
-    /// Like `hoist`, but adds `prefix` to all new definitions, so that their names do not depend on which other plugins exist.
+    /// Like `hoist`, but adds `prefix` to all new definitions, so that their names do not depend on
+    /// which other plugins exist.
     fn hoist_with_prefix(&mut self, root: &str, prefix: Option<&str>, schema: &Json) -> Json {
         let mut schema = schema.clone();
         let defs = schema.as_object_mut().and_then(|rules| {
@@ -62,7 +65,8 @@ impl Definitions {
         };
         let kinds = Kind::EVERY.map(name_of);
         let mut renamed = BTreeMap::new();
-        // Repeat until stable, because renaming a definition can cause conflicts in the definitions that refer to it.
+        // Repeat until stable, because renaming a definition can cause conflicts in the definitions
+        // that refer to it.
         while let Some(name) = defs.iter().find_map(|(name, def)| {
             let needs_prefix = match self.schemas.get(name) {
                 Some(known) => *known != self.with_updated_references(def.clone(), root, &renamed),

@@ -1,9 +1,11 @@
-//! Relaxes a schema for editors, so that it accepts input that DGate preprocesses before validation: variables, and `null` in optional fields.
+//! Relaxes a schema for editors, so that it accepts input that DGate preprocesses before
+//! validation: variables, and `null` in optional fields.
 
 use super::walk::{types, walk, walk_values};
 use serde_json::{Map, Value as Json, json};
 
-/// Annotation keywords, which do not constrain values. They stay outside `anyOf` so that editors display them.
+/// Annotation keywords, which do not constrain values. They stay outside `anyOf` so that editors
+/// display them.
 const ANNOTATIONS: [&str; 7] = [
     "title",
     "description",
@@ -79,7 +81,8 @@ pub(super) fn allow_variables(root: &mut Json) {
     });
 }
 
-/// Returns whether a schema accepts scalars but rejects some strings. References are ignored, because their targets are relaxed separately.
+/// Returns whether a schema accepts scalars but rejects some strings. References are ignored,
+/// because their targets are relaxed separately.
 fn restricts_scalars(rules: &Map<String, Json>) -> bool {
     let type_names = types(rules);
     let has = |keywords: &[&str]| keywords.iter().any(|keyword| rules.contains_key(*keyword));

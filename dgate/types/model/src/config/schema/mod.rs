@@ -1,6 +1,9 @@
-//! The JSON Schemas that DGate publishes for bundles, the configuration file and individual resources.
+//! The JSON Schemas that DGate publishes for bundles, the configuration file and individual
+//! resources.
 //!
-//! DGate validates a file after resolving variables and file references and removing ignored fields, but an editor sees the file as written. The published schemas therefore extend the internal ones to allow those features.
+//! DGate validates a file after resolving variables and file references and removing ignored
+//! fields, but an editor sees the file as written. The published schemas therefore extend the
+//! internal ones to allow those features.
 
 mod definitions;
 mod lenient;
@@ -38,7 +41,8 @@ pub fn config(plugins: &Registry) -> Json {
     file_schema("DGate configuration", root, defs, plugins)
 }
 
-/// Returns the schema of a resource in Admin API requests. It includes read-only fields, so that responses are valid input.
+/// Returns the schema of a resource in Admin API requests. It includes read-only fields, so that
+/// responses are valid input.
 pub fn resource(kind: Kind) -> Json {
     let mut schema = with_read_only(kind);
     lenient::allow_nulls(&mut schema);

@@ -1,4 +1,5 @@
-//! Traverses the subschemas of a JSON Schema. Only known keywords are followed, so default values and properties named like keywords are not mistaken for schemas.
+//! Traverses the subschemas of a JSON Schema. Only known keywords are followed, so default values
+//! and properties named like keywords are not mistaken for schemas.
 
 use serde_json::{Map, Value as Json};
 

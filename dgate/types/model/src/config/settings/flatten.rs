@@ -110,7 +110,8 @@ fn value_at(json: &Json, pointer: &str) -> Json {
     json.pointer(pointer).cloned().unwrap_or_default()
 }
 
-/// Replaces each serialized [`SecretText`] with the value that `replacement` returns for its pointer.
+/// Replaces each serialized [`SecretText`] with the value that `replacement` returns for its
+/// pointer.
 fn replace_secrets(json: &mut Json, pointer: &str, replacement: &dyn Fn(&str) -> Json) {
     match json {
         Json::Array(items) => {

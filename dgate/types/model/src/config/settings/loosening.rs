@@ -1,4 +1,5 @@
-//! Detects setting changes that weaken access control. The access audit handles `proxy.plugins` instead, because their effect depends on the routes.
+//! Detects setting changes that weaken access control. The access audit handles `proxy.plugins`
+//! instead, because their effect depends on the routes.
 
 use super::ServerSettings;
 use dgate_core::networks::Networks;
@@ -6,14 +7,16 @@ use ipnet::IpNet;
 use serde_json::Value as Json;
 
 impl ServerSettings {
-    /// Whether the setting's value in `after` trusts or admits clients that its current value does not.
+    /// Whether the setting's value in `after` trusts or admits clients that its current value does
+    /// not.
     pub fn is_loosened_by(&self, after: &Self, name: &str) -> bool {
         let old = self.revealed(name);
         let new = after.revealed(name);
         let has_admin_api = after.revealed("admin.listen") != "none";
         match name {
             "proxy.trusted_proxies" | "proxy.proxy_protocol" => adds_addresses(old, new),
-            // The first header present wins, and a client can spoof any header that the proxy does not set itself.
+            // The first header present wins, and a client can spoof any header that the proxy does
+            // not set itself.
             "proxy.client_ip_headers" => {
                 !items(after.revealed("proxy.trusted_proxies")).is_empty()
                     && !items(old).starts_with(&items(new))

@@ -1,7 +1,7 @@
 //! The effective server settings: everything in the configuration except `resources`.
 //!
-//! [`ServerSettings`] flattens a [`Config`] into named values, each with its source. `dgate settings`, `status`, `diff`,
-//! backups and reloads all use this one list.
+//! [`ServerSettings`] flattens a [`Config`] into named values, each with its source.
+//! `dgate settings`, `status`, `diff`, backups and reloads all use this one list.
 
 mod flatten;
 mod loosening;
@@ -42,7 +42,8 @@ const PREREQUISITES: [(&str, &str); 3] = [
     ("backups", "storage.path"),
 ];
 
-/// The settings and sections that decide which requests are accepted, or which client IP address plugins see.
+/// The settings and sections that decide which requests are accepted, or which client IP address
+/// plugins see.
 const ACCESS_CONTROL: [&str; 8] = [
     "proxy.plugins",
     "proxy.trusted_proxies",
@@ -146,7 +147,8 @@ impl ServerSettings {
     /// The field of a reload preview's request body that contains the file's settings.
     pub const FIELD: &str = "x-settings";
 
-    /// Lists the settings of a configuration. The plugin schemas identify the secrets in `proxy.plugins`.
+    /// Lists the settings of a configuration. The plugin schemas identify the secrets in
+    /// `proxy.plugins`.
     pub fn new(config: &Config, plugins: &Registry) -> Self {
         let file = config.origins.file.as_ref();
         Self {
@@ -157,7 +159,8 @@ impl ServerSettings {
         }
     }
 
-    /// Leaves out a section that this process does not take from its configuration, now and after reloads.
+    /// Leaves out a section that this process does not take from its configuration, now and after
+    /// reloads.
     pub fn exclude(&mut self, section: &'static str) {
         self.items.retain(|item| !is_within(&item.name, section));
         self.unused.push(section);
@@ -172,7 +175,8 @@ impl ServerSettings {
         self.get("storage.path").is_some()
     }
 
-    /// Returns whether the configuration file was edited or deleted after it was loaded. Performs blocking I/O.
+    /// Returns whether the configuration file was edited or deleted after it was loaded. Performs
+    /// blocking I/O.
     pub fn has_file_changed(&self) -> bool {
         self.origins
             .file
@@ -194,7 +198,8 @@ impl ServerSettings {
         command
     }
 
-    /// The configuration that this process would load from a file with these settings, given its flags and overrides.
+    /// The configuration that this process would load from a file with these settings, given its
+    /// flags and overrides.
     ///
     /// # Errors
     /// The result is not a valid configuration.
@@ -222,7 +227,8 @@ impl ServerSettings {
         self.unused.iter().any(|section| is_within(name, section))
     }
 
-    /// If a reload cannot apply this setting, returns the setting or section that needs the restart.
+    /// If a reload cannot apply this setting, returns the setting or section that needs the
+    /// restart.
     pub fn restart_reason(&self, name: &str) -> Option<&'static str> {
         // A running node reloads its certificates.
         if is_within(name, "cluster.tls") && self.get("cluster.listen").is_some() {
@@ -237,7 +243,8 @@ impl ServerSettings {
         sections.find(|section| is_within(name, section))
     }
 
-    /// The settings in effect after `loaded` was reloaded. Settings that need a restart keep their values.
+    /// The settings in effect after `loaded` was reloaded. Settings that need a restart keep their
+    /// values.
     #[must_use]
     pub fn after_reload(&self, mut loaded: Self) -> Self {
         let differences = self.differences(&loaded);

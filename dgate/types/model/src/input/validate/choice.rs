@@ -1,4 +1,5 @@
-//! Validates `anyOf` and `oneOf`. If no branch matches, reports the errors of the most likely intended branch instead of a generic message.
+//! Validates `anyOf` and `oneOf`. If no branch matches, reports the errors of the most likely
+//! intended branch instead of a generic message.
 
 use serde_json::{Map, Value as Json};
 
@@ -64,7 +65,8 @@ fn shared_fields<'s>(branches: &[Branch<'s>]) -> Vec<&'s str> {
 }
 
 impl<'s> Validator<'s> {
-    /// Validates a value that must match one of `branches`, and adds the errors of the branch that was probably meant.
+    /// Validates a value that must match one of `branches`, and adds the errors of the branch that
+    /// was probably meant.
     pub(super) fn check_choice(
         &self,
         node: &Node,
@@ -262,7 +264,8 @@ impl<'s> Validator<'s> {
         })
     }
 
-    /// Collects the literals that a branch accepts. Returns `false` if it also accepts other strings.
+    /// Collects the literals that a branch accepts. Returns `false` if it also accepts other
+    /// strings.
     fn collect_literals(&self, schema: &'s Json, depth: usize, words: &mut Vec<&'s Json>) -> bool {
         let Some(rules) = rules_within_limit(schema, depth) else {
             return false;

@@ -1,4 +1,5 @@
-//! Checks the JSON Schema keywords that apply to a single value: type, range, format, pattern and length.
+//! Checks the JSON Schema keywords that apply to a single value: type, range, format, pattern and
+//! length.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -47,8 +48,8 @@ fn as_f64(node: &Node) -> Option<f64> {
     }
 }
 
-/// The range of the integer formats of schemars. Formats with 64 bits or more only need a lower bound, which [`Value`]
-/// or `minimum` provides.
+/// The range of the integer formats of schemars. Formats with 64 bits or more only need a lower
+/// bound, which [`Value`] or `minimum` provides.
 fn integer_range(format: &str) -> Option<(f64, f64)> {
     Some(match format {
         "int8" => (i8::MIN.into(), i8::MAX.into()),
@@ -177,8 +178,8 @@ pub(super) fn count(
 /// The pattern for names of resources.
 pub const NAME: &str = "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$";
 
-/// Implements [`NAME`] without a regular expression. Every name in a configuration is checked, and most configurations
-/// need no other pattern.
+/// Implements [`NAME`] without a regular expression. Every name in a configuration is checked, and
+/// most configurations need no other pattern.
 pub fn is_name(text: &str) -> bool {
     let is_allowed_at_edge = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let is_allowed_inside = |b: &u8| is_allowed_at_edge(b) || b"._-".contains(b);
@@ -189,7 +190,8 @@ pub fn is_name(text: &str) -> bool {
         && bytes.iter().all(is_allowed_inside)
 }
 
-/// Whether `text` matches a `pattern` keyword. Patterns that this regex engine does not support are ignored.
+/// Whether `text` matches a `pattern` keyword. Patterns that this regex engine does not support are
+/// ignored.
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
     /// There are usually few schemas. If clients send many, the cache is cleared at this size.
     const MAX_PATTERNS: usize = 512;

@@ -1,4 +1,5 @@
-//! Supports two relaxations of a schema: `null` in place of an omitted field, and a substituted string in place of a number or boolean.
+//! Supports two relaxations of a schema: `null` in place of an omitted field, and a substituted
+//! string in place of a number or boolean.
 
 use serde_json::{Map, Value as Json};
 
@@ -6,7 +7,8 @@ use super::super::tree::{Node, Value};
 use super::keywords::has_type;
 use super::{MAX_REFS, Validator, is_valid, listed};
 
-/// Removes optional fields that are null, unless their schema allows null. Free-form data is unchanged, because it has no declared fields.
+/// Removes optional fields that are null, unless their schema allows null. Free-form data is
+/// unchanged, because it has no declared fields.
 pub fn drop_nulls(node: &mut Node, schema: &Json) {
     if has_null(node) {
         Validator::new(schema).drop_nulls(node, &[schema]);
@@ -89,7 +91,8 @@ impl<'s> Validator<'s> {
         }
     }
 
-    /// Returns whether null in this field means that it is omitted. Required fields are excluded, because a type error is more informative there.
+    /// Returns whether null in this field means that it is omitted. Required fields are excluded,
+    /// because a type error is more informative there.
     fn null_means_omitted(&self, subschemas: &[Subschema<'s>], name: &str) -> bool {
         let is_required =
             |subschema: &Subschema<'s>| listed(subschema, "required").iter().any(|one| one == name);

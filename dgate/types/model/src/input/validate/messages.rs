@@ -1,4 +1,5 @@
-//! Builds the validator's error messages, including descriptions of values and types, and spelling suggestions.
+//! Builds the validator's error messages, including descriptions of values and types, and spelling
+//! suggestions.
 
 use std::collections::HashSet;
 use std::str::FromStr;
@@ -23,7 +24,8 @@ const MAX_NAMES: usize = 12;
 /// Maximum number of characters shown of a value.
 const MAX_SHOWN: usize = 60;
 
-/// Validates a string against one of DGate's own `format`s, and returns the error message. Other formats are ignored.
+/// Validates a string against one of DGate's own `format`s, and returns the error message. Other
+/// formats are ignored.
 pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
     Some(match format {
         DURATION_FORMAT => Duration::from_str(text).err()?.to_string(),
@@ -82,7 +84,8 @@ pub fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
         .into_iter()
         .map(|known| (strsim::osa_distance(&lower, &known.to_lowercase()), known))
         .filter(|(distance, known)| {
-            // Two edits can turn a short name into an unrelated one, so also require Jaro-Winkler similarity.
+            // Two edits can turn a short name into an unrelated one, so also require Jaro-Winkler
+            // similarity.
             let length = known.chars().count();
             (*distance <= 1 && length > 2)
                 || (*distance <= (length / 3).max(2)
@@ -186,7 +189,9 @@ pub(super) fn mismatch(
     format!("expected {}, found {found}", or(&expected))
 }
 
-/// Returns whether a value with this schema may contain secrets at any depth, as free-form maps such as plugin configurations can. A string found instead is probably the whole value in the wrong format, so it must not be quoted.
+/// Returns whether a value with this schema may contain secrets at any depth, as free-form maps
+/// such as plugin configurations can. A string found instead is probably the whole value in the
+/// wrong format, so it must not be quoted.
 fn may_contain_secrets<'s>(
     validator: &Validator<'s>,
     schema: &'s Json,
@@ -225,7 +230,8 @@ pub(super) fn or(parts: &[String]) -> String {
     }
 }
 
-/// Collects descriptions of the values that a schema accepts, and records whether one is a duration.
+/// Collects descriptions of the values that a schema accepts, and records whether one is a
+/// duration.
 fn collect_expectations(
     validator: &Validator<'_>,
     schema: &Json,

@@ -1,5 +1,5 @@
-//! Parses YAML to a [`Node`] tree, with the core schema of YAML 1.2, anchors, aliases and merge keys
-//! (`<<`). The expansion of aliases is limited.
+//! Parses YAML to a [`Node`] tree, with the core schema of YAML 1.2, anchors, aliases and merge
+//! keys (`<<`). The expansion of aliases is limited.
 
 mod hints;
 
@@ -11,10 +11,12 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Tag};
 use super::diagnostic::{Diagnostic, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
-/// The maximum amount of data that a document's aliases may copy, counted as string bytes plus [`NODE_WEIGHT`] per node. It exceeds what real bundles need, while still bounding memory use.
+/// The maximum amount of data that a document's aliases may copy, counted as string bytes plus
+/// [`NODE_WEIGHT`] per node. It exceeds what real bundles need, while still bounding memory use.
 const MAX_ALIASED: usize = 16 * 1024 * 1024;
 
-/// The maximum ratio of aliased data to input size. It keeps the cost of many small inputs, such as labels, proportional to their size.
+/// The maximum ratio of aliased data to input size. It keeps the cost of many small inputs, such as
+/// labels, proportional to their size.
 const MAX_GROWTH: usize = 1024;
 
 /// Parsing stops after this many errors, because each stores its full path.
@@ -23,7 +25,8 @@ const MAX_ERRORS: usize = 100;
 /// The size of a node for [`MAX_ALIASED`], without its text.
 const NODE_WEIGHT: usize = 64;
 
-/// The extra alias allowance per input byte for CLI files, in which thousands of routes may share a list.
+/// The extra alias allowance per input byte for CLI files, in which thousands of routes may share a
+/// list.
 const ALIASED_PER_BYTE: usize = 32;
 
 /// Parses a single YAML document. See [`super::parse`].
@@ -311,8 +314,8 @@ impl TreeBuilder<'_> {
         Ok(())
     }
 
-    /// Adds the missing entries from a merge key's value. The map's own entries take precedence, and so do earlier maps
-    /// in a list.
+    /// Adds the missing entries from a merge key's value. The map's own entries take precedence,
+    /// and so do earlier maps in a list.
     fn merge(&mut self, into: &mut OpenCollection, source: Node) {
         let sources = match source.value {
             Value::List(items) => items,
@@ -358,7 +361,8 @@ fn weight(node: &Node) -> usize {
         }
 }
 
-/// The value of a scalar according to its tag, or to the core schema if it is plain (YAML 1.2.2, 10.3.2).
+/// The value of a scalar according to its tag, or to the core schema if it is plain (YAML 1.2.2,
+/// 10.3.2).
 fn resolve(text: &str, plain: bool, tag: Option<&Tag>) -> Result<Value, String> {
     let tag_name = match tag {
         None if plain => return core_schema_value(text),

@@ -1,4 +1,5 @@
-//! Serialization of an entry in a consumer's `credentials`: a credential with its expiry and creation timestamps.
+//! Serialization of an entry in a consumer's `credentials`: a credential with its expiry and
+//! creation timestamps.
 
 use crate::input::{TIME_FORMAT, parse_time};
 use dgate_core::consumer::Credential;

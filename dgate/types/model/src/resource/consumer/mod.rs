@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
-/// A user or application that sends requests. Authentication plugins identify a consumer by its credentials.
+/// A user or application that sends requests. Authentication plugins identify a consumer by its
+/// credentials.
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -29,24 +30,27 @@ pub struct Consumer {
     /// The consumer's name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The consumer's credentials, which cannot be read back. An update that omits this field keeps the stored
-    /// credentials, and an empty list removes them.
+    /// The consumer's credentials, which cannot be read back. An update that omits this field keeps
+    /// the stored credentials, and an empty list removes them.
     #[serde(default, skip_serializing)]
     #[schemars(with = "Option<Vec<Entry>>")]
     pub credentials: Option<Vec<Credential>>,
-    /// The credentials' timestamps, sorted by ID and omitting empty entries. A map would take 800 bytes for one entry.
+    /// The credentials' timestamps, sorted by ID and omitting empty entries. A map would take 800
+    /// bytes for one entry.
     #[serde(skip)]
     times: Box<[(CredentialId, CredentialTimes)]>,
     /// The groups that the consumer belongs to, for use by plugins and upstreams.
     #[schemars(inner(regex(pattern = r"^[^,\x00-\x1f\x7f]+$")))]
     #[serde(default, skip_serializing_if = "is_default")]
     pub groups: Vec<String>,
-    /// Restricts the consumer's credentials to the routes with these names. Default: all routes in its namespace.
+    /// Restricts the consumer's credentials to the routes with these names. Default: all routes in
+    /// its namespace.
     // An empty list is invalid, because it would read as "no route" and allow all.
     #[schemars(length(min = 1), inner(regex(pattern = NAME)))]
     #[serde(default, skip_serializing_if = "is_default")]
     pub routes: Vec<String>,
-    /// Suspends the consumer: its credentials stay stored, and requests that use them get 403. Default false.
+    /// Suspends the consumer: its credentials stay stored, and requests that use them get 403.
+    /// Default false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disabled: bool,
     /// Values for plugins and modules, such as the quota that `limit_from` reads.
@@ -125,7 +129,8 @@ impl Consumer {
         }
     }
 
-    /// Serializes `credentials`. Backups store creation times in their `Identity` instead, because older releases reject that field in a bundle.
+    /// Serializes `credentials`. Backups store creation times in their `Identity` instead, because
+    /// older releases reject that field in a bundle.
     pub(super) fn credentials_json(&self, for_backup: bool) -> Option<Json> {
         self.credentials.as_ref()?;
         let entries = self.entries().map(|mut entry| {
@@ -181,7 +186,8 @@ impl Consumer {
     }
 }
 
-/// Checks a credential beyond its schema. Returns a pointer to the invalid field and an error message.
+/// Checks a credential beyond its schema. Returns a pointer to the invalid field and an error
+/// message.
 fn credential_error(credential: &Credential) -> Option<(String, String)> {
     match credential {
         Credential::Basic(basic) => {

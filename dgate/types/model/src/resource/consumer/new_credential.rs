@@ -1,4 +1,5 @@
-//! The format of a new credential in the Admin API: an entry of `credentials`, or a request to generate a key.
+//! The format of a new credential in the Admin API: an entry of `credentials`, or a request to
+//! generate a key.
 
 use super::entry::with_expiry;
 use super::{Consumer, CredentialTimes, Entry, credential_error};

@@ -1,4 +1,5 @@
-//! Prevents a rollback from restoring revoked credentials, which may have been removed because they leaked.
+//! Prevents a rollback from restoring revoked credentials, which may have been removed because they
+//! leaked.
 
 use super::Consumer;
 use dgate_core::consumer::Credential;
@@ -10,8 +11,9 @@ type Digest<'a> = &'a dyn Fn(&str) -> String;
 // Internal API, used by `dgate-control`.
 #[doc(hidden)]
 impl Consumer {
-    /// Identifies a removed credential without revealing it. API keys are identified by the key. Other credentials are
-    /// identified by their user name or id, so that earlier secrets with the same name are removed too.
+    /// Identifies a removed credential without revealing it. API keys are identified by the key.
+    /// Other credentials are identified by their user name or id, so that earlier secrets with the
+    /// same name are removed too.
     pub fn revocation(&self, credential: &Credential, digest: Digest<'_>) -> String {
         let namespace = &self.namespace;
         let consumer = &self.name;

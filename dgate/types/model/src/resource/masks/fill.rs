@@ -1,4 +1,5 @@
-//! Restores masked plugin fields when a client submits a resource, by replacing each `<hidden>` placeholder with the stored value.
+//! Restores masked plugin fields when a client submits a resource, by replacing each `<hidden>`
+//! placeholder with the stored value.
 
 use super::pairing::{Ambiguous, find_stored_index};
 use super::{MASK, Schemas, hidden, is_mask, masked, scalars, sensitive_plugin_fields};
@@ -25,10 +26,12 @@ pub fn has_masks(spec: &Spec) -> bool {
     values.any(is_mask)
 }
 
-/// Replaces each masked field with its stored value. A field without a stored value is removed, or set to its schema's `x-if-missing` value.
+/// Replaces each masked field with its stored value. A field without a stored value is removed, or
+/// set to its schema's `x-if-missing` value.
 ///
 /// # Errors
-/// Fails if a mask cannot be matched to exactly one stored value. Pointers are relative to the resource.
+/// Fails if a mask cannot be matched to exactly one stored value. Pointers are relative to the
+/// resource.
 pub fn fill(
     spec: &Spec,
     stored: Option<&Spec>,
@@ -73,7 +76,8 @@ pub fn fill(
         }
     }
     missing.reverse();
-    // Deserializing again also refreshes the declared form, so an unchanged resource equals the stored one.
+    // Deserializing again also refreshes the declared form, so an unchanged resource equals the
+    // stored one.
     let spec = Spec::stored(spec.key().kind, &Node::from_json(&filled))?;
     Ok(Filled { spec, missing })
 }
@@ -86,7 +90,8 @@ fn describe(resource: &Json, pointer: &str) -> String {
     format!("plugin `{name}`: `{field}`")
 }
 
-/// Maps a pointer into the new resource to the corresponding pointer into the masked stored resource.
+/// Maps a pointer into the new resource to the corresponding pointer into the masked stored
+/// resource.
 fn stored_pointer(
     mut new: &Json,
     mut masked_stored: &Json,

@@ -1,11 +1,13 @@
-//! Finds the values in a plugin's configuration that its JSON Schema marks as sensitive with `writeOnly`.
+//! Finds the values in a plugin's configuration that its JSON Schema marks as sensitive with
+//! `writeOnly`.
 
 use crate::input::join;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 use serde_json::Value as Json;
 
-/// Keywords whose subschemas apply to the same value. `writeOnly` counts in any branch, so that changing another field cannot reveal the value.
+/// Keywords whose subschemas apply to the same value. `writeOnly` counts in any branch, so that
+/// changing another field cannot reveal the value.
 const BRANCHES: [&str; 5] = ["allOf", "anyOf", "oneOf", "then", "else"];
 
 /// A sensitive value in a configuration. Each item of a sensitive list is reported separately.

@@ -1,8 +1,11 @@
 //! Masks sensitive plugin fields, which are marked `writeOnly` in the plugin's schema.
 //!
-//! The values are stored like any other field, so that older nodes can read them. API responses contain [`MASK`] instead, and `fill` restores the stored value when a client sends the mask back.
+//! The values are stored like any other field, so that older nodes can read them. API responses
+//! contain [`MASK`] instead, and `fill` restores the stored value when a client sends the mask
+//! back.
 //!
-//! Unlike sensitive resource fields, plugin fields are masked instead of omitted. Most are optional, so an omitted field could mean either "keep it" or "remove it".
+//! Unlike sensitive resource fields, plugin fields are masked instead of omitted. Most are
+//! optional, so an omitted field could mean either "keep it" or "remove it".
 
 mod fill;
 mod marked;
@@ -26,7 +29,8 @@ pub trait Schemas: Send + Sync {
     fn sensitive_fields(&self, namespace: &str, plugin: &str, config: &Json) -> Vec<MarkedField>;
 }
 
-/// The registry does not contain module schemas, so all values of a module plugin are treated as sensitive.
+/// The registry does not contain module schemas, so all values of a module plugin are treated as
+/// sensitive.
 impl Schemas for Registry {
     fn sensitive_fields(&self, _: &str, plugin: &str, config: &Json) -> Vec<MarkedField> {
         match self.get(plugin) {
@@ -55,7 +59,8 @@ pub fn hide_in_config(config: &mut Json, schema: &Json) {
     hide_fields(config, fields);
 }
 
-/// Returns the sensitive plugin fields of a serialized resource, with pointers relative to the resource.
+/// Returns the sensitive plugin fields of a serialized resource, with pointers relative to the
+/// resource.
 pub fn sensitive_plugin_fields(resource: &Json, schemas: &dyn Schemas) -> Vec<MarkedField> {
     // Only a namespace has no `namespace` field.
     let namespace = resource.get("namespace").unwrap_or(&resource["name"]);

@@ -1,9 +1,11 @@
-//! Matches an item of a submitted list to its stored version, so that its masked values can be restored even after the list was reordered or edited. Matching only compares unmasked values.
+//! Matches an item of a submitted list to its stored version, so that its masked values can be
+//! restored even after the list was reordered or edited. Matching only compares unmasked values.
 
 use super::is_mask;
 use serde_json::Value as Json;
 
-/// Several stored items match equally well. Guessing could send a secret to the wrong server, or keep a revoked one.
+/// Several stored items match equally well. Guessing could send a secret to the wrong server, or
+/// keep a revoked one.
 pub(super) struct Ambiguous;
 
 /// The index in `stored` of the item `new[at]`, or `None` if the item is new.

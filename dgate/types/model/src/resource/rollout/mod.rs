@@ -1,4 +1,5 @@
-//! Rollouts (canary releases), in which a change serves a share of the traffic before it is committed.
+//! Rollouts (canary releases), in which a change serves a share of the traffic before it is
+//! committed.
 //!
 //! Rollouts are part of the [`State`](super::State), but do not affect its hash or revisions.
 
@@ -31,7 +32,8 @@ pub struct Rollout {
     pub status: Status,
     /// The index of the current step in `settings.steps`.
     pub step: usize,
-    /// Identifies the current measurement period for statistics. Incremented by each step and each `resume`.
+    /// Identifies the current measurement period for statistics. Incremented by each step and each
+    /// `resume`.
     pub round: u64,
     #[serde(with = "time::serde::rfc3339")]
     pub round_at: OffsetDateTime,
@@ -44,19 +46,22 @@ pub struct Rollout {
     /// The revision that committed the change.
     pub revision: Option<u64>,
     pub reason: Option<String>,
-    /// The round in which a failure paused the rollout, so that the guard reports that failure only once.
+    /// The round in which a failure paused the rollout, so that the guard reports that failure only
+    /// once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_round: Option<u64>,
     /// The list of changes, as in the response of `apply`.
     pub changes: Json,
     /// The resources that differ from the live version. Cleared when the rollout ends.
     pub candidate: Specs,
-    /// The [versions](super::State::version) of the candidate's resources. Set when the rollout ends.
+    /// The [versions](super::State::version) of the candidate's resources. Set when the rollout
+    /// ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<String>,
     /// The final statistics. Set when the rollout ends.
     pub figures: Option<Json>,
-    /// The guard's statistics for the live version from earlier steps. Cleared when the rollout ends.
+    /// The guard's statistics for the live version from earlier steps. Cleared when the rollout
+    /// ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Arc<str>>,
     /// The routes whose 4xx responses have paused the rollout. Each route can pause it only once.
@@ -81,7 +86,8 @@ pub enum Status {
 #[derive(Clone, Debug, Default)]
 pub struct Specs(pub Arc<[Spec]>);
 
-/// Returns whether a rollout can change resources of this kind. The candidate and the live version share all other kinds.
+/// Returns whether a rollout can change resources of this kind. The candidate and the live version
+/// share all other kinds.
 pub fn supports_rollout(kind: Kind) -> bool {
     matches!(kind, Kind::Route | Kind::Service | Kind::Module)
 }
@@ -120,7 +126,8 @@ impl Rollout {
         self.created_at.checked_add(deadline)
     }
 
-    /// Returns the earliest time for the next step, or `None` if the rollout is on hold or not running.
+    /// Returns the earliest time for the next step, or `None` if the rollout is on hold or not
+    /// running.
     pub fn next_at(&self) -> Option<OffsetDateTime> {
         let interval = self.settings.interval.get().try_into().ok()?;
         let at = self.round_at.checked_add(interval)?;
@@ -147,14 +154,16 @@ impl Rollout {
         })
     }
 
-    /// Returns the first resource of this rollout that an `apply` of the `named` resources would affect. With `prune`, an `apply` affects whole namespaces.
+    /// Returns the first resource of this rollout that an `apply` of the `named` resources would
+    /// affect. With `prune`, an `apply` affects whole namespaces.
     pub fn first_affected_key(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
         let namespace = &self.settings.namespace;
         let is_pruned = prune && named.iter().any(|key| key.namespace == *namespace);
         self.keys().find(|key| is_pruned || named.contains(key))
     }
 
-    /// Serializes the rollout for the Admin API. Stored final statistics take precedence over the ones passed in.
+    /// Serializes the rollout for the Admin API. Stored final statistics take precedence over the
+    /// ones passed in.
     pub fn to_json(&self, current_stats: Json) -> Json {
         let mut json = json!({
             "id": self.id,

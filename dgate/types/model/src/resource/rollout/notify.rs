@@ -1,4 +1,5 @@
-//! A rollout's `notify` setting: the webhook that receives its state changes. The URL and the signing key are both sensitive.
+//! A rollout's `notify` setting: the webhook that receives its state changes. The URL and the
+//! signing key are both sensitive.
 
 use crate::input::{Diagnostic, Span};
 use data_encoding::BASE64;
@@ -22,15 +23,16 @@ pub struct Notify {
     /// The webhook URL, or `${secret:NAME}` to read it from a secret in the namespace.
     #[schemars(extend("writeOnly" = true))]
     pub url: String,
-    /// The Standard Webhooks signing key (`whsec_` followed by 24 to 64 bytes in base64), or `${secret:NAME}`. Without
-    /// a key, requests are unsigned.
+    /// The Standard Webhooks signing key (`whsec_` followed by 24 to 64 bytes in base64), or
+    /// `${secret:NAME}`. Without a key, requests are unsigned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
     pub(in crate::resource) secret: Option<String>,
 }
 
 impl Notify {
-    /// Validates the fields that are not secret references. Error messages never include the values.
+    /// Validates the fields that are not secret references. Error messages never include the
+    /// values.
     pub(in crate::resource) fn check(&self) -> Vec<Diagnostic> {
         let fields: [(&str, Option<&String>, Check); 2] = [
             ("/notify/url", Some(&self.url), |url| address(url).map(drop)),

@@ -1,4 +1,5 @@
-//! The queue of a rollout's undelivered webhook notifications. It is part of the rollout's record, so it is encrypted at rest and survives restarts and leader changes.
+//! The queue of a rollout's undelivered webhook notifications. It is part of the rollout's record,
+//! so it is encrypted at rest and survives restarts and leader changes.
 
 use super::{Notify, Rollout, Status, Step};
 use crate::resource::rfc3339;
@@ -7,7 +8,8 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// The maximum number of pending events per rollout. When the queue is full, the oldest event is dropped and counted as failed.
+/// The maximum number of pending events per rollout. When the queue is full, the oldest event is
+/// dropped and counted as failed.
 const MAX_PENDING: usize = 32;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,7 +31,8 @@ pub struct Event {
     pub kind: String,
     #[serde(with = "time::serde::rfc3339")]
     pub at: OffsetDateTime,
-    /// The request body. It captures the state at the time of the event, so every delivery attempt is identical.
+    /// The request body. It captures the state at the time of the event, so every delivery attempt
+    /// is identical.
     pub body: Arc<str>,
 }
 
@@ -69,7 +72,8 @@ impl Outbox {
         });
     }
 
-    /// Removes an event and counts it as delivered or failed. Returns `false` if it is no longer pending.
+    /// Removes an event and counts it as delivered or failed. Returns `false` if it is no longer
+    /// pending.
     pub fn settle(&mut self, sequence: u64, delivered: bool) -> bool {
         let Some(at) = self.pending.iter().position(|e| e.sequence == sequence) else {
             return false;
@@ -89,7 +93,8 @@ impl Outbox {
     }
 }
 
-/// The rollout fields included in an event. This is an allowlist, because the preview header works like a password.
+/// The rollout fields included in an event. This is an allowlist, because the preview header works
+/// like a password.
 const FIELDS: [&str; 10] = [
     "id",
     "namespace",
@@ -118,7 +123,8 @@ fn change(before: Option<&Rollout>, rollout: &Rollout) -> &'static str {
     }
 }
 
-/// Formats a human-readable summary, such as `Rollout 7 in namespace shop (discounts) advanced to 10% (step 2 of 3)`.
+/// Formats a human-readable summary, such as
+/// `Rollout 7 in namespace shop (discounts) advanced to 10% (step 2 of 3)`.
 fn text(change: &str, rollout: &Rollout) -> String {
     let id = rollout.id;
     let settings = &rollout.settings;

@@ -1,4 +1,5 @@
-//! A rollout's settings: its steps, how clients are assigned to versions, and its failure thresholds.
+//! A rollout's settings: its steps, how clients are assigned to versions, and its failure
+//! thresholds.
 
 use super::{Notify, Percent, Step};
 use crate::input::{Diagnostic, NAME, Span};
@@ -22,16 +23,18 @@ pub struct Settings {
     /// The namespace to change. A namespace can have only one active rollout.
     #[schemars(pattern(NAME))]
     pub namespace: String,
-    /// Increasing traffic percentages, optionally preceded by `shadow`, with `hold` allowed anywhere. The change is
-    /// committed after the last step.
+    /// Increasing traffic percentages, optionally preceded by `shadow`, with `hold` allowed
+    /// anywhere. The change is committed after the last step.
     #[schemars(length(min = 1, max = 100))]
     pub steps: Vec<Step>,
     /// Minimum time in each step, from 1 second to 30 days.
     pub interval: Duration,
-    /// Time limit after which the rollout is aborted, from 1 second to 365 days. It includes time spent paused.
+    /// Time limit after which the rollout is aborted, from 1 second to 365 days. It includes time
+    /// spent paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Duration>,
-    /// The key that keeps a client on one version. Requests without the key are assigned by IP address.
+    /// The key that keeps a client on one version. Requests without the key are assigned by IP
+    /// address.
     pub sticky: Sticky,
     /// Requests with this header always get the candidate.
     pub preview: Option<Preview>,
@@ -60,7 +63,8 @@ pub struct Preview {
     pub value: String,
 }
 
-/// Thresholds for how much worse the candidate may perform than the live version in each step. `none` disables a check.
+/// Thresholds for how much worse the candidate may perform than the live version in each step.
+/// `none` disables a check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Guard {
@@ -81,7 +85,8 @@ pub enum OnFailure {
     Pause,
 }
 
-/// The request attribute that assigns a client to a version. With `None`, requests are assigned at random.
+/// The request attribute that assigns a client to a version. With `None`, requests are assigned at
+/// random.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Sticky(pub Limit<HashKey>);
@@ -115,7 +120,8 @@ impl Default for Guard {
 }
 
 impl Settings {
-    /// Returns whether the first release with rollouts, which rejects unknown fields, can read these settings.
+    /// Returns whether the first release with rollouts, which rejects unknown fields, can read
+    /// these settings.
     pub fn is_supported_by_first_release(&self) -> bool {
         self.deadline.is_none()
             && self.notify.is_none()

@@ -1,4 +1,5 @@
-//! Records who last wrote a resource or document, and when. Backups include this metadata, so that a restore preserves the original author.
+//! Records who last wrote a resource or document, and when. Backups include this metadata, so that
+//! a restore preserves the original author.
 
 use super::{ManualChange, State, Stored};
 use crate::resource::Key;
@@ -6,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
-/// The author and timestamps of a resource or document. Field names match the Admin API's read-only fields.
+/// The author and timestamps of a resource or document. Field names match the Admin API's read-only
+/// fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Authorship {
     #[serde(with = "time::serde::rfc3339")]

@@ -6,7 +6,8 @@ use serde_json::Value as Json;
 const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
 pub(super) fn to_string(value: &Json) -> String {
-    // Prefer serde_json, which is several times faster, because every resource is serialized at startup.
+    // Prefer serde_json, which is several times faster, because every resource is serialized at
+    // startup.
     let text = if is_canonical_in_serde(value) {
         serde_json::to_string(value)
     } else {
@@ -15,7 +16,8 @@ pub(super) fn to_string(value: &Json) -> String {
     text.expect("a JSON value has only finite numbers, and maps with string keys")
 }
 
-/// Returns whether serde_json's output is already canonical. It can only differ in number formatting and key order.
+/// Returns whether serde_json's output is already canonical. It can only differ in number
+/// formatting and key order.
 fn is_canonical_in_serde(value: &Json) -> bool {
     match value {
         Json::Null | Json::Bool(_) | Json::String(_) => true,

@@ -1,6 +1,9 @@
 //! Computes the state hash incrementally.
 //!
-//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed: a single SHA-256 over all resources. The state caches the hasher after each block of resources, and after a change resumes from the last block before the changed key. Blocks also cache their JSON, because gathering it from thousands of allocations takes as long as hashing it.
+//! Revisions store the hash and nodes of different releases compare it, so its definition is fixed:
+//! a single SHA-256 over all resources. The state caches the hasher after each block of resources,
+//! and after a change resumes from the last block before the changed key. Blocks also cache their
+//! JSON, because gathering it from thousands of allocations takes as long as hashing it.
 
 use super::{Key, State};
 use data_encoding::HEXLOWER;
@@ -13,7 +16,8 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// The largest block whose JSON is cached. This avoids a second copy of large module sources.
 const MAX_CACHED_BYTES: usize = 4 * BLOCK_BYTES;
 
-/// On processors without SHA instructions, aws-lc is twice as fast as sha2. Builds without it use sha2.
+/// On processors without SHA instructions, aws-lc is twice as fast as sha2. Builds without it use
+/// sha2.
 #[derive(Clone)]
 struct Sha256(
     #[cfg(feature = "seal")] aws_lc_rs::digest::Context,
@@ -50,13 +54,15 @@ impl Sha256 {
     }
 }
 
-/// The resources from `first` up to the start of the next block. The first block also covers all lower keys.
+/// The resources from `first` up to the start of the next block. The first block also covers all
+/// lower keys.
 #[derive(Clone)]
 struct Block {
     first: Arc<Key>,
     /// The canonical JSON of the resources, each preceded by a comma.
     text: Option<Arc<[u8]>>,
-    /// The hasher state at the end of this block, or `None` if this or an earlier block has changed.
+    /// The hasher state at the end of this block, or `None` if this or an earlier block has
+    /// changed.
     hash: Option<Arc<Sha256>>,
 }
 
@@ -74,7 +80,8 @@ impl Block {
         });
     }
 
-    /// Splits resources into blocks and appends them. A block is only below the target size if the whole input is.
+    /// Splits resources into blocks and appends them. A block is only below the target size if the
+    /// whole input is.
     fn append_resources(hashed: &mut Vec<Self>, resources: &[(&Key, &str)]) {
         let mut remaining: usize = resources.iter().map(|(_, json)| json.len()).sum();
         let mut text = Vec::new();
@@ -102,7 +109,8 @@ impl Checkpoints {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Invalidates the JSON of the block that contains `changed`, and all hashes from that block on.
+    /// Invalidates the JSON of the block that contains `changed`, and all hashes from that block
+    /// on.
     pub(super) fn invalidate_from(&mut self, changed: &Key) {
         let mut blocks = self.lock();
         let after = blocks.partition_point(|block| *block.first <= *changed);

@@ -1,4 +1,5 @@
-//! The secret keys that a gateway stores with its resources. A new gateway generates one key, and restoring a backup can add more.
+//! The secret keys that a gateway stores with its resources. A new gateway generates one key, and
+//! restoring a backup can add more.
 
 use super::{DigestKey, State};
 use crate::resource::Spec;
@@ -31,7 +32,8 @@ impl StateKey {
 
     /// Derives a secret key for a purpose. Only the last part of `purpose` may contain NUL.
     ///
-    /// A [digest](Self::digest) can never reveal a derived key, because the input starts with 0xff, which is invalid in UTF-8.
+    /// A [digest](Self::digest) can never reveal a derived key, because the input starts with 0xff,
+    /// which is invalid in UTF-8.
     pub fn derive(&self, purpose: &[&[u8]]) -> [u8; 32] {
         let mut mac = self.mac();
         mac.update(&[0xff]);
@@ -43,7 +45,8 @@ impl StateKey {
     }
 }
 
-/// The current key, and any other keys that stored digests and records may depend on. Only the current key signs and verifies cookies and tokens.
+/// The current key, and any other keys that stored digests and records may depend on. Only the
+/// current key signs and verifies cookies and tokens.
 ///
 /// The ring is serialized as space-separated hex strings.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +143,8 @@ impl State {
         &self.keys
     }
 
-    /// Replaces the keys. If the current key changes, every resource is reallocated, so the compiler treats it as changed and derives its keys again.
+    /// Replaces the keys. If the current key changes, every resource is reallocated, so the
+    /// compiler treats it as changed and derives its keys again.
     pub fn set_keys(&mut self, keys: KeyRing) {
         let is_same = keys.current == self.keys.current;
         self.keys = keys;

@@ -1,4 +1,5 @@
-//! The in-memory state: all configuration resources at one revision. Only the control plane modifies it.
+//! The in-memory state: all configuration resources at one revision. Only the control plane
+//! modifies it.
 
 mod authorship;
 mod canonical_json;
@@ -42,7 +43,8 @@ pub struct State {
     checkpoints: hash::Checkpoints,
 }
 
-/// Keyed digests of a resource as the configuration file last declared it, used to detect changes to the file.
+/// Keyed digests of a resource as the configuration file last declared it, used to detect changes
+/// to the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileDigest {
     /// The digest of all fields except the ones that `sensitive` covers.
@@ -67,7 +69,8 @@ pub struct Stored {
     // Internal API, used by `dgate-ledger` and `dgate-control`.
     #[doc(hidden)]
     pub file: Option<FileDigest>,
-    /// The deployment pipeline that owns the resource. If set, the configuration file does not modify the resource.
+    /// The deployment pipeline that owns the resource. If set, the configuration file does not
+    /// modify the resource.
     // Internal API, used by `dgate-ledger` and `dgate-control`.
     #[doc(hidden)]
     pub owner: Option<Owner>,
@@ -175,8 +178,8 @@ impl State {
         Self::with_keys(digest_key.into())
     }
 
-    /// Adds the initial resource of a new gateway: an empty namespace `default`. It has revision 0 until the first
-    /// commit. A write before that counts as its creation.
+    /// Adds the initial resource of a new gateway: an empty namespace `default`. It has revision 0
+    /// until the first commit. A write before that counts as its creation.
     pub fn begin(&mut self, now: OffsetDateTime) {
         self.insert(Stored::placeholder("default").spec, 0, now, now);
     }
@@ -196,7 +199,8 @@ impl State {
         from.take_while(move |(key, _)| key.kind == kind && key.namespace == namespace)
     }
 
-    /// The keys of the resources that differ in a `newer` state, in order, each with its old version.
+    /// The keys of the resources that differ in a `newer` state, in order, each with its old
+    /// version.
     pub fn differences<'a>(
         &'a self,
         newer: &'a Self,
@@ -205,7 +209,8 @@ impl State {
         found.into_iter().map(|(key, old, _)| (key, old))
     }
 
-    /// Creates or updates a resource, preserving its owner. Returns `false` if the resource is unchanged.
+    /// Creates or updates a resource, preserving its owner. Returns `false` if the resource is
+    /// unchanged.
     pub fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
         let known = self.resources.get(&key).filter(|s| s.revision > 0);
@@ -261,8 +266,8 @@ impl State {
         self.resources.insert(key, stored);
     }
 
-    /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the resource does not
-    /// exist.
+    /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the
+    /// resource does not exist.
     pub fn set_file(&mut self, key: &Key, file: Option<FileDigest>) -> bool {
         match self.resources.get_mut(key) {
             Some(stored) if stored.file != file => {

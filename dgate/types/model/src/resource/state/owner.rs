@@ -1,4 +1,5 @@
-//! Resource ownership. A resource is unowned, owned by the configuration file, or owned by a deployment pipeline that applied it with `--owner`.
+//! Resource ownership. A resource is unowned, owned by the configuration file, or owned by a
+//! deployment pipeline that applied it with `--owner`.
 
 use super::{FileDigest, State, Stored};
 use crate::resource::{Key, Kind, Spec};
@@ -14,12 +15,14 @@ const DIGITS: usize = 32;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     pub name: Arc<str>,
-    /// The [digest](State::declaration) of the value that the pipeline last declared. The stored value is only overwritten when this digest changes.
+    /// The [digest](State::declaration) of the value that the pipeline last declared. The stored
+    /// value is only overwritten when this digest changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<Box<str>>,
 }
 
-/// A change by someone other than the resource's owner, which the owner has not yet reverted or adopted.
+/// A change by someone other than the resource's owner, which the owner has not yet reverted or
+/// adopted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManualChange {
     pub revision: u64,
@@ -94,7 +97,8 @@ impl State {
         self.get(key).is_some_and(|stored| stored.owner.is_some())
     }
 
-    /// Sets a resource's ownership. Returns `true` if the owner's name changed, which counts as a modification of the resource.
+    /// Sets a resource's ownership. Returns `true` if the owner's name changed, which counts as a
+    /// modification of the resource.
     pub fn set_ownership(&mut self, key: &Key, ownership: Ownership, now: OffsetDateTime) -> bool {
         let Some(stored) = self.resources.get_mut(key).map(Arc::make_mut) else {
             return false;
@@ -119,7 +123,8 @@ impl State {
         }
     }
 
-    /// Records the manual changes to a resource. Returns whether they differ from the recorded ones.
+    /// Records the manual changes to a resource. Returns whether they differ from the recorded
+    /// ones.
     pub fn set_manual_changes(&mut self, key: &Key, changes: Vec<ManualChange>) -> bool {
         let differs = |stored: &Arc<Stored>| *stored.manual_changes != *changes;
         if !self.get(key).is_some_and(differs) {
@@ -138,7 +143,9 @@ impl State {
         }
     }
 
-    /// Computes the digest of a declared value that can be replaced at runtime: a document, a secret's `data` or a consumer's `credentials`. It is a prefix of the configuration file's digest for the same JSON.
+    /// Computes the digest of a declared value that can be replaced at runtime: a document, a
+    /// secret's `data` or a consumer's `credentials`. It is a prefix of the configuration file's
+    /// digest for the same JSON.
     ///
     /// Returns `last` if it is a digest of the same value under any key in the key ring.
     pub fn declaration(&self, value: &Json, last: Option<&str>) -> Box<str> {
@@ -150,7 +157,8 @@ impl State {
         }
     }
 
-    /// Returns the [digest](Self::declaration) of a secret's `data` or a consumer's `credentials`, if set.
+    /// Returns the [digest](Self::declaration) of a secret's `data` or a consumer's `credentials`,
+    /// if set.
     pub fn declared_credentials(&self, spec: &Spec) -> Option<Box<str>> {
         let has_credentials = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
         let (_, value) = has_credentials.then(|| spec.sensitive())??;

@@ -1,4 +1,5 @@
-//! Stores rollouts in the state, builds the state of a rollout's candidate, and resolves webhook secrets.
+//! Stores rollouts in the state, builds the state of a rollout's candidate, and resolves webhook
+//! secrets.
 
 use super::State;
 use crate::input::{Diagnostic, Span};
@@ -24,7 +25,8 @@ impl State {
         self.rollouts.values().filter(|rollout| rollout.is_active())
     }
 
-    /// Inserts or replaces a rollout. Evicts the oldest other finished rollout if the retention limit is exceeded.
+    /// Inserts or replaces a rollout. Evicts the oldest other finished rollout if the retention
+    /// limit is exceeded.
     pub fn put_rollout(&mut self, rollout: Rollout) {
         let all = Arc::make_mut(&mut self.rollouts);
         let id = rollout.id;
@@ -37,7 +39,8 @@ impl State {
         }
     }
 
-    /// Returns whether `key` identifies a service for TCP streams. A rollout cannot change such a service, because it only splits HTTP requests.
+    /// Returns whether `key` identifies a service for TCP streams. A rollout cannot change such a
+    /// service, because it only splits HTTP requests.
     pub fn serves_streams(&self, key: &Key) -> bool {
         if key.kind != Kind::Service {
             return false;
@@ -52,9 +55,11 @@ impl State {
         is_tcp || streams.any(|(_, stored)| uses_service(&stored.spec))
     }
 
-    /// Builds the state for a rollout's candidate: its namespace with the changes applied, plus the secrets that global plugins use.
+    /// Builds the state for a rollout's candidate: its namespace with the changes applied, plus the
+    /// secrets that global plugins use.
     ///
-    /// Unchanged rollout resources are shared with an `older` result, so that the compiler does not rebuild them.
+    /// Unchanged rollout resources are shared with an `older` result, so that the compiler does not
+    /// rebuild them.
     pub fn candidate(&self, rollout: &Rollout, older: Option<&Self>) -> Self {
         let mut state = self.clone();
         state.checkpoints = Default::default();
@@ -83,7 +88,8 @@ impl State {
 }
 
 impl Rollout {
-    /// Returns the [versions](State::version) of the candidate's resources, even after the rollout has ended.
+    /// Returns the [versions](State::version) of the candidate's resources, even after the rollout
+    /// has ended.
     pub fn digests(&self, state: &State) -> Vec<String> {
         let current = self.candidate.0.iter().map(|spec| state.version(spec));
         current.chain(self.versions.iter().cloned()).collect()
@@ -123,7 +129,8 @@ impl Notify {
     }
 }
 
-/// Resolves a secret reference, or returns a literal value. The result is trimmed, because a secret from a file may end with a newline.
+/// Resolves a secret reference, or returns a literal value. The result is trimmed, because a secret
+/// from a file may end with a newline.
 fn resolve_secret(state: &State, namespace: &str, text: &str) -> Result<String, String> {
     let Some(name) = secret_name(text) else {
         return Ok(text.trim().to_owned());

@@ -1,4 +1,5 @@
-//! Builds the gateway that a test requests with `gateway()` in `dgate module test`. The resources declared by the test go through normal validation and compilation.
+//! Builds the gateway that a test requests with `gateway()` in `dgate module test`. The resources
+//! declared by the test go through normal validation and compilation.
 
 use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
@@ -51,7 +52,8 @@ struct Options {
 }
 
 impl Options {
-    /// The modules that the route and the services list as `module/NAME`. Invalid entries are reported with their resource.
+    /// The modules that the route and the services list as `module/NAME`. Invalid entries are
+    /// reported with their resource.
     fn plugin_modules(&self) -> BTreeSet<String> {
         let services = self.services.values().chain(&self.service);
         let lists = services
@@ -157,7 +159,8 @@ pub(super) fn build_gateway(
         services.push(service("service", spec));
         route.insert("service".to_owned(), "service".into());
     }
-    // The test uses its own stores, but every resource that `env` references must still be declared.
+    // The test uses its own stores, but every resource that `env` references must still be
+    // declared.
     let in_env = |kind: &str, name: &str| {
         let envs = modules
             .iter()
@@ -223,7 +226,8 @@ pub(super) fn build_gateway(
     Ok(BuiltGateway { serve, bindings })
 }
 
-/// Loads one entry of the `modules` option. Returns the module's name and its remaining resource fields.
+/// Loads one entry of the `modules` option. Returns the module's name and its remaining resource
+/// fields.
 fn add(
     sources: &mut Sources,
     projects: &Projects,
@@ -271,7 +275,8 @@ fn find_module_file(folder: &Path, name: &str) -> Result<PathBuf, String> {
     found.ok_or_else(|| format!("module `{name}` not found: expected {name}.ts or {name}.js"))
 }
 
-/// Builds a service resource from a URL, a URL list or an object. The retry backoff defaults to 1 ms to keep tests fast.
+/// Builds a service resource from a URL, a URL list or an object. The retry backoff defaults to 1
+/// ms to keep tests fast.
 fn service(name: &str, spec: Value) -> Value {
     let mut service = match spec {
         Value::Object(fields) => fields,

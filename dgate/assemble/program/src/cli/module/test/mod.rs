@@ -30,7 +30,8 @@ pub(in crate::cli) struct Test {
     /// Run only tests whose name or group name contains this text; case is ignored
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = FreeText)]
     filter: Option<String>,
-    /// Host or host:port that sockets can reach, as in permissions.net; repeatable. By default, none
+    /// Host or host:port that sockets can reach, as in permissions.net; repeatable. By default,
+    /// none
     #[arg(long, value_name = "HOST")]
     permit_net: Vec<NetPermission>,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-// The "Add an application" form. It asks for a host and an upstream, previews the changes, and applies them as one revision.
+// The "Add an application" form. It asks for a host and an upstream, previews the changes, and applies them as one
+// revision.
 
 import { defaultNamespace, get, list, mayWrite, request } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
@@ -104,7 +105,10 @@ async function review({ host, bundle, changes, revision, warnings }: Plan): Prom
   return created;
 }
 
-/** Builds the form, which is replaced by the result on success. Neither is saved in session storage, because both can contain credentials. */
+/**
+ * Builds the form, which is replaced by the result on success. Neither is saved in session storage, because both can
+ * contain credentials.
+ */
 export async function application(status: Status, signal: AbortSignal): Promise<HTMLElement> {
   const all = await list<{ name: string }>("namespace", {}, signal);
   const namespaces = all.map(({ name }) => name).filter((name) => mayWrite("route", name));

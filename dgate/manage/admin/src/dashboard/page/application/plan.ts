@@ -81,7 +81,9 @@ function expandUpstream(text: string): string {
   return /:\/\/|^unix:/.test(text) ? text : `http://${text}`;
 }
 
-/** Explains how the gateway currently handles a URL. Returns `undefined` if the host is outside the user's namespaces. */
+/**
+ * Explains how the gateway currently handles a URL. Returns `undefined` if the host is outside the user's namespaces.
+ */
 async function explainUrl(url: string): Promise<Explanation | undefined> {
   try {
     return (await request<Explanation>("POST", "explain", { json: { url } })).data;
@@ -98,7 +100,10 @@ function mayClaim(host: string, namespace: string): boolean {
   );
 }
 
-/** Plans how to route the host to the namespace and redirect it to HTTPS. The result's `domain` is set if a new domain resource is needed. */
+/**
+ * Plans how to route the host to the namespace and redirect it to HTTPS. The result's `domain` is set if a new domain
+ * resource is needed.
+ */
 async function planHostRouting(host: string, pattern: string, { namespace, https }: FormValues) {
   const plain = await explainUrl(`http://${host}/`);
   const redirects = plain?.outcome === "redirect" && !plain.route;

@@ -1,4 +1,5 @@
-// The confirmation page of "Add an application": the new API key, a `curl` command for testing, and the certificate status.
+// The confirmation page of "Add an application": the new API key, a `curl` command for testing, and the certificate
+// status.
 
 import { h } from "../dom.ts";
 import { linkTo } from "../editor/stored.ts";

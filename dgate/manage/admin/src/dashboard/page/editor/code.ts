@@ -1,4 +1,5 @@
-// A code editor made of a transparent `textarea` over a syntax-highlighted copy of its text. This preserves the browser's native selection, undo, input methods and screen reader support.
+// A code editor made of a transparent `textarea` over a syntax-highlighted copy of its text. This preserves the
+// browser's native selection, undo, input methods and screen reader support.
 
 import { fill, h } from "../dom.ts";
 import { prose } from "../ui.ts";

@@ -17,7 +17,10 @@ const ROWS_PER_BATCH = 1000;
 
 const split = (text: string) => (text ? text.replace(/\n$/, "").split("\n") : []);
 
-/** Matches an inline source map. The character set is strict, because other characters could end the comment and hide code from a reviewer. */
+/**
+ * Matches an inline source map. The character set is strict, because other characters could end the comment and hide
+ * code from a reviewer.
+ */
 const SOURCE_MAP = /\n\/\/# sourceMappingURL=data:[A-Za-z0-9+/=;,-]*\s*$/;
 
 /** The source of a bundled module without its source map, which is long and changes with every edit. */
@@ -45,7 +48,10 @@ function compare(a: string[], b: string[]): Line[] {
   });
 }
 
-/** Computes an edit script with the Myers algorithm, as one space, `+` or `-` per line. `paths` holds the furthest point on each diagonal. */
+/**
+ * Computes an edit script with the Myers algorithm, as one space, `+` or `-` per line. `paths` holds the furthest point
+ * on each diagonal.
+ */
 function edits(a: string[], b: string[]): string {
   let paths: { x: number; kinds: string }[] = [];
   for (let count = 0; count <= MAX_EDITS; count++) {

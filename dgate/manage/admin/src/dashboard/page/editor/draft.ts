@@ -1,4 +1,5 @@
-// An unsaved edit of one resource. It is kept in session storage until it is saved or discarded, and the gateway validates it as the user types.
+// An unsaved edit of one resource. It is kept in session storage until it is saved or discarded, and the gateway
+// validates it as the user types.
 
 import { ApiError, mayWrite, path, request } from "../api.ts";
 import { fill, h } from "../dom.ts";
@@ -83,7 +84,10 @@ export class Draft {
   parts: Parts;
   readonly #name: string;
   #isPersisted = true;
-  /** Whether the draft contains a credential or private key. It is then not persisted, because browsers write session storage to disk. */
+  /**
+   * Whether the draft contains a credential or private key. It is then not persisted, because browsers write session
+   * storage to disk.
+   */
   #isSensitive = false;
   #timer = 0;
   #checking?: AbortController;
@@ -158,7 +162,10 @@ export class Draft {
     this.#timer = setTimeout(() => this.#check().catch(() => {}), delay);
   }
 
-  /** Requests validation. A permission error is reported as a validation error, because the user can fix it by editing the draft. */
+  /**
+   * Requests validation. A permission error is reported as a validation error, because the user can fix it by editing
+   * the draft.
+   */
   async #requestCheck(signal: AbortSignal): Promise<CheckResult> {
     const { subject } = this;
     const options = { body: subject.body(this.parts), type: "application/yaml", signal };

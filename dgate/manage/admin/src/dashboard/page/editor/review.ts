@@ -1,4 +1,5 @@
-// The save, roll out, discard and delete dialogs for a resource. Each write first checks that the stored version has not changed.
+// The save, roll out, discard and delete dialogs for a resource. Each write first checks that the stored version has
+// not changed.
 
 import { ApiError, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
@@ -85,7 +86,8 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
     toast("The gateway has this version already.");
     return go(resourceHref(kind, key));
   }
-  // Compare contents, because revisions restart on a gateway without storage. Sensitive fields are hidden, so only the ETag can reveal changes to them.
+  // Compare contents, because revisions restart on a gateway without storage. Sensitive fields are hidden, so only the
+  // ETag can reveal changes to them.
   const { base } = draft;
   const isCurrent = latest ? sameParts(base.parts, before) && (!sensitive || base.etag === latest.etag) : !base.etag;
   if (!isCurrent) return (await reconcile(draft, latest)) ? review(draft, rollsOut) : undefined;

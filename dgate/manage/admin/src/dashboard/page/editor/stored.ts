@@ -91,7 +91,10 @@ export function loadFromSession<T>(name: string): T | undefined {
 
 export const draftName = (kind: string, key = "") => `draft ${kind} ${key}`;
 
-/** The storage key for the draft that started a rollout. The draft is kept because the gateway discards a failed candidate. */
+/**
+ * The storage key for the draft that started a rollout. The draft is kept because the gateway discards a failed
+ * candidate.
+ */
 export const candidateName = (kind: string, key: string) => `candidate ${kind} ${key}`;
 
 export const linkTo = ({ kind, key }: { kind: string; key: string }, text = key) =>
@@ -101,7 +104,10 @@ export function tagLinks(tags: string[], view = "resources"): Child {
   return tags.map((tag) => h("a", { class: "badge", href: href([view], { q: `tag:${tag}` }) }, tag));
 }
 
-/** Describes where a resource is defined. A tag such as `source:HTTPRoute/shop/orders` names the object that a controller generated it from. */
+/**
+ * Describes where a resource is defined. A tag such as `source:HTTPRoute/shop/orders` names the object that a
+ * controller generated it from.
+ */
 function source({ tags }: Resource, references: References): Child {
   const tag = (tags as string[] | undefined)?.find((entry) => entry.startsWith("source:"));
   if (references.from_file) return badge("Configuration file", "info");

@@ -1,4 +1,5 @@
-// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited as YAML.
+// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited
+// as YAML.
 
 import { type Child, fill, h } from "../dom.ts";
 import { summarize } from "../editor/openapi.ts";
@@ -36,7 +37,10 @@ function controlForShape(slot: Slot, schema: Schema, shape: Shape): HTMLElement 
   });
 }
 
-/** Displays a value that does not match its schema or is too long to edit. The value is preserved until the user clears it. */
+/**
+ * Displays a value that does not match its schema or is too long to edit. The value is preserved until the user clears
+ * it.
+ */
 export function readOnlyValue(slot: Slot, instead: () => Child, summary?: object): HTMLElement {
   const remove = () => {
     slot.set(undefined);
@@ -93,7 +97,10 @@ function union(slot: Slot, schema: Schema, shapes: Shape[], initial: Shape): HTM
   return h("div", { class: "union" }, chooser, body);
 }
 
-/** Renders an optional object. It needs an explicit add/remove button, because `{}` can enable a feature with its defaults. */
+/**
+ * Renders an optional object. It needs an explicit add/remove button, because `{}` can enable a feature with its
+ * defaults.
+ */
 function optional(slot: Slot, shape: Shape): HTMLElement {
   const isSwitch = FEATURE_TOGGLES.includes(slot.name);
   if (slot.primary?.fields && !isSwitch) {

@@ -1,4 +1,5 @@
-// Defines the primary fields that resource and plugin forms show first, with titles and examples, because schemas do not rank their fields. Other fields are collapsed unless they are required or set.
+// Defines the primary fields that resource and plugin forms show first, with titles and examples, because schemas do
+// not rank their fields. Other fields are collapsed unless they are required or set.
 
 export interface PrimaryField {
   title: string;

@@ -137,7 +137,9 @@ export const MASK = "<hidden>";
 /** Headers that should reference a secret, but may contain a literal credential. */
 const CREDENTIALS = ["authorization"];
 
-/** Builds a pattern that detects likely credentials in YAML. It works on raw text, because drafts often do not parse. */
+/**
+ * Builds a pattern that detects likely credentials in YAML. It works on raw text, because drafts often do not parse.
+ */
 export function credentialPattern(schemas: unknown[]): RegExp {
   const names = [...CREDENTIALS, ...writeOnlyNames(schemas)].map((name) => name.replace(/\W/g, "\\$&"));
   const secretReference = / *["']?(\w+ )?\$\{secret:/.source;

@@ -1,4 +1,5 @@
-// Data binding for forms. A `Slot` is a getter and setter for one value in the edited resource. A frame is the element that wraps a slot's control with its label, help text and errors.
+// Data binding for forms. A `Slot` is a getter and setter for one value in the edited resource. A frame is the element
+// that wraps a slot's control with its label, help text and errors.
 //
 // A control writes only its own slot, and only on user input, so all other values are preserved exactly.
 

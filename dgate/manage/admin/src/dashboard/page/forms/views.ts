@@ -1,4 +1,5 @@
-// Switches the resource editor between form and YAML modes. The draft is stored as YAML, which is regenerated only when the user edits the form.
+// Switches the resource editor between form and YAML modes. The draft is stored as YAML, which is regenerated only when
+// the user edits the form.
 
 import { isAbort, path, request } from "../api.ts";
 import { fill, h } from "../dom.ts";

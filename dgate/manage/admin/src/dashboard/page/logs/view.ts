@@ -1,4 +1,5 @@
-// The Logs view. It polls for new lines every two seconds, because streaming would make a busy gateway format and send a line for every request.
+// The Logs view. It polls for new lines every two seconds, because streaming would make a busy gateway format and send
+// a line for every request.
 
 import { get, isAbort, type Page, poll } from "../api.ts";
 import { fill, h } from "../dom.ts";
@@ -55,7 +56,10 @@ export async function show(view: View): Promise<void> {
     fill(state, live ? "Live" : "Paused");
   }
 
-  /** Whether the user is hovering over, focusing or selecting rows. Updates pause meanwhile, so that the rows do not move. */
+  /**
+   * Whether the user is hovering over, focusing or selecting rows. Updates pause meanwhile, so that the rows do not
+   * move.
+   */
   function isInUse(): boolean {
     const selection = getSelection();
     const isSelected = !!selection && !selection.isCollapsed && body.contains(selection.anchorNode);

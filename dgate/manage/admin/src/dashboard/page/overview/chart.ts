@@ -39,7 +39,10 @@ function gridStep(highest: number): number {
   return power * ([1, 2, 5].find((factor) => factor * power * 4 >= highest) ?? 10);
 }
 
-/** Creates a chart. Its `draw` method takes the points, oldest first, and their interval in seconds. Each point's `time` is the end of its interval. */
+/**
+ * Creates a chart. Its `draw` method takes the points, oldest first, and their interval in seconds. Each point's `time`
+ * is the end of its interval.
+ */
 export function chart<P extends { time: string }>(options: Chart<P>, signal: AbortSignal) {
   const { title, series, format } = options;
   let points: P[] = [];

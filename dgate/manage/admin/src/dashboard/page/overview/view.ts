@@ -40,7 +40,10 @@ interface Traffic {
   tokens?: TruncatedList<TokenStats>;
 }
 
-/** Links to the logs for a point's interval. The range is padded, because requests are counted and logged at slightly different times. */
+/**
+ * Links to the logs for a point's interval. The range is padded, because requests are counted and logged at slightly
+ * different times.
+ */
 function logsHref(point: Point, step: number, filter: { status?: string } = {}): string {
   const end = Date.parse(point.time);
   const [from, to] = [end - step * 1000 - 1000, end + 1000].map((time) => new Date(time).toISOString());

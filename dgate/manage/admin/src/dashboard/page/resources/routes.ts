@@ -34,7 +34,10 @@ function shortList(texts: string[], show: (text: string) => Child = (text) => te
   ];
 }
 
-/** Returns a route's hosts, falling back to its namespace's hosts. The `default` namespace also receives every host without a domain. */
+/**
+ * Returns a route's hosts, falling back to its namespace's hosts. The `default` namespace also receives every host
+ * without a domain.
+ */
 function hostsOf({ namespace, state }: SearchHit, { hosts }: Access): string[] {
   return hosts.length > 0 ? hosts : (state.namespace_hosts[namespace] ?? []);
 }
@@ -106,7 +109,10 @@ function certificateCell(item: SearchHit, route: Access, status: Status): Child 
   return hostsBadge(item.state.certificates, hosts, fallbackOf(item, status));
 }
 
-/** Combines endpoint health with recent errors, because requests can fail despite healthy endpoints, and modules have no endpoints. */
+/**
+ * Combines endpoint health with recent errors, because requests can fail despite healthy endpoints, and modules have no
+ * endpoints.
+ */
 function healthCell(item: SearchHit, route: Access): Child {
   const services = destinationsOf(route).filter(({ kind }) => kind === "service");
   const endpoints = healthOf(

@@ -1,4 +1,5 @@
-// Tables that compare a rollout's live and candidate versions: errors, latencies, and response differences from the `shadow` step.
+// Tables that compare a rollout's live and candidate versions: errors, latencies, and response differences from the
+// `shadow` step.
 
 import { type Child, h } from "../dom.ts";
 import { count, milliseconds, percent } from "../format.ts";

@@ -27,7 +27,9 @@ async function loadCertificates(signal: AbortSignal): Promise<Certificate[]> {
   return (await get<{ items: Certificate[] }>("certificate", {}, signal)).items;
 }
 
-/** Finds the certificate for a hostname, preferring the domain's own certificate, then an exact match, then a wildcard. */
+/**
+ * Finds the certificate for a hostname, preferring the domain's own certificate, then an exact match, then a wildcard.
+ */
 export function certificateOf(all: Certificate[], key: string, pattern: string): Certificate | undefined {
   const name = pattern.toLowerCase();
   const exact = all.filter((certificate) => certificate.name === name);

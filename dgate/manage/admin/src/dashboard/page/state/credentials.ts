@@ -1,4 +1,5 @@
-// The panel for listing, generating and revoking a consumer's credentials. Each change leaves the other credentials valid.
+// The panel for listing, generating and revoking a consumer's credentials. Each change leaves the other credentials
+// valid.
 
 import { list, mayWrite, path, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";

@@ -1,4 +1,5 @@
-// Determines and renders the health of a service's endpoints. An endpoint is shown as healthy only if probes or traffic confirm it.
+// Determines and renders the health of a service's endpoints. An endpoint is shown as healthy only if probes or traffic
+// confirm it.
 
 import { get, mayWrite } from "../api.ts";
 import { type Child, h } from "../dom.ts";
@@ -56,7 +57,10 @@ async function loadHealth(signal: AbortSignal): Promise<Health> {
   return { status, counts: stats.endpoints };
 }
 
-/** Whether a reported endpoint name refers to `url`. The name is the URL, the URL plus an IP address, or an unresolved hostname. */
+/**
+ * Whether a reported endpoint name refers to `url`. The name is the URL, the URL plus an IP address, or an unresolved
+ * hostname.
+ */
 function isNameOf(name: string, url: string): boolean {
   const plain = url.replace(/\/$/, "");
   return name === plain || name.startsWith(`${plain} (`) || url.split(/[/:]+/)[1] === name;

@@ -23,7 +23,8 @@ pub(super) struct Port {
     pub(super) terminates_tls: bool,
 }
 
-/// A route's hosts and ports on a group of Gateways that present the same client certificate to backends.
+/// A route's hosts and ports on a group of Gateways that present the same client certificate to
+/// backends.
 #[derive(Default)]
 pub(super) struct Attachments {
     /// The ports for each host. An empty host matches all hosts.
@@ -31,7 +32,8 @@ pub(super) struct Attachments {
     /// The Gateways that have accepted the route.
     pub(super) gateways: BTreeSet<ObjectKey>,
     pub(super) identity: BackendIdentity,
-    /// The domains that validate client certificates. If the gateway rejects one, the route fails closed.
+    /// The domains that validate client certificates. If the gateway rejects one, the route fails
+    /// closed.
     pub(super) client_checks: Vec<Arc<Resource>>,
 }
 

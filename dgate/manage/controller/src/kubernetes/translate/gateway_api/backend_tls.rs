@@ -1,4 +1,5 @@
-//! Translates BackendTLSPolicy, which enables TLS with certificate verification for connections to a Service.
+//! Translates BackendTLSPolicy, which enables TLS with certificate verification for connections to
+//! a Service.
 
 use super::certificates::ca_certificate;
 use crate::kubernetes::objects::gateway::{BackendTlsPolicy, BackendValidation, Reference};
@@ -18,7 +19,8 @@ pub(super) struct PolicyTarget<'s> {
     created: i64,
 }
 
-/// Returns a Service's policies in order of precedence: port-specific policies first, then oldest first.
+/// Returns a Service's policies in order of precedence: port-specific policies first, then oldest
+/// first.
 fn policies<'s>(view: &StoreView<'s>, namespace: &str, service: &str) -> Vec<PolicyTarget<'s>> {
     let mut policies = Vec::new();
     for (key, object) in view.all(ObjectKind::BackendTlsPolicy, namespace) {

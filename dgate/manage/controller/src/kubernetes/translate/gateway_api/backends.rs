@@ -32,7 +32,8 @@ pub(super) fn target(
     };
     let target = Target::find(&builder.view, key, &port)
         .map_err(|cause| Fault::new("BackendNotFound", cause))?;
-    // An ExternalName could point to another namespace's Service and bypass the ReferenceGrant check.
+    // An ExternalName could point to another namespace's Service and bypass the ReferenceGrant
+    // check.
     if target.external.is_some() {
         let message = format!(
             "{} has the type ExternalName, which only an Ingress can use",

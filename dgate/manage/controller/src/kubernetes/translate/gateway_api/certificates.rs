@@ -1,4 +1,5 @@
-//! Resolves Gateway API references to CA certificates, listener certificates and backend client certificates.
+//! Resolves Gateway API references to CA certificates, listener certificates and backend client
+//! certificates.
 
 use crate::kubernetes::objects::gateway::{Gateway, Listener, Reference};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
@@ -104,7 +105,8 @@ impl BackendIdentity {
     }
 }
 
-/// Reads a certificate and key from a Secret. `invalid` is the condition reason to report on failure.
+/// Reads a certificate and key from a Secret. `invalid` is the condition reason to report on
+/// failure.
 pub(super) fn key_pair<'s>(
     view: &StoreView<'s>,
     from: &ObjectKey,
@@ -119,7 +121,8 @@ pub(super) fn key_pair<'s>(
     KeyPair::read(view, &secret).map_err(|cause| Fault::new(invalid, cause))
 }
 
-/// Reads `ca.crt` from a ConfigMap or Secret. `wrong_kind` is the condition reason to report for other kinds.
+/// Reads `ca.crt` from a ConfigMap or Secret. `wrong_kind` is the condition reason to report for
+/// other kinds.
 pub(super) fn ca_certificate<'s>(
     view: &StoreView<'s>,
     from: &ObjectKey,

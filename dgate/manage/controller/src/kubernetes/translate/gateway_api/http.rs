@@ -74,7 +74,8 @@ fn add_match(
             .builder
             .warn_dropped(format!("a match is ignored, because {cause}"));
     }
-    // Fail closed, because the requests would otherwise reach a broader rule and bypass this rule's filters.
+    // Fail closed, because the requests would otherwise reach a broader rule and bypass this rule's
+    // filters.
     let closed = Action {
         handler: reader.builder.fail_closed(&cause),
         ..Action::default()

@@ -159,7 +159,8 @@ fn add_certificates(builder: &mut TranslationBuilder<'_>, listener: &PlacedListe
     first_fault
 }
 
-/// Enforces listener isolation. A host belongs to the most specific listener, so its unmatched requests must not fall through to a broader listener's routes.
+/// Enforces listener isolation. A host belongs to the most specific listener, so its unmatched
+/// requests must not fall through to a broader listener's routes.
 fn isolate(builder: &mut TranslationBuilder<'_>, parent: &Parent, listener: &PlacedListener) {
     let (None, &Ok(port)) = (&listener.exclusion, &listener.port) else {
         return;

@@ -64,7 +64,8 @@ fn grpc_path(is_regex: bool, service: Option<&str>, method: Option<&str>) -> Pat
         )),
         (Some(service), Some(method)) => PathMatch::exact(&format!("/{service}/{method}")),
         (Some(service), None) => PathMatch::prefix(&format!("/{service}")),
-        // Rank a method-only match like the shortest prefix, so that it follows all service matches.
+        // Rank a method-only match like the shortest prefix, so that it follows all service
+        // matches.
         (None, Some(method)) => {
             PathMatch::prefix("*").with_regex(&format!("^/{any}/{}$", regex::escape(method)))
         }

@@ -1,4 +1,5 @@
-//! Translates Gateway API objects. Listeners are first assigned to DGate ports, and routes then attach to the listeners.
+//! Translates Gateway API objects. Listeners are first assigned to DGate ports, and routes then
+//! attach to the listeners.
 
 mod attachment;
 mod backend_tls;
@@ -25,7 +26,8 @@ use super::verdict::{RouteVerdict, Verdict};
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::route::Route;
 
-/// Translates a route. Returns a verdict even if this controller serves none of its parents, because a stale status entry may need removing.
+/// Translates a route. Returns a verdict even if this controller serves none of its parents,
+/// because a stale status entry may need removing.
 pub(super) fn translate_route(
     builder: &mut TranslationBuilder<'_>,
     layout: &Layout,

@@ -11,7 +11,8 @@ use crate::kubernetes::translate::translation::TranslationBuilder;
 use crate::kubernetes::translate::verdict::{Fault, RouteVerdict};
 use serde_json::{Map, Value, json};
 
-/// A long timeout, because gRPC streams can be idle for extended periods and each call has its own deadline.
+/// A long timeout, because gRPC streams can be idle for extended periods and each call has its own
+/// deadline.
 const GRPC_TIMEOUT: &str = "1h";
 
 const DEFAULT_RETRIES: i64 = 2;
@@ -34,7 +35,8 @@ pub(super) struct RuleReader<'d, 's> {
 }
 
 impl RuleReader<'_, '_> {
-    /// Records a fault for the route's status and returns its message. Each condition keeps its first fault.
+    /// Records a fault for the route's status and returns its message. Each condition keeps its
+    /// first fault.
     pub(super) fn record(&mut self, fault: Fault) -> String {
         let message = fault.message.clone();
         if fault.reason == Fault::UNSUPPORTED {
@@ -219,7 +221,8 @@ impl RuleReader<'_, '_> {
         }
     }
 
-    /// Adds the weighted backends, and returns whether any is usable. An invalid backend's share of requests receives an error status.
+    /// Adds the weighted backends, and returns whether any is usable. An invalid backend's share of
+    /// requests receives an error status.
     fn add_backends(&mut self, rule: &Rule, handler: &mut RouteHandler) -> bool {
         let mut shares: Vec<(Value, u64)> = Vec::new();
         let mut failing_weight = 0;
@@ -282,7 +285,8 @@ impl RuleReader<'_, '_> {
             handler.set_timeout("idle", GRPC_TIMEOUT);
         }
         let timeouts = &rule.timeouts;
-        // Also set the idle timeout, so that its one-minute default does not cut a longer request timeout short.
+        // Also set the idle timeout, so that its one-minute default does not cut a longer request
+        // timeout short.
         if let Some(request) = timeouts
             .request
             .as_ref()

@@ -71,7 +71,8 @@ fn forward_to(first: Target, more: Vec<Target>) -> RouteHandler {
     handler
 }
 
-/// Returns a stream handler that closes every connection. Without it, an HTTPS listener on the same port would accept and decrypt the connections.
+/// Returns a stream handler that closes every connection. Without it, an HTTPS listener on the same
+/// port would accept and decrypt the connections.
 pub(super) fn close_connections() -> RouteHandler {
     let key = ResourceKey::new(Kind::Service, ["dgate", "no-backend"], &Value::Null);
     let mut handler = RouteHandler::default();

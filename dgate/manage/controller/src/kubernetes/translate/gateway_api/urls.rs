@@ -8,7 +8,8 @@ pub(super) fn replaces_prefix(change: &PathChange) -> bool {
     change.r#type == "ReplacePrefixMatch"
 }
 
-/// Returns the template for the new path. For a prefix replacement, also changes `path` to capture the remainder as `rest`.
+/// Returns the template for the new path. For a prefix replacement, also changes `path` to capture
+/// the remainder as `rest`.
 pub(super) fn new_path(change: &PathChange, path: &mut PathMatch) -> String {
     if !replaces_prefix(change) {
         return with_leading_slash(&change.replace_full_path);
@@ -29,7 +30,8 @@ fn with_leading_slash(path: &str) -> String {
     format!("/{}", literal_path(path.strip_prefix('/').unwrap_or(path)))
 }
 
-/// Returns the redirect URL template for a port. Components that the filter omits come from the request.
+/// Returns the redirect URL template for a port. Components that the filter omits come from the
+/// request.
 pub(super) fn location(redirect: &UrlChange, new_path: Option<&str>, port: Port) -> String {
     let scheme = redirect.scheme.as_deref();
     let is_https = scheme.map_or(port.terminates_tls, |scheme| scheme == "https");

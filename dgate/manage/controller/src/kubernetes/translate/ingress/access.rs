@@ -1,6 +1,8 @@
-//! Translates access control annotations in ingress-nginx order: rate limits, source ranges, authentication, and then Filters.
+//! Translates access control annotations in ingress-nginx order: rate limits, source ranges,
+//! authentication, and then Filters.
 //!
-//! `satisfy: any` and `limit-whitelist` exempt some clients from a check. Each such set of clients is a [`ClientGroup`] with its own route.
+//! `satisfy: any` and `limit-whitelist` exempt some clients from a check. Each such set of clients
+//! is a [`ClientGroup`] with its own route.
 
 use super::annotations::{self, invalid, items, number, number_or_warn};
 use super::authentication;
@@ -45,7 +47,8 @@ pub(super) struct ClientGroup {
     is_unlimited: bool,
 }
 
-/// Returns a rule's client groups. The first matching group applies, and the last one matches every client.
+/// Returns a rule's client groups. The first matching group applies, and the last one matches every
+/// client.
 pub(super) fn client_groups(
     builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
@@ -114,7 +117,8 @@ fn groups_by_required_check(rule: &PathRule<'_>) -> Result<Vec<ClientGroup>, Str
     Ok(all)
 }
 
-/// Intersects two network lists, using the fact that CIDR ranges overlap only if one contains the other.
+/// Intersects two network lists, using the fact that CIDR ranges overlap only if one contains the
+/// other.
 fn intersection(first: &[IpNet], second: &[IpNet]) -> Vec<IpNet> {
     let mut shared = Vec::new();
     for (inner, outer) in [(first, second), (second, first)] {

@@ -1,4 +1,5 @@
-//! Classifies Ingress annotations and parses their values. An unsupported annotation makes the Ingress fail closed if it may restrict access, and otherwise causes a warning.
+//! Classifies Ingress annotations and parses their values. An unsupported annotation makes the
+//! Ingress fail closed if it may restrict access, and otherwise causes a warning.
 
 use super::class::Class;
 use crate::kubernetes::objects::ingress::{Ingress, NGINX_PREFIX};
@@ -102,7 +103,8 @@ const VALUES: [&str; 75] = [
     "x-forwarded-prefix",
 ];
 
-/// Annotations that need no translation, because the gateway always preserves sessions and trailing slashes, and streams responses.
+/// Annotations that need no translation, because the gateway always preserves sessions and trailing
+/// slashes, and streams responses.
 const REDUNDANT: [&str; 3] = [
     "affinity-mode",
     "preserve-trailing-slash",
@@ -135,7 +137,8 @@ const FOREIGN_RESTRICTIONS: [&str; 15] = [
     "tls.options",
 ];
 
-/// Warns about the annotations that have no effect. Returns an error for each that may restrict access.
+/// Warns about the annotations that have no effect. Returns an error for each that may restrict
+/// access.
 pub(super) fn check(
     builder: &mut TranslationBuilder<'_>,
     ingress: &Ingress,
@@ -152,7 +155,8 @@ pub(super) fn check(
                 let message = invalid(short, "write \"true\" or \"false\"");
                 match ingress.nginx_flag(short) {
                     Some(_) => {}
-                    // Served as a regular Ingress, a canary would lack the main Ingress's access checks.
+                    // Served as a regular Ingress, a canary would lack the main Ingress's access
+                    // checks.
                     None if short == "canary" => errors.push(message),
                     None => builder.warn(message),
                 }
@@ -232,7 +236,8 @@ pub(super) fn unsupported_snippet(name: &str, cause: &str) -> String {
     )
 }
 
-/// Parses a number that does not affect access control. As in ingress-nginx, the default applies if the value is invalid.
+/// Parses a number that does not affect access control. As in ingress-nginx, the default applies if
+/// the value is invalid.
 pub(super) fn number_or_warn(
     builder: &mut TranslationBuilder<'_>,
     ingress: &Ingress,

@@ -1,4 +1,5 @@
-//! Translates the ingress-nginx annotations for Basic authentication (`auth-type: basic`) and external authentication (`auth-url`).
+//! Translates the ingress-nginx annotations for Basic authentication (`auth-type: basic`) and
+//! external authentication (`auth-url`).
 
 use super::annotations::{invalid, items, unsupported_snippet};
 use super::rule::{PathRule, referenced};
@@ -51,7 +52,8 @@ pub(super) fn add_basic_auth(
             ));
         }
     };
-    // The slash prevents a collision with real Secret keys. Trimming avoids the gateway's warning about a trailing newline.
+    // The slash prevents a collision with real Secret keys. Trimming avoids the gateway's warning
+    // about a trailing newline.
     let users = handler.add_secret(&secret, &format!("users/{format}"), users.trim_end());
     let mut config = json!({"users": secret_reference(&users)});
     if let Some(realm) = ingress.nginx("auth-realm") {
@@ -109,7 +111,8 @@ pub(super) fn add_external_auth(
     Ok(())
 }
 
-/// Strips identity headers from requests that skip external authentication, because the backend trusts these headers.
+/// Strips identity headers from requests that skip external authentication, because the backend
+/// trusts these headers.
 pub(super) fn remove_identity_headers(ingress: &Ingress, handler: &mut RouteHandler) {
     let names = identity_headers(ingress);
     if !names.is_empty() {
@@ -135,7 +138,8 @@ fn address(rule: &PathRule<'_>) -> Result<String, String> {
     Ok(address)
 }
 
-/// Builds the headers for the authentication service. An unsupported header is an error, because the service's decision may depend on it.
+/// Builds the headers for the authentication service. An unsupported header is an error, because
+/// the service's decision may depend on it.
 fn auth_request_headers(
     builder: &TranslationBuilder<'_>,
     rule: &PathRule<'_>,

@@ -1,4 +1,5 @@
-//! Translates the load balancing annotations: `affinity` with `session-cookie-*`, `upstream-hash-by` and `load-balance`.
+//! Translates the load balancing annotations: `affinity` with `session-cookie-*`,
+//! `upstream-hash-by` and `load-balance`.
 
 use super::annotations::{invalid, number_or_warn};
 use super::rule::PathRule;
@@ -31,7 +32,8 @@ pub(super) fn session_cookie(ingress: &Ingress) -> Option<&str> {
     Some(name.unwrap_or(DEFAULT_COOKIE))
 }
 
-/// Returns the hex prefix that identifies a Service in the session cookie. It is always set, so a canary added later can recognize existing sessions.
+/// Returns the hex prefix that identifies a Service in the session cookie. It is always set, so a
+/// canary added later can recognize existing sessions.
 pub(super) fn session_prefix(service: &ObjectKey) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(service.to_source())[..PREFIX_BYTES])
 }

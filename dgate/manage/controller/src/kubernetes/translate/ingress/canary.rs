@@ -1,4 +1,5 @@
-//! Translates canary Ingresses. A canary creates no routes: it adds its backend to the matching path of the main Ingress, and inherits that Ingress's other annotations.
+//! Translates canary Ingresses. A canary creates no routes: it adds its backend to the matching
+//! path of the main Ingress, and inherits that Ingress's other annotations.
 
 use super::annotations::{self, invalid, number};
 use super::class::served_class;
@@ -34,7 +35,8 @@ pub(super) fn check(builder: &mut TranslationBuilder<'_>, canary: &Ingress) {
     }
 }
 
-/// Adds the canary of a rule, if it has a usable one. `main` is the rule's Service, and `main_name` its name in the gateway.
+/// Adds the canary of a rule, if it has a usable one. `main` is the rule's Service, and `main_name`
+/// its name in the gateway.
 pub(super) fn add(
     builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,

@@ -1,4 +1,5 @@
-//! Uses an Ingress's class to decide whether this controller serves it, and whether DGate or ingress-nginx defaults apply.
+//! Uses an Ingress's class to decide whether this controller serves it, and whether DGate or
+//! ingress-nginx defaults apply.
 
 use crate::kubernetes::objects::ingress::{Ingress, IngressClass};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
@@ -7,7 +8,8 @@ use crate::kubernetes::translate::view::StoreView;
 
 const NGINX_CONTROLLER: &str = "k8s.io/ingress-nginx";
 
-/// The controller named by an Ingress's class. Both variants support ingress-nginx annotations, but their defaults differ.
+/// The controller named by an Ingress's class. Both variants support ingress-nginx annotations, but
+/// their defaults differ.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Class {
     DGate,
@@ -24,7 +26,8 @@ pub(super) fn served_class(view: &StoreView<'_>, ingress: &Ingress) -> Option<Cl
     }
 }
 
-/// Resolves a class that has no IngressClass object. Uninstalling ingress-nginx deletes its IngressClass, which must not cause an outage.
+/// Resolves a class that has no IngressClass object. Uninstalling ingress-nginx deletes its
+/// IngressClass, which must not cause an outage.
 fn without_ingress_class(settings: &Settings, name: &str) -> Option<Class> {
     let is_named = settings.classes.iter().any(|named| named == name);
     if !settings.serves_nginx_classes {
@@ -34,7 +37,8 @@ fn without_ingress_class(settings: &Settings, name: &str) -> Option<Class> {
     (is_named || is_implied).then_some(Class::Nginx)
 }
 
-/// Returns a warning if the Ingress will stop being served once ingress-nginx's IngressClass is deleted.
+/// Returns a warning if the Ingress will stop being served once ingress-nginx's IngressClass is
+/// deleted.
 pub(super) fn uninstall_warning(settings: &Settings, ingress: &Ingress) -> Option<String> {
     let advice = match class_name(ingress) {
         Some(name) if without_ingress_class(settings, name).is_some() => return None,

@@ -1,6 +1,9 @@
-//! Translates the `auth-tls-*` annotations, which enable client certificate authentication for a host.
+//! Translates the `auth-tls-*` annotations, which enable client certificate authentication for a
+//! host.
 //!
-//! A domain verifies certificates during the handshake, and a module on each route requires one. Requiring the certificate in the domain would rule out error pages and subject checks, and would leave a route unprotected whenever another domain takes precedence.
+//! A domain verifies certificates during the handshake, and a module on each route requires one.
+//! Requiring the certificate in the domain would rule out error pages and subject checks, and would
+//! leave a route unprotected whenever another domain takes precedence.
 
 use super::annotations::{invalid, number};
 use super::hosts;
@@ -123,7 +126,8 @@ impl<'s> ClientCertificates<'s> {
         if let Some(port) = port
             && verification != Verification::Off
         {
-            // If a Gateway controlled the handshake, the module would accept any certificate from that Gateway's CA.
+            // If a Gateway controlled the handshake, the module would accept any certificate from
+            // that Gateway's CA.
             if let Some(gateway) = builder.validating_gateway(rule.name, port) {
                 let advice = format!(
                     "{gateway} validates the clients of this host: give its listener another `hostname`"
@@ -166,7 +170,8 @@ impl<'s> ClientCertificates<'s> {
     }
 }
 
-/// Strips client-supplied certificate headers on ACME challenge paths. These paths skip the certificate check, but the backend may still trust the headers.
+/// Strips client-supplied certificate headers on ACME challenge paths. These paths skip the
+/// certificate check, but the backend may still trust the headers.
 pub(super) fn remove_headers(view: &StoreView<'_>, host: &str, handler: &mut RouteHandler) {
     if hosts::oldest_with(view, host, SECRET).is_some() {
         let names =
@@ -200,7 +205,8 @@ fn add_check(key: &ObjectKey, ingress: &Ingress, handler: &mut RouteHandler) -> 
     if env == json!({}) {
         return Ok(());
     }
-    // Accept only absolute URLs, because an error page on the same host would cause a redirect loop.
+    // Accept only absolute URLs, because an error page on the same host would cause a redirect
+    // loop.
     if let Some(url) = ingress
         .nginx("auth-tls-error-page")
         .filter(|url| url.starts_with("http"))

@@ -1,4 +1,5 @@
-//! Translates the `enable-cors` and `cors-*` annotations. An invalid entry is skipped with a warning, which can only make the policy stricter.
+//! Translates the `enable-cors` and `cors-*` annotations. An invalid entry is skipped with a
+//! warning, which can only make the policy stricter.
 
 use super::annotations::{invalid, items, number_or_warn};
 use crate::cors::Cors;
@@ -60,7 +61,8 @@ fn is_origin(text: &str) -> bool {
         .all(|c| c.is_ascii_alphanumeric() || "*-._:[]".contains(c))
 }
 
-/// Converts an origin to a `cors` plugin pattern. A wildcard matches one DNS label, and everything else is literal.
+/// Converts an origin to a `cors` plugin pattern. A wildcard matches one DNS label, and everything
+/// else is literal.
 fn origin_pattern(origin: &str) -> String {
     if origin == "*" || (origin.starts_with("http") && !origin.contains('*')) {
         return origin.trim_end_matches('/').to_owned();

@@ -1,4 +1,5 @@
-//! Translates the annotations that control forwarding: redirects, timeouts, body limits, backend selection and backend TLS.
+//! Translates the annotations that control forwarding: redirects, timeouts, body limits, backend
+//! selection and backend TLS.
 
 use super::annotations::{invalid, number_or_warn};
 use super::class::{Class, served_class};
@@ -24,7 +25,8 @@ const DEFAULT_REQUEST_BUFFER: u64 = 1 << 20;
 /// nginx buffers large bodies on disk, but the gateway buffers in memory that all Ingresses share.
 const MAX_REQUEST_BUFFER: u64 = 100 << 20;
 
-/// The headers sent to the `default-backend` Service, each with the nginx variable that provides its value.
+/// The headers sent to the `default-backend` Service, each with the nginx variable that provides
+/// its value.
 const DEFAULT_BACKEND_HEADERS: [(&str, &str); 5] = [
     ("X-Format", "http_accept"),
     ("X-Namespace", "namespace"),
@@ -157,7 +159,8 @@ pub(super) fn target(
     };
     let mut target = Target::find(view, key, &reference)?;
     if let Some(host) = &spec.external_name {
-        // Kubernetes gives `targetPort` no meaning for an external name, but ingress-nginx connects to it.
+        // Kubernetes gives `targetPort` no meaning for an external name, but ingress-nginx connects
+        // to it.
         if let Some(number) = port.target_number()
             && served_class(view, ingress) == Some(Class::Nginx)
         {

@@ -1,4 +1,5 @@
-//! Translates the annotations and snippets that modify request and response headers, and adds ingress-nginx's default HSTS header.
+//! Translates the annotations and snippets that modify request and response headers, and adds
+//! ingress-nginx's default HSTS header.
 
 use super::annotations::{invalid, unsupported_snippet};
 use super::rule::{PathRule, referenced};
@@ -30,7 +31,8 @@ impl HeaderChanges {
     ) -> Result<Self, String> {
         let own = from_snippet(rule, "configuration-snippet")?;
         let mut changes = from_server_snippet(builder, rule)?;
-        // An nginx location inherits these directives only if it defines none of the same kind, and ingress-nginx always defines `proxy_set_header`.
+        // An nginx location inherits these directives only if it defines none of the same kind, and
+        // ingress-nginx always defines `proxy_set_header`.
         changes.retain(|change| match change.stage {
             Stage::Input | Stage::SetOutput => true,
             Stage::ToBackend => false,
@@ -84,7 +86,8 @@ impl HeaderChanges {
     }
 }
 
-/// Returns a snippet's header changes, except for connection-level headers, which the gateway sets itself.
+/// Returns a snippet's header changes, except for connection-level headers, which the gateway sets
+/// itself.
 pub(super) fn from_snippet(
     rule: &PathRule<'_>,
     annotation: &str,
@@ -177,7 +180,8 @@ fn replace_variables(
     }
 }
 
-/// Groups the changes into as few transform configurations as possible while preserving their order.
+/// Groups the changes into as few transform configurations as possible while preserving their
+/// order.
 fn transforms<'c>(changes: impl Iterator<Item = &'c HeaderChange>) -> Vec<Value> {
     let mut groups: Vec<Vec<&HeaderChange>> = Vec::new();
     for change in changes {

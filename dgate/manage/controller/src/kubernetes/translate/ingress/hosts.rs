@@ -1,4 +1,5 @@
-//! Resolves settings shared by all Ingresses on a host. ingress-nginx merges them into one server block, so an alias or client certificate check on one Ingress applies to all of them.
+//! Resolves settings shared by all Ingresses on a host. ingress-nginx merges them into one server
+//! block, so an alias or client certificate check on one Ingress applies to all of them.
 
 use super::annotations::invalid;
 use super::class::served_class;
@@ -68,7 +69,8 @@ fn is_host(alias: &str) -> bool {
     is_name(alias.strip_prefix("*.").unwrap_or(alias))
 }
 
-/// Resolves an alias to exactly one host. With several, one host's public paths could receive requests meant for another's protected paths.
+/// Resolves an alias to exactly one host. With several, one host's public paths could receive
+/// requests meant for another's protected paths.
 fn aliased_host<'s>(view: &StoreView<'s>, alias: &str) -> Result<&'s str, &'static str> {
     if !is_host(alias) {
         return Err("it is not a name such as `example.com` or `*.example.com`");
@@ -88,7 +90,8 @@ fn first_host(ingress: &Ingress) -> Option<&str> {
     hosts.filter(|host| !host.is_empty()).min()
 }
 
-/// Whether an Ingress serves this host directly. cert-manager's challenge Ingress is ignored, because each renewal would otherwise interrupt an alias.
+/// Whether an Ingress serves this host directly. cert-manager's challenge Ingress is ignored,
+/// because each renewal would otherwise interrupt an alias.
 fn is_served_directly(view: &StoreView<'_>, host: &str) -> bool {
     served(view, HostRole::Main, host).any(|HostIngress { ingress, .. }| {
         ingress.default_backend.is_some()

@@ -1,4 +1,5 @@
-//! Translates an Ingress and its ingress-nginx annotations into gateway routes, certificates and streams.
+//! Translates an Ingress and its ingress-nginx annotations into gateway routes, certificates and
+//! streams.
 
 mod access;
 mod annotations;
@@ -98,7 +99,8 @@ impl<'s> IngressTranslator<'_, 's> {
             self.add_path(host, Some(path), &path.backend);
         }
         for host in self.hosts() {
-            // The default backend receives unmatched paths on the rules' hosts, or all unmatched requests if there are no rules.
+            // The default backend receives unmatched paths on the rules' hosts, or all unmatched
+            // requests if there are no rules.
             if let Some(backend) = &ingress.default_backend {
                 self.add_path(&host, None, backend);
             } else if !host.is_empty() && ingress.paths().all(|(own, _)| own != host) {
@@ -113,7 +115,8 @@ impl<'s> IngressTranslator<'_, 's> {
         self.ingress.has_nginx_flag("ssl-passthrough")
     }
 
-    /// Returns the path that provides the host's TLS passthrough backend. As in ingress-nginx, only `/` qualifies.
+    /// Returns the path that provides the host's TLS passthrough backend. As in ingress-nginx, only
+    /// `/` qualifies.
     fn passthrough_path(&self, host: &str) -> Option<&'s IngressPath> {
         if !self.wants_passthrough() || host.is_empty() {
             return None;
@@ -336,7 +339,8 @@ impl<'s> IngressTranslator<'_, 's> {
         self.builder.add_implied_route(&matcher, &handler);
     }
 
-    /// Responds with 404 to unmatched paths on a host with its own client CA, so that they cannot reach wildcard routes that trust a different CA.
+    /// Responds with 404 to unmatched paths on a host with its own client CA, so that they cannot
+    /// reach wildcard routes that trust a different CA.
     fn isolate_mtls_host(&mut self, host: &str) {
         if host.is_empty()
             || hosts::oldest_with(&self.builder.view, host, client_certificate::SECRET).is_none()

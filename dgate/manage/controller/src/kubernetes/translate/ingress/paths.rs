@@ -9,14 +9,17 @@ use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::matcher::PathMatch;
 use serde_json::{Map, json};
 
-/// A path pattern and its number of capture groups, which become the parameters `g1`, `g2` and so on.
+/// A path pattern and its number of capture groups, which become the parameters `g1`, `g2` and so
+/// on.
 pub(super) struct Location {
     pub(super) path: PathMatch,
     pub(super) groups: usize,
 }
 
 impl Location {
-    /// Translates a path. If any Ingress on a host uses regular expressions, ingress-nginx matches all of the host's paths case-insensitively. DGate must do the same, or `/ADMIN` would bypass authentication on `/admin`.
+    /// Translates a path. If any Ingress on a host uses regular expressions, ingress-nginx matches
+    /// all of the host's paths case-insensitively. DGate must do the same, or `/ADMIN` would bypass
+    /// authentication on `/admin`.
     pub(super) fn new(
         ingress: &Ingress,
         class: Class,
@@ -48,10 +51,12 @@ impl Location {
         Self { path, groups: 0 }
     }
 
-    /// The additional location for a path that [`Self::new`] matches literally, on a host with regular expressions.
+    /// The additional location for a path that [`Self::new`] matches literally, on a host with
+    /// regular expressions.
     ///
-    /// ingress-nginx treats every path of such a host as a pattern without an end anchor. A plain path is only widened
-    /// like that if `restricts_access` is set, so that a public `/health` does not expose `/health-admin`.
+    /// ingress-nginx treats every path of such a host as a pattern without an end anchor. A plain
+    /// path is only widened like that if `restricts_access` is set, so that a public `/health` does
+    /// not expose `/health-admin`.
     pub(super) fn from_literal_path(
         ingress: &Ingress,
         path: &IngressPath,
@@ -119,7 +124,8 @@ impl Location {
     }
 }
 
-/// Names each capturing group after its number, and returns their count. Only named groups are parameters.
+/// Names each capturing group after its number, and returns their count. Only named groups are
+/// parameters.
 fn name_groups(regex: &str) -> (String, usize) {
     let mut named = String::new();
     let mut count = 0;

@@ -1,5 +1,5 @@
-//! The annotations that rewrite a backend's redirects and cookies: `proxy-redirect-*` and `proxy-cookie-*`.
-//! They do not restrict access, so an unsupported value only causes a warning.
+//! The annotations that rewrite a backend's redirects and cookies: `proxy-redirect-*` and
+//! `proxy-cookie-*`. They do not restrict access, so an unsupported value only causes a warning.
 
 use super::annotations::invalid;
 use super::rule::PathRule;
@@ -21,7 +21,8 @@ const REPLACEMENT_GROUPS: usize = 10;
 /// The limit of `replace_urls` in the gateway.
 const MAX_REGEX_BYTES: usize = 1 << 20;
 
-/// Adds the plugin that rewrites `Location` and `Refresh`. `path_groups` is the number of capture groups in the rule's path.
+/// Adds the plugin that rewrites `Location` and `Refresh`. `path_groups` is the number of capture
+/// groups in the rule's path.
 pub(super) fn add_redirects(
     builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,

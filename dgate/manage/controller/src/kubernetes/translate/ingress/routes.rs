@@ -1,4 +1,5 @@
-//! Builds the routes for one Ingress path: an HTTPS redirect, and one route per group of clients with distinct access checks.
+//! Builds the routes for one Ingress path: an HTTPS redirect, and one route per group of clients
+//! with distinct access checks.
 
 use super::access::{self, ClientGroup};
 use super::class::Class;
@@ -29,7 +30,8 @@ impl IngressTranslator<'_, '_> {
         let handlers = self.handlers(rule, Some(&location));
         let restricts_access = self.class == Class::Nginx
             && (handlers.is_err() || annotations::restricts_access(self.ingress));
-        // On such a host, ingress-nginx tries longer paths first, so a public exact path cannot bypass a protected pattern.
+        // On such a host, ingress-nginx tries longer paths first, so a public exact path cannot
+        // bypass a protected pattern.
         if host_has_regex
             && self.class == Class::Nginx
             && path.path_type == PathType::Exact
@@ -51,7 +53,8 @@ impl IngressTranslator<'_, '_> {
         let Err(cause) = location.path.check() else {
             return self.add_routes(rule, location.path, handlers);
         };
-        // An invalid path can be dropped only if it restricts nothing. Otherwise, its requests would reach a broader path and bypass its checks.
+        // An invalid path can be dropped only if it restricts nothing. Otherwise, its requests
+        // would reach a broader path and bypass its checks.
         if handlers.is_ok_and(|all| all.iter().all(|(_, handler)| !handler.may_restrict())) {
             return self
                 .builder
@@ -60,7 +63,8 @@ impl IngressTranslator<'_, '_> {
         self.add_routes(rule, location.path.widened(), Err(cause));
     }
 
-    /// A rule with only a host can redirect the requests that no other Ingress of that host matches.
+    /// A rule with only a host can redirect the requests that no other Ingress of that host
+    /// matches.
     pub(super) fn add_host_without_paths(&mut self, host: &str) {
         let root = IngressPath::default();
         let location = Location::new(self.ingress, self.class, &root, false);
@@ -136,7 +140,8 @@ impl IngressTranslator<'_, '_> {
         self.class == Class::Nginx && !self.builder.view.settings.omits_hsts
     }
 
-    /// A response over plain HTTP must not have HSTS (RFC 6797 §7.2), so HTTPS gets a copy of a route that serves both.
+    /// A response over plain HTTP must not have HSTS (RFC 6797 §7.2), so HTTPS gets a copy of a
+    /// route that serves both.
     pub(super) fn add_hsts_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
         if self.sends_hsts() {
             let mut secure = matcher.clone();

@@ -1,4 +1,5 @@
-//! Defines `PathRule`, the combination of one Ingress path and one hostname from which routes are built.
+//! Defines `PathRule`, the combination of one Ingress path and one hostname from which routes are
+//! built.
 
 use super::annotations::invalid;
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, IngressPath};
@@ -25,13 +26,15 @@ impl PathRule<'_> {
     }
 }
 
-/// Whether the path serves ACME challenges, which must be reachable over plain HTTP without authentication.
+/// Whether the path serves ACME challenges, which must be reachable over plain HTTP without
+/// authentication.
 pub(super) fn is_acme_challenge(path: &IngressPath) -> bool {
     // A regular expression with `|` could also match any other path.
     path.text().starts_with(ACME_CHALLENGE) && !path.text().contains('|')
 }
 
-/// Resolves an annotation of the form `NAME` or `NAMESPACE/NAME` to a Secret or ConfigMap in the Ingress's namespace.
+/// Resolves an annotation of the form `NAME` or `NAMESPACE/NAME` to a Secret or ConfigMap in the
+/// Ingress's namespace.
 pub(super) fn referenced(
     key: &ObjectKey,
     ingress: &Ingress,

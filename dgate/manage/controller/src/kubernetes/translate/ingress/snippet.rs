@@ -1,5 +1,6 @@
-//! Reads an nginx snippet that only changes headers or tunes nginx, such as `more_set_headers "X-Frame-Options: DENY";`.
-//! Any other directive is an error, because it may restrict access.
+//! Reads an nginx snippet that only changes headers or tunes nginx, such as
+//! `more_set_headers "X-Frame-Options: DENY";`. Any other directive is an error, because it may
+//! restrict access.
 
 use dgate_cli::translate::nginx::{HARMLESS, WITHOUT_EFFECT, is_listed};
 use http::{HeaderName, HeaderValue};
@@ -34,7 +35,8 @@ impl TuningDirective {
         let is_tuning = [TUNING, WITHOUT_EFFECT, HARMLESS]
             .iter()
             .any(|list| is_listed(list, name));
-        // A block does not end with `;`, so its words can include another directive, as in `types { } deny all;`.
+        // A block does not end with `;`, so its words can include another directive, as in
+        // `types { } deny all;`.
         let has_block = words.iter().any(|word| word.contains(['{', '}']));
         (is_tuning && !has_block).then(|| Self {
             name: name.clone(),
@@ -174,7 +176,8 @@ fn read_directive(words: &[String]) -> Result<Vec<HeaderChange>, String> {
     Ok(vec![change])
 }
 
-/// Reads the arguments of a directive of the module headers-more: `[-s STATUSES] [-t TYPES] "NAME: VALUE"…`.
+/// Reads the arguments of a directive of the module headers-more:
+/// `[-s STATUSES] [-t TYPES] "NAME: VALUE"…`.
 fn read_list(
     directive: &str,
     mut stage: Stage,

@@ -1,4 +1,5 @@
-//! Applies the tuning directives of snippets that have an equivalent setting, and warns about the others.
+//! Applies the tuning directives of snippets that have an equivalent setting, and warns about the
+//! others.
 
 use super::rule::PathRule;
 use super::snippet::{self, TuningDirective};

@@ -10,7 +10,8 @@ static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the expression is valid")
 });
 
-/// Replaces each `$name` and `${name}` in a URL with the result of `lookup`. Other braces are percent-encoded so that they remain literal.
+/// Replaces each `$name` and `${name}` in a URL with the result of `lookup`. Other braces are
+/// percent-encoded so that they remain literal.
 pub(super) fn in_url(
     text: &str,
     lookup: impl Fn(&str) -> Option<String>,
@@ -64,7 +65,8 @@ pub(super) fn value(rule: &PathRule<'_>, name: &str) -> Option<String> {
     constant(rule, name).or_else(|| placeholder(name))
 }
 
-/// The placeholder for a variable such as `$1`, in a path with `count` capture groups. A missing group is empty, as in nginx.
+/// The placeholder for a variable such as `$1`, in a path with `count` capture groups. A missing
+/// group is empty, as in nginx.
 pub(super) fn path_group(name: &str, count: usize) -> Option<String> {
     let group: usize = name.parse().ok()?;
     if !(1..=count).contains(&group) {
@@ -131,7 +133,8 @@ fn placeholder(name: &str) -> Option<String> {
     Some(format!("{{{field}}}"))
 }
 
-/// Splits a variable such as `http_x_user` into its source (`header`, `query` or `cookie`) and field name.
+/// Splits a variable such as `http_x_user` into its source (`header`, `query` or `cookie`) and
+/// field name.
 pub(super) fn request_field(variable: &str) -> Option<(&'static str, String)> {
     if !variable.chars().all(is_in_name) {
         return None;
@@ -149,7 +152,8 @@ fn is_in_name(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }
 
-/// Splits the text after a `$` into the variable name and the remainder. A capture group number is a single digit.
+/// Splits the text after a `$` into the variable name and the remainder. A capture group number is
+/// a single digit.
 fn split_name(piece: &str) -> (&str, &str) {
     if let Some(braced) = piece
         .strip_prefix('{')

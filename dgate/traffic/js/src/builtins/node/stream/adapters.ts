@@ -1,4 +1,5 @@
-// Converts between Node streams and web streams (`fromWeb` and `toWeb`). Backpressure, errors and cancellation propagate in both directions.
+// Converts between Node streams and web streams (`fromWeb` and `toWeb`). Backpressure, errors and cancellation
+// propagate in both directions.
 import { invalidType } from "dgate:node/errors";
 import { destroyAny } from "dgate:node/stream/base";
 import { Duplex } from "dgate:node/stream/duplex";
@@ -18,7 +19,10 @@ import {
 } from "dgate:node/stream/state";
 import { Writable } from "dgate:node/stream/writable";
 
-/** Passes a promise's outcome to a callback in the next tick, so that an exception in the callback does not become a rejection. */
+/**
+ * Passes a promise's outcome to a callback in the next tick, so that an exception in the callback does not become a
+ * rejection.
+ */
 function settle(promise: Promise<unknown>, done: Callback): void {
   promise.then(
     () => nextTick(done),
@@ -42,7 +46,9 @@ function webSource(web: Any) {
   };
 }
 
-/** Returns options for a Node stream that writes to a web stream. `release` aborts the web stream unless it is closed. */
+/**
+ * Returns options for a Node stream that writes to a web stream. `release` aborts the web stream unless it is closed.
+ */
 function webSink(web: Any) {
   if (!isWebWritable(web)) throw invalidType("writableStream", "an instance of WritableStream", web);
   const writer = web.getWriter();

@@ -17,7 +17,10 @@ export function copyMethods(target: object, methods: { prototype: object }): voi
   }
 }
 
-/** Sets up inheritance and methods for a constructor function. Streams are not ES classes, because packages call `Readable.call(this)`. */
+/**
+ * Sets up inheritance and methods for a constructor function. Streams are not ES classes, because packages call
+ * `Readable.call(this)`.
+ */
 export function streamClass<T extends object>(create: Any, parent: Any, methods: { prototype: T }): StreamClass<T> {
   Object.setPrototypeOf(create, parent);
   Object.setPrototypeOf(create.prototype, parent.prototype);

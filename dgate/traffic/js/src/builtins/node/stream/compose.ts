@@ -21,7 +21,10 @@ import {
   noop,
 } from "dgate:node/stream/state";
 
-/** Creates a duplex stream that writes to `input` and reads from `output`. It does not finish until `work` has completed. */
+/**
+ * Creates a duplex stream that writes to `input` and reads from `output`. It does not finish until `work` has
+ * completed.
+ */
 function join(input: Any, output: Any, work?: Promise<unknown>): Any {
   const parts = [input, output].filter(Boolean);
   const written = input && Promise.all([whenFinished(input, { readable: false }), work]);

@@ -1,4 +1,5 @@
-// `stream.pipeline`, which connects Node streams, web streams, iterables and generator functions, and destroys every stage if one fails.
+// `stream.pipeline`, which connects Node streams, web streams, iterables and generator functions, and destroys every
+// stage if one fails.
 import { invalidType, nodeError, validateFunction } from "dgate:node/errors";
 import { destroyAny, validateAbortSignal } from "dgate:node/stream/base";
 import { PassThrough } from "dgate:node/stream/duplex";

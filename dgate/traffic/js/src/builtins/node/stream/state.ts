@@ -1,4 +1,5 @@
-// State shared by the readable and writable sides of a Node stream, common errors, and predicates for inspecting streams.
+// State shared by the readable and writable sides of a Node stream, common errors, and predicates for inspecting
+// streams.
 //
 // The field names match Node's, because packages read `_readableState` and `_writableState`.
 import { inspect, nodeError, validateInteger } from "dgate:node/errors";

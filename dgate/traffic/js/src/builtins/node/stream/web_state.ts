@@ -10,7 +10,10 @@ const innerOf = (stream: Any): Any => (isWebReadable(stream) ? stateOf(stream) :
 export const is = (stream: Any, state: string): boolean => innerOf(stream).state === state;
 export const isDisturbed = (stream: Any): boolean => Boolean(innerOf(stream).disturbed);
 
-/** Returns a stream's state change listeners. Installs an accessor on first use, so that unobserved streams have no overhead. */
+/**
+ * Returns a stream's state change listeners. Installs an accessor on first use, so that unobserved streams have no
+ * overhead.
+ */
 function watchersOf(inner: Any): (() => void)[] {
   if (inner[WATCHERS]) return inner[WATCHERS];
   let { state } = inner;

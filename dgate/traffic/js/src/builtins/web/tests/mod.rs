@@ -1,4 +1,5 @@
-//! Runs the test cases in `web.js` with virtual time, in a runtime that contains only the web modules.
+//! Runs the test cases in `web.js` with virtual time, in a runtime that contains only the web
+//! modules.
 
 use dgate_typescript::{Language, transpile};
 use rquickjs::{

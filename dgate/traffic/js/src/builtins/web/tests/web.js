@@ -1,4 +1,5 @@
-// Conformance tests for the web platform globals. Each entry in `cases` maps a name to `[function, expected result]`. Results are awaited and compared as JSON.
+// Conformance tests for the web platform globals. Each entry in `cases` maps a name to `[function, expected result]`.
+// Results are awaited and compared as JSON.
 const hex = (b) => [...new Uint8Array(b)].map((x) => x.toString(16).padStart(2, "0")).join("");
 const unhex = (s) => Uint8Array.from(s.match(/../g) ?? [], (x) => parseInt(x, 16));
 const utf8 = (s) => new TextEncoder().encode(s);

@@ -1,4 +1,6 @@
-//! Decides whether a Gateway is served on the Helm release's shared address, on a dedicated address, or not at all. A Gateway that may be intended as internal never uses the shared address.
+//! Decides whether a Gateway is served on the Helm release's shared address, on a dedicated
+//! address, or not at all. A Gateway that may be intended as internal never uses the shared
+//! address.
 
 use crate::kubernetes::objects::Spec;
 use crate::kubernetes::objects::gateway::Gateway;

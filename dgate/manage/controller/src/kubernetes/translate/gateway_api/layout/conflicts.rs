@@ -24,7 +24,8 @@ fn on_port(parents: &[Parent], port: u16) -> impl Iterator<Item = (&Parent, &Pla
     all.filter(move |(_, listener)| listener.spec.port == port && listener.exclusion.is_none())
 }
 
-/// Excludes listeners that conflict with an earlier object's listener. If two listeners of the same object conflict, both are excluded.
+/// Excludes listeners that conflict with an earlier object's listener. If two listeners of the same
+/// object conflict, both are excluded.
 pub(super) fn exclude_conflicting(family: &mut [Parent]) {
     for index in 0..family.len() {
         let (earlier, rest) = family.split_at_mut(index);
@@ -81,7 +82,8 @@ fn have_common_hosts(a: &Listener, b: &Listener) -> bool {
     covers(&a.hostname, &b.hostname) || covers(&b.hostname, &a.hostname)
 }
 
-/// Excludes listeners whose client certificate validation differs from an older Gateway's. On the shared address, one TLS configuration applies to all Gateways for a host.
+/// Excludes listeners whose client certificate validation differs from an older Gateway's. On the
+/// shared address, one TLS configuration applies to all Gateways for a host.
 pub(super) fn exclude_mtls_conflicts(family: &mut [Parent], older: &[Parent]) {
     for listener in family.iter_mut().flat_map(|parent| &mut parent.listeners) {
         if listener.accepted().is_some() || !listener.spec.terminates_tls() {
@@ -105,7 +107,8 @@ pub(super) fn exclude_mtls_conflicts(family: &mut [Parent], older: &[Parent]) {
     }
 }
 
-/// Excludes listeners on the shared address that would impose client certificates on an older Ingress.
+/// Excludes listeners on the shared address that would impose client certificates on an older
+/// Ingress.
 pub(super) fn exclude_ingress_conflicts(view: &StoreView<'_>, family: &mut [Parent]) {
     for parent in family {
         let created = view.get(&parent.key).map_or(0, |object| object.created);

@@ -1,6 +1,7 @@
 //! Assigns the listeners of all Gateways and ListenerSets to DGate's listener ports.
 //!
-//! Listeners compete for ports and hosts, so the layout is computed for all of them together. A route is translated again only if the result for one of its parents changes.
+//! Listeners compete for ports and hosts, so the layout is computed for all of them together. A
+//! route is translated again only if the result for one of its parents changes.
 
 mod address;
 mod conflicts;

@@ -1,4 +1,5 @@
-//! A Gateway or ListenerSet after conflict resolution, with the assigned port or the error for each listener.
+//! A Gateway or ListenerSet after conflict resolution, with the assigned port or the error for each
+//! listener.
 
 use crate::kubernetes::objects::gateway::{Listener, Reference};
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind};
@@ -11,7 +12,8 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Listener domain priorities. Domains with `mtls` rank higher, so another object cannot bypass client validation with a more specific host.
+/// Listener domain priorities. Domains with `mtls` rank higher, so another object cannot bypass
+/// client validation with a more specific host.
 const WITH_MTLS: i32 = -100;
 const WITHOUT_MTLS: i32 = -500_000;
 
@@ -75,7 +77,9 @@ impl PlacedListener {
         }
     }
 
-    /// Builds the domain that validates client certificates and isolates this listener's connections from other listeners on the port. A stream that terminates TLS also needs the domain, even while its certificate is missing.
+    /// Builds the domain that validates client certificates and isolates this listener's
+    /// connections from other listeners on the port. A stream that terminates TLS also needs the
+    /// domain, even while its certificate is missing.
     pub(crate) fn domain(&self, parent: &ObjectKey) -> Option<Arc<Resource>> {
         let port = self.served_port().ok()?;
         let is_needed =

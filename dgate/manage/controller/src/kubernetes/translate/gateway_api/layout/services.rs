@@ -1,6 +1,7 @@
 //! Reads listener assignments from the Services of Gateways with a dedicated address.
 //!
-//! The Services' `targetPort` fields are the single source of truth, so all pods serve a Gateway on the same listeners.
+//! The Services' `targetPort` fields are the single source of truth, so all pods serve a Gateway on
+//! the same listeners.
 
 use super::address::{NOT_USABLE, is_same, is_shared_address};
 use super::parent::{Parent, listener_kinds};
@@ -13,7 +14,8 @@ use crate::resource::unique_name;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The length of the readable part of a Service name, leaving room for a digest within the 63-character limit.
+/// The length of the readable part of a Service name, leaving room for a digest within the
+/// 63-character limit.
 const READABLE_LENGTH: usize = 46;
 
 /// A Service port that targets a DGate listener.
@@ -35,13 +37,16 @@ pub(crate) struct DesiredService {
 pub(crate) struct GatewayServices {
     /// The desired Services, ordered from the oldest Gateway to the newest.
     pub(crate) desired: Vec<DesiredService>,
-    /// The Services that must not be deleted. An invalid Gateway keeps its Service and therefore its address.
+    /// The Services that must not be deleted. An invalid Gateway keeps its Service and therefore
+    /// its address.
     pub(crate) retained: BTreeSet<ObjectKey>,
-    /// The Service ports that target each listener. If there are several, the first one keeps the listener.
+    /// The Service ports that target each listener. If there are several, the first one keeps the
+    /// listener.
     pub(crate) uses: BTreeMap<u16, Vec<ListenerUse>>,
 }
 
-/// Returns the key of a Gateway's Service. The name depends on the UID, so a new internal Gateway cannot inherit a deleted Gateway's public Service.
+/// Returns the key of a Gateway's Service. The name depends on the UID, so a new internal Gateway
+/// cannot inherit a deleted Gateway's public Service.
 pub(super) fn service_key(
     settings: &Settings,
     gateway: &ObjectKey,
@@ -143,7 +148,8 @@ impl GatewayServices {
             service: desired.key.clone(),
             port,
         }];
-        // Require exclusive use, because a listener targeted by two Services would be reachable on both addresses.
+        // Require exclusive use, because a listener targeted by two Services would be reachable on
+        // both addresses.
         if let Some((&found, _)) = self.uses.iter().find(|(_, uses)| **uses == own)
             && settings.is_spare(found)
             && settings.has_listener(found, kinds)
@@ -177,7 +183,8 @@ impl GatewayServices {
 }
 
 impl DesiredService {
-    /// Returns the Service's addresses if they are safe to serve on. Some load balancers ignore `loadBalancerIP` and may assign a public address instead.
+    /// Returns the Service's addresses if they are safe to serve on. Some load balancers ignore
+    /// `loadBalancerIP` and may assign a public address instead.
     fn usable_addresses(&self, view: &StoreView<'_>) -> Result<Vec<String>, Fault> {
         let service = &self.key;
         if view.is_stalled(service) {
