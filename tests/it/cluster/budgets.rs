@@ -98,6 +98,9 @@ async fn an_export_without_a_quorum_fails_unless_stale_totals_are_allowed() {
     let admin = format!("http://{}", second.admin_addr());
     let failed = dir.run(&["usage", "--admin", &admin]);
     assert_eq!((failed.code, failed.stdout.as_str()), (Some(1), ""));
+    let failed = dir.run(&["usage", "--admin", &admin, "-o", "json"]);
+    let problem: serde_json::Value = serde_json::from_str(&failed.stdout).unwrap();
+    assert!(problem["code"].is_string(), "{problem}");
     let stale = dir.run(&["usage", "--admin", &admin, "-o", "csv", "--allow-stale"]);
     assert!(stale.stdout.ends_with(",2,5\n"), "{}", stale.stdout);
     assert!(stale.stderr.contains("no quorum"), "{}", stale.stderr);

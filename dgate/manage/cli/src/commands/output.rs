@@ -46,9 +46,14 @@ impl Output {
         if let Some((_, inner)) = arguments.subcommand() {
             return Self::from_arguments(inner);
         }
-        let form = arguments.try_get_one::<OutputFormat>("form").ok().flatten();
+        // `dgate usage` stores another type, because it also supports CSV.
+        let form = arguments
+            .try_get_raw("form")
+            .ok()
+            .flatten()
+            .and_then(|mut values| clap::ValueEnum::from_str(values.next()?.to_str()?, true).ok());
         Self {
-            form: form.copied().unwrap_or_default(),
+            form: form.unwrap_or_default(),
             quiet: matches!(arguments.try_get_one::<bool>("quiet"), Ok(Some(true))),
         }
     }
