@@ -156,8 +156,9 @@ impl Errors {
             ImplItem::Fn(method) => {
                 let name = method.sig.ident.to_string();
                 let known = HOOKS.iter().chain(&["guard", "layer"]);
-                if let Some(meant) = known.copied().find(|known| is_misspelling(&name, known)) {
-                    let detail = format!("a plugin has no `{name}`: did you mean `{meant}`?");
+                if let Some(suggestion) = known.copied().find(|known| is_misspelling(&name, known))
+                {
+                    let detail = format!("a plugin has no `{name}`: did you mean `{suggestion}`?");
                     self.add(&method.sig.ident, &detail);
                 }
             }

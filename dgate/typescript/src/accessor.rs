@@ -9,7 +9,7 @@ use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitMut, VisitMutWith, VisitWith};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::fault;
+use crate::parse::error_at;
 
 /// Compiles all accessors of a module. Returns whether there were any, or the errors.
 pub(crate) fn lower(module: &mut Module) -> Result<bool, Vec<SpannedError>> {
@@ -39,8 +39,10 @@ impl Visit for AccessorFinder {
         // The name would have to be evaluated once and stored for the setter. This is too rare to
         // support.
         if let Key::Public(PropName::Computed(name)) = &node.key {
-            self.errors
-                .push(fault(name, "an `accessor` can't have a computed name here"));
+            self.errors.push(error_at(
+                name,
+                "an `accessor` can't have a computed name here",
+            ));
         }
         node.visit_children_with(self);
     }

@@ -13,7 +13,7 @@ use crate::module::{
     ImportedName, Property, Transpiled,
 };
 use crate::namespaces::declaration;
-use crate::parse::{fault, range};
+use crate::parse::{error_at, range};
 use crate::position::{LineIndex, Position};
 
 /// Collects a module's imports and exports. Fails on duplicate exports and exports of undeclared
@@ -188,7 +188,7 @@ impl<'m> Collector<'_, 'm> {
             if let ModuleExportName::Ident(local) = &item.orig {
                 if local.ctxt.outer() == self.unresolved {
                     let message = format!("`{}` is exported but not declared", local.sym);
-                    self.errors.push(fault(local, message));
+                    self.errors.push(error_at(local, message));
                 }
                 if name == "default" {
                     let kind = self.constant(local).unwrap_or(DefaultExport::Other);
@@ -229,7 +229,7 @@ impl<'m> Collector<'_, 'm> {
     fn export(&mut self, name: String, node: &impl Spanned, from: ExportFrom) {
         let position = self.position_of(node);
         if let Some(before) = self.export_positions.get(&name) {
-            self.errors.push(fault(
+            self.errors.push(error_at(
                 node,
                 format!("`{name}` is already exported at {before}"),
             ));

@@ -81,12 +81,12 @@ pub(crate) fn into_diagnostics(
     mut errors: Vec<SpannedError>,
     lines: &LineIndex<'_>,
 ) -> Vec<Diagnostic> {
-    errors.sort_by_key(|fault| fault.start);
-    errors.dedup_by_key(|fault| fault.start);
+    errors.sort_by_key(|error| error.start);
+    errors.dedup_by_key(|error| error.start);
     errors
         .into_iter()
         .take(MAX_DIAGNOSTICS)
-        .map(|fault| fault.into_diagnostic(lines))
+        .map(|error| error.into_diagnostic(lines))
         .collect()
 }
 
@@ -109,21 +109,21 @@ pub fn frame(source: &str, line: u32, column: u32) -> String {
         skipped_columns
     };
     let mut out = String::new();
-    let text_of = |line: u32| source.split('\n').nth((line as usize).checked_sub(1)?);
+    let line_text = |line: u32| source.split('\n').nth((line as usize).checked_sub(1)?);
     for number in [line.saturating_sub(1), line] {
-        if let Some(text) = text_of(number) {
-            let shown: String = text
+        if let Some(text) = line_text(number) {
+            let excerpt: String = text
                 .trim_end()
                 .chars()
                 .skip(skipped_columns)
                 .take(WIDTH)
                 .collect();
-            out += format!("{number:digits$} | {shown}").trim_end();
+            out += format!("{number:digits$} | {excerpt}").trim_end();
             out.push('\n');
         }
     }
     // Keeps tabs before the caret, so that it is below its character.
-    let before = text_of(line)
+    let before = line_text(line)
         .unwrap_or_default()
         .chars()
         .chain(std::iter::repeat(' '));

@@ -81,10 +81,10 @@ impl Extents {
     /// code.
     #[must_use]
     pub fn around(&self, offset: usize) -> Option<Range<usize>> {
-        let begun = self
+        let candidate_count = self
             .ranges
             .partition_point(|range| range.start as usize <= offset);
-        let range = self.ranges[..begun]
+        let range = self.ranges[..candidate_count]
             .iter()
             .rfind(|range| offset < range.end as usize)?;
         Some(range.start as usize..range.end as usize)

@@ -5,7 +5,7 @@ use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::fault;
+use crate::parse::error_at;
 
 /// Returns an error for each use of unsupported syntax.
 pub(crate) fn check(module: &Module) -> Vec<SpannedError> {
@@ -24,7 +24,7 @@ impl UnsupportedSyntaxFinder {
             ImportPhase::Defer => "defer",
         };
         self.0
-            .push(fault(node, format!("`import {word}` is not supported")));
+            .push(error_at(node, format!("`import {word}` is not supported")));
     }
 }
 
@@ -38,19 +38,19 @@ impl Visit for UnsupportedSyntaxFinder {
                 node.id.sym,
                 target.expr.raw.as_ref().map_or("…", |raw| raw)
             );
-            self.0.push(fault(node, message));
+            self.0.push(error_at(node, message));
         }
     }
 
     fn visit_ts_export_assignment(&mut self, node: &TsExportAssignment) {
-        self.0.push(fault(
+        self.0.push(error_at(
             node,
             "`export =` is CommonJS: write `export default`",
         ));
     }
 
     fn visit_ts_namespace_export_decl(&mut self, node: &TsNamespaceExportDecl) {
-        self.0.push(fault(
+        self.0.push(error_at(
             node,
             "`export as namespace` is for declaration files only",
         ));

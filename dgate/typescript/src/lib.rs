@@ -151,7 +151,7 @@ fn transpile_with(
     } else {
         language
     };
-    let whole = Input {
+    let original_input = Input {
         name,
         source,
         blanked: source,
@@ -161,16 +161,16 @@ fn transpile_with(
     };
     let literals = nesting::long_literals(source);
     if literals.is_empty() {
-        return compile(&whole);
+        return compile(&original_input);
     }
     let blanked = literals::blank(source, &literals);
     let without_literals = Input {
         blanked: &blanked,
         literals: &literals,
-        ..whole
+        ..original_input
     };
     // Retry with the original source, in case the scanner misidentified a literal.
-    compile(&without_literals).or_else(|errors| compile(&whole).map_err(|_| errors))
+    compile(&without_literals).or_else(|errors| compile(&original_input).map_err(|_| errors))
 }
 
 /// Compiles a source on a thread whose stack is sized for it.
@@ -183,17 +183,17 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
     } = *input;
     let lines = position::LineIndex::new(input.source);
     let requirements =
-        nesting::measure(source).map_err(|fault| vec![fault.into_diagnostic(&lines)])?;
+        nesting::measure(source).map_err(|error| vec![error.into_diagnostic(&lines)])?;
     let stack = choose_stack(source, language, &requirements)
         .map_err(|errors| diagnostic::into_diagnostics(errors, &lines))?;
-    let whole_file = |message: String| vec![SpannedError::at(0, message).into_diagnostic(&lines)];
-    let panicked = || {
+    let file_error = |message: String| vec![SpannedError::at(0, message).into_diagnostic(&lines)];
+    let panic_error = || {
         // swc's debug assertions fail on an unterminated class.
         if requirements.unclosed {
             let end = source.trim_end().len() as u32;
             vec![SpannedError::at(end, "unexpected end of file").into_diagnostic(&lines)]
         } else {
-            whole_file(format!("the compiler failed on `{name}`"))
+            file_error(format!("the compiler failed on `{name}`"))
         }
     };
 
@@ -203,11 +203,11 @@ fn compile(input: &Input<'_>) -> Result<Transpiled, Vec<Diagnostic>> {
         pipeline::run(input, &lines, stack.fits_whole_source)
     })
     .map_err(|error| {
-        whole_file(format!(
+        file_error(format!(
             "cannot start a thread to compile `{name}`: {error}"
         ))
     })?
-    .unwrap_or_else(|| Err(panicked()))
+    .unwrap_or_else(|| Err(panic_error()))
 }
 
 /// The stack of the thread that compiles a source.
@@ -224,7 +224,7 @@ fn choose_stack(
     language: Language,
     requirements: &nesting::Requirements,
 ) -> Result<Stack, Vec<SpannedError>> {
-    // After a panic, the invalid part stays unknown.
+    // Stays `None` if the parser panics while checking the parts.
     let mut invalid_part = None;
     if let Some(parts) = &requirements.parts {
         let find_invalid = || parse::first_invalid_part(source, &parts.ends, language);

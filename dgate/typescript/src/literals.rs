@@ -59,10 +59,10 @@ impl VisitMut for LiteralRestorer<'_> {
         let (start, end) = range(&node.span);
         let quoted = start as usize..end as usize;
         if let Some(index) = self.find(quoted.start + 1, quoted.end.saturating_sub(1))
-            && let Some(Expr::Lit(Lit::Str(real))) = parse::expression(&self.source[quoted])
+            && let Some(Expr::Lit(Lit::Str(original))) = parse::expression(&self.source[quoted])
         {
-            node.value = real.value;
-            node.raw = real.raw;
+            node.value = original.value;
+            node.raw = original.raw;
             self.restored[index] = true;
         }
     }
@@ -73,10 +73,10 @@ impl VisitMut for LiteralRestorer<'_> {
         if let Some(index) = self.find(content.start, content.end)
             && let Some(Expr::Tpl(mut template)) =
                 parse::expression(&format!("`{}`", &self.source[content]))
-            && let Some(real) = template.quasis.pop()
+            && let Some(original) = template.quasis.pop()
         {
-            node.cooked = real.cooked;
-            node.raw = real.raw;
+            node.cooked = original.cooked;
+            node.raw = original.raw;
             self.restored[index] = true;
         }
     }

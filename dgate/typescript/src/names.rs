@@ -34,9 +34,9 @@ impl NameCallRemover {
         let [function, name_argument] = &call.args[..] else {
             return;
         };
-        let is_same =
+        let has_same_name =
             matches!(&*name_argument.expr, Expr::Lit(Lit::Str(text)) if text.value == *name);
-        if !(callee.is_ident_ref_to("__name") && is_same && has_name(&function.expr)) {
+        if !(callee.is_ident_ref_to("__name") && has_same_name && has_name(&function.expr)) {
             return;
         }
         let range =

@@ -1,15 +1,10 @@
-//! Limits nesting. swc recurses over the source, and a stack overflow would end the process.
-//! Therefore, the required stack size is determined before swc runs.
+//! Protects against stack overflows in swc, which is recursive and would abort the process on deeply nested source. There are three safeguards:
 //!
-//! Two measures are needed. The number of tokens is a reliable upper bound for any recursion. The
-//! stack is reserved for that depth, but memory is used only as far as it is touched. The depth of
-//! brackets is a limit that users can understand, and it prevents deeply nested sources from
-//! touching much of the stack. It is not reliable alone, because it has to guess what is a regular
-//! expression. Chains that the parser builds in a loop (`a + a + …`), but over which later passes
-//! recurse, are detected by [`check`] after parsing.
+//! 1. The compiler thread's stack is sized from the token count, which is an upper bound on the recursion depth. Only the pages in use take memory.
+//! 2. A scanner limits bracket depth, which gives users a clear error and keeps actual stack use low. It is only a heuristic, because it must guess whether a `/` starts a regular expression.
+//! 3. After parsing, [`check`] limits the depth of the syntax tree. This catches chains such as `a + a + …`, which the parser builds in a loop but later passes visit recursively.
 //!
-//! For a large source, such as a bundle, that stack would exceed the available memory. The source
-//! is then split into [`Parts`], and the stack is sized for the largest part.
+//! For a large source, such as a bundle, that stack would exceed the available memory. The source is then split into [`Parts`], and the stack is sized for the largest part.
 
 use std::ops::Range;
 
@@ -28,6 +23,8 @@ const MAX_ANGLE_PARENS: usize = 8;
 /// Maximum number of labels on one statement, and of consecutive `<T>`. swc compares each of them
 /// with all before it.
 const MAX_CONSECUTIVE: usize = 64;
+/// How many bytes to search for the `>` that closes a type argument list.
+const MAX_ANGLE_LOOKAHEAD: usize = 200;
 /// Maximum nesting of statements, expressions and types in the syntax tree.
 const MAX_TREE_DEPTH: usize = 2000;
 
@@ -157,7 +154,7 @@ fn stack_for(bytes: &[u8]) -> Option<usize> {
 }
 
 fn split_into_parts(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
-    // These continue the statement, or have another meaning at the start of a source.
+    // Do not split before `else` or `while`, which may continue the previous statement, or before `#`, which could be parsed as a shebang.
     let continues = |rest: &[u8]| {
         ["else", "while", "#"]
             .iter()
@@ -405,7 +402,7 @@ impl<'a> Scanner<'a> {
     /// `<`.
     fn skip_angle_brackets(&mut self) {
         let mut depth = 1;
-        let limit = (self.at + 200).min(self.bytes.len());
+        let limit = (self.at + MAX_ANGLE_LOOKAHEAD).min(self.bytes.len());
         for at in self.at..limit {
             match self.bytes[at] {
                 b'<' => depth += 1,
@@ -482,8 +479,7 @@ impl Visit for DepthChecker {
         self.nest(node);
     }
     fn visit_ts_namespace_body(&mut self, node: &TsNamespaceBody) {
-        // The passes need quadratic time for `A.B.C…`, so these levels count more. Real code has
-        // only few of them.
+        // Later passes take quadratic time for `namespace A.B.C…`, so weight each level to allow only about 100 of them.
         self.level += MAX_TREE_DEPTH / 100;
         self.nest(node);
         self.level -= MAX_TREE_DEPTH / 100;

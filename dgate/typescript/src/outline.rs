@@ -34,15 +34,16 @@ pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
     let mut outlines = Vec::new();
     let has_eval = uses.0.keys().any(|(name, _)| &**name == "eval");
     let mut add = |name: &Ident, is_exported: bool, parameters: Vec<&Pat>, first: Option<_>| {
-        let is_named_again = uses
+        let is_referenced = uses
             .0
             .get(&name.to_id())
             .is_some_and(|usage| usage.count > 1);
-        let may_be_replaced = is_named_again || has_eval;
+        let may_be_reassigned = is_referenced || has_eval;
         let find_uses = |pattern: &Pat| uses.0.get(&pattern.as_ident()?.to_id());
         let members = parameters.first().and_then(|first| find_uses(first));
         let members = members.iter().flat_map(|first| &first.members);
         let calls = members.filter(|member| member.is_called);
+        // The property list is complete only if every occurrence except the declaration is a member access.
         let second = match parameters.get(1) {
             Some(second) => find_uses(second)
                 .filter(|second| second.count == second.members.len() + 1)
@@ -52,11 +53,11 @@ pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
         outlines.push(Outline {
             name: name.sym.to_string(),
             position: lines.position(range(name).0),
-            is_used: is_exported || is_named_again,
+            is_used: is_exported || is_referenced,
             calls: calls
                 .map(|member| (member.name.clone(), lines.position(member.offset)))
                 .collect(),
-            first: first.filter(|_| is_exported && !may_be_replaced),
+            first: first.filter(|_| is_exported && !may_be_reassigned),
             second,
         });
     };

@@ -23,7 +23,7 @@ pub(crate) fn range(node: &impl Spanned) -> (u32, u32) {
 }
 
 /// An error at a node.
-pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> SpannedError {
+pub(crate) fn error_at(node: &impl Spanned, message: impl Into<String>) -> SpannedError {
     let (start, end) = range(node);
     SpannedError {
         start,
@@ -65,11 +65,11 @@ pub(crate) fn errors_in_part(
     let next = ends.get(index + 1).copied();
     let two_parts = &source[start..next.unwrap_or(source.len())];
     let mut errors = parse_as(two_parts, syntax(language, false)).err()?;
-    for fault in &mut errors {
-        fault.start += start as u32;
-        fault.end += start as u32;
+    for spanned_error in &mut errors {
+        spanned_error.start += start as u32;
+        spanned_error.end += start as u32;
     }
-    errors.retain(|fault| next.is_none() || (fault.start as usize) < ends[index]);
+    errors.retain(|spanned_error| next.is_none() || (spanned_error.start as usize) < ends[index]);
     (!errors.is_empty()).then_some(errors)
 }
 
@@ -81,7 +81,10 @@ pub(crate) fn parse(
     guess_language: bool,
 ) -> Result<Module, Vec<SpannedError>> {
     let mut errors = match parse_as(source, syntax(language, false)) {
-        Ok(module) => return nesting::check(&module).map_or(Ok(module), |fault| Err(vec![fault])),
+        Ok(module) => {
+            return nesting::check(&module)
+                .map_or(Ok(module), |spanned_error| Err(vec![spanned_error]));
+        }
         Err(errors) if !guess_language => return Err(errors),
         Err(errors) => errors,
     };
@@ -104,8 +107,8 @@ pub(crate) fn parse(
         // The last error stopped the parser. The ones before it are usually consequences of a wrong
         // guess.
         errors.drain(..errors.len().saturating_sub(1));
-        for fault in &mut errors {
-            fault.message = "this is TypeScript, and the module is JavaScript".into();
+        for spanned_error in &mut errors {
+            spanned_error.message = "this is TypeScript, and the module is JavaScript".into();
         }
     }
     Err(errors)
@@ -152,7 +155,8 @@ pub(crate) fn expression(source: &str) -> Option<Expr> {
 
 /// Whether to try parsing as JSX. With very many tags, that would take too long.
 fn looks_like_jsx(source: &str) -> bool {
-    source.contains("/>") || (1..300).contains(&source.matches("</").take(300).count())
+    const MAX_TAGS: usize = 300;
+    source.contains("/>") || (1..MAX_TAGS).contains(&source.matches("</").take(MAX_TAGS).count())
 }
 
 fn syntax(language: Language, jsx: bool) -> Syntax {
@@ -196,11 +200,11 @@ fn parse_as(source: &str, syntax: Syntax) -> Result<Module, Vec<SpannedError>> {
 }
 
 fn describe(error: &Error, end: u32) -> SpannedError {
-    let mut fault = fault(error, message(error.kind()));
-    fault.start = fault.start.min(end);
+    let mut spanned_error = error_at(error, message(error.kind()));
+    spanned_error.start = spanned_error.start.min(end);
     // An empty range would have no space for the caret.
-    fault.end = fault.end.max(fault.start + 1);
-    fault
+    spanned_error.end = spanned_error.end.max(spanned_error.start + 1);
+    spanned_error
 }
 
 fn message(kind: &SyntaxError) -> String {
@@ -213,10 +217,10 @@ fn message(kind: &SyntaxError) -> String {
         }
         SyntaxError::ExpectedSemiForExprStmt { .. } => "expected `;`, `}` or the end".into(),
         SyntaxError::TS1056 => "getters and setters can't be used here".into(),
-        SyntaxError::Expected(wanted, got) => {
-            format!("expected {}, got {}", quoted(wanted), quoted(got))
+        SyntaxError::Expected(expected, got) => {
+            format!("expected {}, got {}", quoted(expected), quoted(got))
         }
-        // `expected` may be a list of all possible tokens.
+        // Omit a long `expected`, which is just a list of every possible token.
         SyntaxError::Unexpected { got, expected } if expected.len() > 60 => {
             format!("unexpected {}", quoted(got))
         }
@@ -261,7 +265,8 @@ struct JsxFinder(Vec<SpannedError>);
 
 impl JsxFinder {
     fn report(&mut self, node: &impl Spanned) {
-        self.0.push(fault(node, "JSX is not supported in modules"));
+        self.0
+            .push(error_at(node, "JSX is not supported in modules"));
     }
 }
 

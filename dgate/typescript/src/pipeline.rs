@@ -75,9 +75,9 @@ fn compile(
     if !is_script {
         errors.extend(scope::check(&module));
     }
-    // Before the resolver, which determines the scopes of the new names, and before the decorators.
-    let has_accessors = accessor::lower(&mut module).unwrap_or_else(|more| {
-        errors.extend(more);
+    // Lower accessors first, so that the resolver assigns scopes to the generated names and the decorator pass sees ordinary getters.
+    let has_accessors = accessor::lower(&mut module).unwrap_or_else(|accessor_errors| {
+        errors.extend(accessor_errors);
         false
     });
     if !errors.is_empty() {
@@ -106,8 +106,7 @@ fn compile(
         };
         program.mutate(typescript(config, unresolved, top_level));
     }
-    // Before the hygiene pass, which renames bindings and loses the information about undeclared
-    // names.
+    // Collect imports and exports before the hygiene pass, which renames bindings and discards the marks on undeclared names.
     let mut transpiled = collect::collect(module_of(&program)?, unresolved, lines)?;
     transpiled.is_script = is_script;
     if let Some(query) = input.engine_query {
@@ -138,8 +137,8 @@ fn compile(
         )]
     })?;
     drop(program);
-    if is_for_engine && let Some(written) = parse::output(&code) {
-        transpiled.extents = Extents::new(&code, &written);
+    if is_for_engine && let Some(emitted_module) = parse::output(&code) {
+        transpiled.extents = Extents::new(&code, &emitted_module);
     }
     transpiled.code = code;
     transpiled.map = Some(map);

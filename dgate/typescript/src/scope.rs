@@ -12,7 +12,7 @@ use swc_core::ecma::utils::for_each_binding_ident;
 use swc_core::ecma::visit::{Visit, VisitWith, noop_visit_type};
 
 use crate::diagnostic::SpannedError;
-use crate::parse::fault;
+use crate::parse::error_at;
 
 /// Returns all redeclarations in a module.
 pub(crate) fn check(module: &Module) -> Vec<SpannedError> {
@@ -102,8 +102,10 @@ impl Scopes {
     }
 
     fn report_redeclaration(&mut self, name: &Ident) {
-        self.errors
-            .push(fault(name, format!("`{}` is already declared", name.sym)));
+        self.errors.push(error_at(
+            name,
+            format!("`{}` is already declared", name.sym),
+        ));
     }
 
     fn declare_pattern(&mut self, pattern: &Pat, binding: Binding) {

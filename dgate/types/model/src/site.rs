@@ -57,9 +57,9 @@ pub fn has_alias(state: &State) -> bool {
     let Some(stored) = state.get(&Key::namespace(NAME)) else {
         return true;
     };
-    let is_inside = |key: &Key| key.namespace == NAME && key.kind != Kind::Namespace;
+    let is_in_app_namespace = |key: &Key| key.namespace == NAME && key.kind != Kind::Namespace;
     matches!(&stored.spec, Spec::Namespace(namespace) if namespace.plugins.is_empty())
-        && !state.all().any(|(key, _)| is_inside(key))
+        && !state.all().any(|(key, _)| is_in_app_namespace(key))
 }
 
 /// Returns whether the `app` namespace exists but has not yet been used to refer to the site. In
@@ -87,7 +87,7 @@ pub fn is_unrelated(state: &State, kind: Kind, name: &str) -> bool {
 /// The error for a write that would replace an [unrelated](is_unrelated) resource.
 pub fn name_is_taken(kind: Kind, name: &str, pointer: &str, item: &Node) -> Diagnostic {
     let detail = format!(
-        "`{NAME}` stands for the namespace `{DEFAULT}`, which has the site of `serve --domain` and already has a {kind} `{name}`: choose another name, or name the namespace `{DEFAULT}` to replace it"
+        "`{NAME}` stands for the namespace `{DEFAULT}`, which has the site of `serve --domain` and already has a {kind} `{name}`: choose another name, or specify the namespace `{DEFAULT}` to replace it"
     );
     Diagnostic::new(pointer, item.span, detail)
 }
@@ -130,7 +130,7 @@ pub fn resolve_bundle<'a>(
     bundle: &'a Node,
     origin: Origin,
 ) -> Result<Cow<'a, Node>, Vec<Diagnostic>> {
-    if !has_alias(state) || has_own_namespace(state, bundle) {
+    if !has_alias(state) || uses_app_as_real_namespace(state, bundle) {
         return Ok(Cow::Borrowed(bundle));
     }
     let mut resolved = bundle.clone();
@@ -185,7 +185,7 @@ pub fn needs_site(state: &State, bundle: &Node) -> bool {
 
 /// Replaces the alias in a field with `default`. Returns whether the field contained the alias.
 pub fn resolve_field(item: &mut Node, field: &str) -> bool {
-    let has_alias = names_alias(item, field);
+    let has_alias = field_is_alias(item, field);
     if has_alias {
         item.set(&[field], Node::new(Value::String(DEFAULT.to_owned())));
     }
@@ -237,8 +237,8 @@ pub fn keep_default_plugins(state: &State, item: &mut Node) {
     let mut plugins = list(&Node::from_json(&stored.spec.to_json()), "plugins").to_vec();
     let at = plugins.iter().position(is_replaced);
     plugins.retain(|old| !is_replaced(old));
-    let later = plugins.split_off(at.unwrap_or(plugins.len()));
-    plugins.extend(new.iter().cloned().chain(later));
+    let tail = plugins.split_off(at.unwrap_or(plugins.len()));
+    plugins.extend(new.iter().cloned().chain(tail));
     item.set(&["plugins"], Node::new(Value::List(plugins)));
 }
 
@@ -269,13 +269,13 @@ pub fn has_plugins(namespace: &Node) -> bool {
 
 /// Returns whether a submitted route uses the site's service.
 pub fn uses_service(item: &Node) -> bool {
-    names_alias(item, "service")
+    field_is_alias(item, "service")
 }
 
 /// Returns whether a bundle uses `app` as a real namespace: either its domains only cover other
 /// hosts, or it contains routes and nothing refers to the site. Namespace plugins count as a
 /// reference, because they may provide the site's authentication.
-fn has_own_namespace(state: &State, bundle: &Node) -> bool {
+fn uses_app_as_real_namespace(state: &State, bundle: &Node) -> bool {
     let declared = declared_alias(bundle);
     let is_undecided = is_undecided(state);
     if declared.is_none() && !is_undecided {
@@ -300,7 +300,7 @@ fn has_own_namespace(state: &State, bundle: &Node) -> bool {
 /// The declaration of the namespace `app` in a bundle.
 fn declared_alias(bundle: &Node) -> Option<&Node> {
     let mut namespaces = list(bundle, Kind::Namespace.plural()).iter();
-    namespaces.find(|namespace| names_alias(namespace, "name"))
+    namespaces.find(|namespace| field_is_alias(namespace, "name"))
 }
 
 /// The resources of a bundle that are in the namespace `app`.
@@ -310,7 +310,7 @@ fn items_in_alias(bundle: &Node) -> impl Iterator<Item = (Kind, &Node)> {
         items.map(move |item| (kind, item))
     };
     let items = Kind::all().flat_map(of_kind);
-    items.filter(|(_, item)| names_alias(item, "namespace"))
+    items.filter(|(_, item)| field_is_alias(item, "namespace"))
 }
 
 /// Returns whether a bundle declares domains in `app`, none of which includes a site host.
@@ -326,8 +326,8 @@ fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
             .any(|host| host.eq_ignore_ascii_case(text))
     };
     let domains = list(bundle, Kind::Domain.plural()).iter();
-    let own_domains = domains.filter(|domain| names_alias(domain, "namespace"));
-    let patterns: Vec<_> = own_domains
+    let alias_domains = domains.filter(|domain| field_is_alias(domain, "namespace"));
+    let patterns: Vec<_> = alias_domains
         .flat_map(|domain| list(domain, "patterns"))
         .collect();
     !patterns.is_empty() && !patterns.into_iter().any(is_site_host)
@@ -336,7 +336,7 @@ fn has_only_other_hosts(state: &State, bundle: &Node) -> bool {
 /// Merges the plugins of the `app` namespace into `default`. Without plugins, the declaration is
 /// dropped and `default` is unchanged.
 fn resolve_namespaces(state: &State, items: &mut Vec<Node>) {
-    let Some(at) = items.iter().position(|item| names_alias(item, "name")) else {
+    let Some(at) = items.iter().position(|item| field_is_alias(item, "name")) else {
         return;
     };
     let mut alias = items.remove(at);
@@ -366,7 +366,7 @@ fn add_tag(item: &mut Node, tag: &str) {
     add_to_list(item, "tags", &[Node::from_json(&json!(tag))]);
 }
 
-fn names_alias(item: &Node, field: &str) -> bool {
+fn field_is_alias(item: &Node, field: &str) -> bool {
     item.get(field).and_then(Node::as_str) == Some(NAME)
 }
 

@@ -70,18 +70,18 @@ fn segments(path: &str) -> Vec<Vec<u8>> {
 /// §5.2.4.
 fn resolved(path: &str) -> Vec<Vec<u8>> {
     let all = segments(path);
-    let mut kept = Vec::new();
+    let mut output = Vec::new();
     for segment in &all {
         match &segment[..] {
             b"." => {}
-            b".." => drop(kept.pop()),
-            _ => kept.push(segment.clone()),
+            b".." => drop(output.pop()),
+            _ => output.push(segment.clone()),
         }
     }
     if all.last().is_some_and(|last| last == b"." || last == b"..") {
-        kept.push(Vec::new());
+        output.push(Vec::new());
     }
-    kept
+    output
 }
 
 fn check_normal(path: &str) {
@@ -129,17 +129,24 @@ fn check_url(text: &str) {
     };
     // Skip hosts with text outside the IPv6 brackets, which are accepted with a warning for
     // compatibility.
-    let is_odd = |(before, after): (&str, &str)| {
+    let has_text_outside_brackets = |(before, after): (&str, &str)| {
         !before.starts_with('[')
             || before[1..].contains('[')
             || !(after.is_empty() || after.starts_with(':'))
     };
-    if target.authority().split_once(']').is_some_and(is_odd) {
+    if target
+        .authority()
+        .split_once(']')
+        .is_some_and(has_text_outside_brackets)
+    {
         return;
     }
-    let again: Target = target.to_string().parse().expect("a target's own text");
-    assert_eq!(again.to_string(), target.to_string());
-    assert_eq!((again.host(), again.port()), (target.host(), target.port()));
+    let reparsed: Target = target.to_string().parse().expect("a target's own text");
+    assert_eq!(reparsed.to_string(), target.to_string());
+    assert_eq!(
+        (reparsed.host(), reparsed.port()),
+        (target.host(), target.port())
+    );
     let base = target.base_path();
     assert!(base.is_empty() || (base.starts_with('/') && !base.ends_with('/')));
     // The `Host` header names the host and the port of the connection, and nothing else.

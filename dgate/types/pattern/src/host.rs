@@ -102,6 +102,7 @@ impl DomainPattern {
     /// an IP address.
     pub fn is_certificate_name(&self) -> bool {
         let name = self.text.strip_prefix("*.").unwrap_or(&self.text);
+        // RFC 1035 limits a label to 63 characters, and a name to 253.
         let is_label = |label: &str| {
             (1..=63).contains(&label.len())
                 && label

@@ -59,6 +59,7 @@ pub fn alternatives(path: &str) -> impl Iterator<Item = u8> {
             _ => 0,
         };
     }
+    // Yield every non-empty subset of the applicable flags.
     (1..=all).filter(move |flags| flags & !all == 0)
 }
 
@@ -104,7 +105,7 @@ pub fn interpret(path: &str, flags: u8) -> Interpretation {
 /// double slash, which removes either the empty segment or the one before it, and `..;`, which is
 /// either a name or `..`.
 pub fn is_ambiguous(path: &str) -> bool {
-    // `%2e%2e` is six bytes long.
+    // Look for `;` only within the first six bytes, the length of the longest dot segment (`%2e%2e`).
     let is_dots_with_semicolon = |segment: &str| {
         let ends = |at: usize| {
             let byte = segment.as_bytes().get(at).copied();

@@ -62,8 +62,7 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
     Cow::Owned(rewrite(path))
 }
 
-/// Whether all servers interpret a path in the same way: it is normalized, and contains neither
-/// escapes nor `;`.
+/// Returns whether a path is *plain*: normalized, and free of percent escapes and `;`. All servers interpret such a path identically, so the router can skip its alternative interpretations.
 #[inline]
 pub fn is_plain(path: &str) -> bool {
     let ends_plain =
@@ -86,23 +85,23 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
     }
 }
 
-/// Maps `part`, a slice of the normalized path `normal`, back to the original path `sent`, which
+/// Maps `part`, a slice of the normalized path `normal`, back to the original path `original`, which
 /// must not contain dot segments.
-pub fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s str> {
+pub fn as_sent<'s>(original: &'s str, normal: &str, part: &str) -> Option<&'s str> {
     let start = part.as_ptr().addr().checked_sub(normal.as_ptr().addr())?;
-    let mut sent_offset = 0;
+    let mut original_offset = 0;
     let mut normal_offset = 0;
-    // Walks both paths up to an offset in `normal`, and returns the offset in `sent`.
+    // Walks both paths up to an offset in `normal`, and returns the offset in `original`.
     let mut advance_to = |target: usize| {
         while normal_offset < target {
-            sent_offset += decode_escape(sent.as_bytes(), sent_offset).map_or(1, |_| 3);
+            original_offset += decode_escape(original.as_bytes(), original_offset).map_or(1, |_| 3);
             normal_offset += decode_escape(normal.as_bytes(), normal_offset).map_or(1, |_| 3);
         }
-        sent_offset
+        original_offset
     };
-    let sent_start = advance_to(start);
-    let sent_end = advance_to(start + part.len());
-    sent.get(sent_start..sent_end)
+    let original_start = advance_to(start);
+    let original_end = advance_to(start + part.len());
+    original.get(original_start..original_end)
 }
 
 /// Decodes a name or value of a query string. `+` becomes a space.
@@ -160,7 +159,7 @@ const fn is_unreserved(byte: u8) -> bool {
 }
 
 pub(super) fn is_dot_segment(segment: &str) -> bool {
-    // `%2e%2e` is six bytes long.
+    // The longest dot segment, `%2e%2e`, has six bytes.
     if segment.is_empty() || segment.len() > 6 {
         return false;
     }
@@ -230,7 +229,7 @@ mod tests {
 
     #[test]
     fn normalizes_paths_as_in_rfc_3986() {
-        for (sent, expected) in [
+        for (original, expected) in [
             ("/a/../b/x", "/b/x"),
             ("/b/./x", "/b/x"),
             ("/a/%2e%2e/b/x", "/b/x"),
@@ -259,9 +258,9 @@ mod tests {
             ("a", "/a"),
             ("*", "*"),
         ] {
-            let normal = normalize(sent);
-            assert_eq!(normal, expected, "{sent}");
-            assert_eq!(normalize(&normal), expected, "{sent} twice");
+            let normal = normalize(original);
+            assert_eq!(normal, expected, "{original}");
+            assert_eq!(normalize(&normal), expected, "{original} twice");
         }
     }
 

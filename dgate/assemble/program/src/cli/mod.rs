@@ -226,26 +226,26 @@ fn run_with(builder: Builder) -> ExitCode {
             for warning in settings.misspelt_variables() {
                 warn(format, &warning);
             }
-            let found = config::find(
+            let config_path = config::find(
                 file.config.as_deref(),
                 &Environment::of_process(),
                 Path::new(""),
             );
-            if found.is_none()
-                && let Some(unread) = config::legacy_file_warning()
+            if config_path.is_none()
+                && let Some(legacy_warning) = config::legacy_file_warning()
             {
-                let is_set = ["/resources", "/storage"]
+                let has_resources_or_storage = ["/resources", "/storage"]
                     .iter()
                     .any(|at| settings.get(at).is_some());
-                if !(has_routes || is_set || Path::new(".dgate").exists()) {
-                    return report_wrong_file_type(format, &unread);
+                if !(has_routes || has_resources_or_storage || Path::new(".dgate").exists()) {
+                    return report_wrong_file_type(format, &legacy_warning);
                 }
-                warn(format, &unread);
+                warn(format, &legacy_warning);
             }
             drop(settings);
             let served = tokio::runtime::Builder::new_current_thread()
                 .build()
-                .map_err(StartError::io("start the runtime"))
+                .map_err(StartError::io("failed to start the async runtime"))
                 .and_then(|runtime| runtime.block_on(serve::serve(builder, file.config, demo)));
             served.map_or_else(
                 |error| report_start_error_as(format, &error),
@@ -306,7 +306,7 @@ fn report_start_error_as(format: LogFormat, error: &StartError) -> ExitCode {
                 ConfigError::Read { source, .. }
                     if source.kind() == ErrorKind::PermissionDenied =>
                 {
-                    "let the user of the gateway read the file and enter its folder; in a container, that is user 10001 unless --user names another, so run `chown 10001 FILE` on the host"
+                    "grant the gateway's user read access to the file and its folder; in a container, that is user 10001 unless --user names another, so run `chown 10001 FILE` on the host"
                 }
                 ConfigError::Read { .. } => {
                     "--config or DGATE_CONFIG selects the file; without them, the defaults apply"

@@ -32,8 +32,8 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
         Ok(loaded) => loaded,
         Err(error) => return Ok(report_start_error(&error.into())),
     };
-    let select = "use -c FILE to select the configuration of the surviving node";
-    let no_cluster = || failure("this configuration has no `cluster`", select);
+    let select_config_hint = "use -c FILE to select the configuration of the surviving node";
+    let no_cluster = || failure("this configuration has no `cluster`", select_config_hint);
     let cluster = loaded.config.cluster.ok_or_else(no_cluster)?;
     let mut storage = loaded.config.storage.ok_or_else(no_cluster)?;
     let base = &loaded.base_dir;
@@ -45,7 +45,7 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
     {
         return Err(failure(
             format_args!("{} has no storage", folder.display()),
-            select,
+            select_config_hint,
         ));
     }
     storage.lock_timeout = LOCK_TIMEOUT.into();
@@ -56,7 +56,7 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
         .build();
     let runtime = runtime.map_err(|e| failure(e, UNCHANGED))?;
     let recovery = runtime.block_on(Recovery::prepare(&cluster, base, &folder, ledger.clone()));
-    let recovery = recovery.map_err(|e| failure(e, select))?;
+    let recovery = recovery.map_err(|e| failure(e, select_config_hint))?;
     check(&recovery)?;
     eprint!("{}", consequences(&recovery));
     if !arguments.yes && !is_confirmed() {
@@ -66,21 +66,21 @@ pub(super) fn run(arguments: &Recover) -> Result<ExitCode, Failure> {
         ));
     }
     let id = recovery.id;
-    let again = "correct the cause, and repeat the command";
+    let retry_hint = "fix the error and run the command again";
     runtime
         .block_on(recovery.finish())
-        .map_err(|e| failure(e, again))?;
-    ledger.close().map_err(|e| failure(e, again))?;
-    let printed = print(&format!("node {id} is now a cluster of one\n"));
+        .map_err(|e| failure(e, retry_hint))?;
+    ledger.close().map_err(|e| failure(e, retry_hint))?;
+    let exit_code = print(&format!("node {id} is now a cluster of one\n"));
     eprintln!("hint: start it, and let the other nodes join with an empty storage.path");
-    Ok(printed)
+    Ok(exit_code)
 }
 
 /// Rejects a recovery that would create a second working cluster.
 fn check(recovery: &Recovery) -> Result<(), Failure> {
     if recovery.has_majority {
         return Err(failure(
-            "the cluster works, because a majority of its voters has survived",
+            "recovery is not needed, because a majority of the cluster's voters has survived",
             "nothing was changed; start this node again, and see `dgate cluster status`",
         ));
     }
@@ -123,8 +123,8 @@ fn consequences(recovery: &Recovery) -> String {
             MemberCondition::Unreachable => {
                 "is unreachable, and its storage may have newer changes"
             }
-            MemberCondition::Ahead => "runs, and HAS NEWER CHANGES: recover that node instead",
-            _ => "runs, and has applied no newer changes",
+            MemberCondition::Ahead => "is running and HAS NEWER CHANGES: recover that node instead",
+            _ => "is running and has applied no newer changes",
         };
         let _ = writeln!(
             text,

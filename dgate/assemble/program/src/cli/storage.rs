@@ -124,7 +124,7 @@ impl RotateKey {
         if is_set("DGATE_SECRET_KEY") || is_set("DGATE_SECRET_KEY_FILE") {
             return report_rotation_failure(
                 "the key is in DGATE_SECRET_KEY or DGATE_SECRET_KEY_FILE, which this command cannot change",
-                "put a new one (`openssl rand -base64 32`) and a space before it, start the gateway again, and take \
+                "prepend a new key (`openssl rand -base64 32`) and a space, restart the gateway, and take \
                  the old one out once its log says `sealed with the new key`",
             );
         }

@@ -99,13 +99,13 @@ fn tip(error: &Error, command: &Command) -> Option<String> {
             "`dgate get KIND NAME` shows one resource, and `dgate list KIND` lists them"
         }
         (ErrorKind::MissingRequiredArgument, "list", _) => {
-            "name a kind, as in `dgate list routes`; `dgate list kinds` shows them all"
+            "specify a kind, as in `dgate list routes`; `dgate list kinds` shows them all"
         }
         (ErrorKind::MissingRequiredArgument, "undo" | "rollback", _) => {
             "`dgate revisions` lists the revision numbers"
         }
         (ErrorKind::MissingRequiredArgument, "drain", _) => {
-            "name a service and one of its endpoints, which `dgate get service NAME` shows"
+            "specify a service and one of its endpoints, which `dgate get service NAME` shows"
         }
         (ErrorKind::InvalidValue, "logs", "--lines <COUNT>") => {
             "give a number, as in `--tail 20`, or use --follow to stream new lines"
@@ -194,16 +194,16 @@ fn unknown_argument_tip(command: &Command, argument: &str) -> Option<String> {
             "the namespace is part of the key: write NAMESPACE/NAME, such as shop/orders"
         }
         (name @ ("apply" | "diff"), file) if !file.starts_with('-') => {
-            return Some(format!("name a file with -f: dgate {name} -f {file}"));
+            return Some(format!("specify a file with -f: dgate {name} -f {file}"));
         }
-        ("serve", "-f" | "--file") => "name the configuration file with -c: dgate serve -c FILE",
+        ("serve", "-f" | "--file") => "specify the configuration file with -c: dgate serve -c FILE",
         ("serve", "-d" | "--daemon" | "--detach") => {
             "the gateway runs in the foreground: use systemd or a container to run it in the background"
         }
         ("serve", "--debug" | "--verbose" | "-v" | "--log-level") => {
             "set log.level in the configuration file, or run `DGATE_LOG__LEVEL=debug dgate serve`"
         }
-        ("check", "-f" | "--file") => "name the file without an option: dgate check FILE",
+        ("check", "-f" | "--file") => "pass the file as a positional argument: dgate check FILE",
         ("explain", "-X" | "--request" | "--method") => {
             "the method comes before the URL: dgate explain POST URL"
         }
@@ -252,12 +252,12 @@ fn unknown_argument_tip(command: &Command, argument: &str) -> Option<String> {
 /// The tip for a positional argument that the command does not take.
 fn extra_word_tip(command: &str, word: &str) -> Option<String> {
     Some(match command {
-"serve" => format!("name the configuration file with -c: dgate serve -c {word}"),
+"serve" => format!("specify the configuration file with -c: dgate serve -c {word}"),
 "export" => "to write a file, redirect the output: dgate export > FILE".to_owned(),
 "logs" | "trace" => format!("filters are options: dgate {command} --route NAME, or --service NAME"),
 "list" => format!("`dgate get KIND {word}` shows one resource, and `--namespace {word}` filters the list"),
 "status" | "stats" => "`dgate stats` lists every route and service, and `dgate logs --route NAME` shows one route's requests".to_owned(),
-"get" | "delete" => "name one resource at a time, as NAME or NAMESPACE/NAME".to_owned(),
+"get" | "delete" => "specify one resource at a time, as NAME or NAMESPACE/NAME".to_owned(),
 _ => return None,
 })
 }

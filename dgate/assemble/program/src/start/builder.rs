@@ -288,17 +288,19 @@ impl Builder {
     /// The ports on which the gateway will serve HTTP and HTTPS. `None` if the system chooses one
     /// of them.
     fn http_ports(&self, config: &Config) -> Option<Vec<u16>> {
-        let mut own = self.custom_listeners().ok()?;
-        own.retain(|listen| !listen.is_for_streams);
-        let numbered = own.iter().filter(|listen| listen.address.path().is_none());
-        let mut ports: Vec<_> = numbered
+        let mut custom = self.custom_listeners().ok()?;
+        custom.retain(|listen| !listen.is_for_streams);
+        let tcp_listeners = custom
+            .iter()
+            .filter(|listen| listen.address.path().is_none());
+        let mut ports: Vec<_> = tcp_listeners
             .map(|listen| listen.address.socket_addr().port())
             .collect();
-        if self.is_started_by_run || self.source.is_some() && own.is_empty() {
+        if self.is_started_by_run || self.source.is_some() && custom.is_empty() {
             let tls = config.proxy.tls.iter().flat_map(|tls| &tls.listen);
             let configured = config.proxy.listen.iter().chain(tls);
-            let numbered = configured.filter(|address| address.path().is_none());
-            ports.extend(numbered.map(|address| address.port()));
+            let tcp_listeners = configured.filter(|address| address.path().is_none());
+            ports.extend(tcp_listeners.map(|address| address.port()));
         }
         ports.sort_unstable();
         ports.dedup();
@@ -659,11 +661,11 @@ impl Builder {
             .with_upstream_layers(self.upstream_layers.clone());
         compiler.plugin_host.folder.clone_from(&self.base_dir);
         compiler.resolvers.set(&config.proxy.resolvers);
-        let is_plain =
+        let is_cleartext =
             |listener: &Listener| matches!(listener, Listener::Plain(_) | Listener::Stream(_));
         compiler.lacks_tls = self.has_listeners()
             && config.proxy.tls.is_none()
-            && self.listeners.iter().all(is_plain);
+            && self.listeners.iter().all(is_cleartext);
         compiler.has_stream_listeners = !config.proxy.streams.listen.is_empty();
         compiler.http_ports = self.http_ports(config);
         compiler.has_program_layers = !self.layers.is_empty();

@@ -34,8 +34,8 @@ pub(super) async fn start_cluster(
     let running = start.await.map_err(StartError::io(what))?;
     let node = running.node().clone();
     gateway.join_cluster(move || node.cluster().lacks_routes());
-    if let Some(caution) = cluster.warning(config.node.id) {
-        tracing::warn!(target: LOG_TARGET, "{}", caution.detail);
+    if let Some(warning) = cluster.warning(config.node.id) {
+        tracing::warn!(target: LOG_TARGET, "{}", warning.detail);
     }
     let cluster = running.node().cluster();
     let (id, address) = cluster.identity();
@@ -70,7 +70,7 @@ pub(super) fn declare_in_cluster(
                 return;
             };
             if let Err(error) = declare(&gateway, &cluster, &pending) {
-                tracing::error!(target: LOG_TARGET, %error, "the cluster rejects the resources of the configuration file");
+                tracing::error!(target: LOG_TARGET, %error, "the cluster rejected the resources in the configuration file");
                 status.set_reload(Err(error.to_string()));
             }
             cluster.mark_file_processed();
@@ -97,6 +97,7 @@ fn declare(gateway: &Gateway, cluster: &Cluster, pending: &PendingFile) -> Resul
                 json_pointer: "/resources",
             });
             match apply_file_resources(gateway.control(), declared.as_ref(), None) {
+                // A storage error is usually temporary, for example while there is no leader. Release the lock and retry.
                 Err(StartError::Storage(_)) => drop(pending),
                 result => return result,
             }

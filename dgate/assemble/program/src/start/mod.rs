@@ -109,5 +109,5 @@ pub(crate) fn control_runtime() -> Result<tokio::runtime::Runtime, StartError> {
         .thread_name("dgate-control")
         .enable_all()
         .build()
-        .map_err(StartError::io("start the runtime"))
+        .map_err(StartError::io("failed to start the async runtime"))
 }

@@ -97,5 +97,5 @@ pub(crate) async fn request_reload(pid: u32) -> io::Result<ReloadOutcome> {
         .read_to_end(&mut json)
         .await?;
     serde_json::from_slice(&json)
-        .map_err(|_| io::Error::other("it has ended, or belongs to another user"))
+        .map_err(|_| io::Error::other("the process has exited, or belongs to another user"))
 }

@@ -69,7 +69,7 @@ impl Reloader<'_> {
             return std::future::pending().await;
         };
         if let Some(file) = watch.changed().await {
-            tracing::info!(target: LOG_TARGET, file = %file.display(), "a file of the configuration has changed");
+            tracing::info!(target: LOG_TARGET, file = %file.display(), "a configuration file has changed");
         }
     }
 
@@ -89,7 +89,7 @@ impl Reloader<'_> {
             Ok(loaded) => self.apply(loaded, began).await,
             Err(error) => Err(report_invalid(error.into())),
         };
-        // A cluster may have no leader at the moment.
+        // Retry after a storage error, which may only mean that the cluster is electing a leader.
         if let Some(watch) = &mut self.watch
             && let Err(StartError::Storage(_)) = &result
         {
@@ -112,7 +112,7 @@ impl Reloader<'_> {
             watch.complete(&loaded, began);
         }
         if loaded.config.reload != Reload::Watch || self.watch.is_some() {
-            // Only a new watch would read this copy of `loaded.resources`.
+            // `config.resources` duplicates `loaded.resources` and is only needed to start a file watcher. None will be started, so free the memory.
             loaded.config.resources = None;
         }
         let new = &loaded.config;

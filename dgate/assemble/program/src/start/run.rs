@@ -136,7 +136,7 @@ impl Builder {
             } else {
                 None
             };
-            // Only the watch reads this copy of `loaded.resources`.
+            // `config.resources` duplicates `loaded.resources` and was only needed to start the file watcher, so free the memory.
             loaded.config.resources = None;
             let runtime = control_runtime()?;
             let running = self.run_until_stopped(loaded, file, watch, site, log_ring, caller);
@@ -338,7 +338,7 @@ fn read_acme_settings(start_config: &StartConfig) -> Result<Option<acme::Setting
     } = start_config;
     let settings = acme::Settings::read(config, base_dir, path.as_deref())?;
     if settings.is_some() && config.storage.is_none() {
-        tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because nothing is stored");
+        tracing::warn!(target: LOG_TARGET, "no certificates are ordered, because storage is disabled");
         return Ok(None);
     }
     Ok(settings)

@@ -58,7 +58,7 @@ impl Builder {
                 .is_none_or(|admin| admin.address() != **address)
         });
         for (field, address) in unopened {
-            tracing::warn!(target: LOG_TARGET, field, %address, "`serve` does not open this listener of the configuration: use `run`");
+            tracing::warn!(target: LOG_TARGET, field, %address, "`serve` does not open this configured listener: use `run`");
         }
         tokio::select! {
             _ = signals.term.recv() => {}

@@ -104,7 +104,7 @@ impl Shutdown {
     }
 
     async fn end(self, interrupt: Interrupt) -> Option<Instant> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         #[cfg(feature = "admin")]
         self.status.set_draining();
         self.server.drain().announce();
@@ -117,7 +117,7 @@ impl Shutdown {
             tokio::select! {
                 biased;
                 () = wait_for_successor(ledger) => {}
-                () = self.wait_for_load_balancers(began) => {}
+                () = self.wait_for_load_balancers(started_at) => {}
             }
         };
         interrupt.race(delay).await;
@@ -134,7 +134,7 @@ impl Shutdown {
             // value also controls when SIGKILL is sent.
             default if default == ProxyConfig::SHUTDOWN_TIMEOUT.get() => {
                 let limit = default
-                    .saturating_sub(began.elapsed())
+                    .saturating_sub(started_at.elapsed())
                     .max(MIN_DRAIN_TIMEOUT);
                 let limit = Duration::from_millis(limit.as_millis() as u64);
                 (limit, Some(Instant::now() + limit + EXIT_TIMEOUT))
@@ -177,7 +177,7 @@ impl Shutdown {
         let lacks_majority = || false;
         let saved = wait_for_plugin_flush(self.gateway.control(), deadline, lacks_majority);
         if interrupt.race(saved).await == Some(false) {
-            tracing::warn!(target: LOG_TARGET, "the last changes of budgets may not be saved");
+            tracing::warn!(target: LOG_TARGET, "recent budget usage may not be saved");
         }
         // These listeners stop after the proxy, so that `/readyz` returns 503 during shutdown, and
         // before the storage is released, because the next process needs their ports.
@@ -210,7 +210,7 @@ impl Shutdown {
     }
 
     /// Waits while load balancers may still send new connections.
-    async fn wait_for_load_balancers(&self, began: Instant) {
+    async fn wait_for_load_balancers(&self, started_at: Instant) {
         if let Some(delay) = self.delay {
             if !delay.is_zero() {
                 tracing::info!(target: LOG_TARGET, ?delay, "not ready, but still accepting connections");
@@ -218,19 +218,19 @@ impl Shutdown {
             }
             return;
         }
-        let pollers = self.unaware_pollers(began);
+        let pollers = self.unaware_pollers(started_at);
         if pollers == 0 {
             return;
         }
         tracing::info!(target: LOG_TARGET, pollers, "not ready, but still accepting connections");
-        let seen = async {
-            while self.unaware_pollers(began) > 0 {
+        let pollers_notified = async {
+            while self.unaware_pollers(started_at) > 0 {
                 sleep(POLL_INTERVAL).await;
             }
             sleep(TRANSIT_TIME).await;
         };
-        let _ = timeout(MAX_DELAY, seen).await;
-        if let pollers @ 1.. = self.unaware_pollers(began) {
+        let _ = timeout(MAX_DELAY, pollers_notified).await;
+        if let pollers @ 1.. = self.unaware_pollers(started_at) {
             tracing::warn!(
                 target: LOG_TARGET,
                 pollers,
@@ -316,19 +316,19 @@ async fn wait_for_plugin_flush(
     exit_deadline: Option<Instant>,
     lacks_majority: impl Fn() -> bool,
 ) -> bool {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let quota = control.quota();
     loop {
         // `None` while a change is being compiled.
         let has_plugin_records = control.plugin_host().map(|host| host.has_unsaved_changes());
         let has_records =
             has_plugin_records == Some(true) || quota.metering().table.has_unsaved_changes();
-        let unsent_to = quota.store().filter(|store| store.has_unsent_changes());
-        if has_plugin_records.is_some() && !has_records && unsent_to.is_none() {
+        let unflushed_store = quota.store().filter(|store| store.has_unsent_changes());
+        if has_plugin_records.is_some() && !has_records && unflushed_store.is_none() {
             return true;
         }
         let can_write = has_records && !lacks_majority();
-        let can_send = unsent_to.is_some_and(|store| store.failure().is_none());
+        let can_send = unflushed_store.is_some_and(|store| store.failure().is_none());
         let has_time =
             exit_deadline.is_none_or(|deadline| Instant::now() + EXIT_TIMEOUT < deadline);
         let limit = if has_time && (can_write || can_send) {
@@ -336,7 +336,7 @@ async fn wait_for_plugin_flush(
         } else {
             SAVE_TIMEOUT
         };
-        if began.elapsed() >= limit {
+        if started_at.elapsed() >= limit {
             return false;
         }
         sleep(POLL_INTERVAL).await;

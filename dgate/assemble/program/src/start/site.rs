@@ -1,13 +1,8 @@
-//! `dgate serve --domain NAME --upstream URL`: one application behind HTTPS, without a
-//! configuration file.
+//! Implements `dgate serve --domain NAME --upstream URL`, which serves one application over HTTPS without a configuration file.
 //!
-//! The flags override configuration defaults and store resources just as the Admin API does. A
-//! plugin added later, for example for authentication, therefore survives restarts, even if the
-//! flags change or are omitted.
+//! A *site* is the domain, service and route that these flags create, each named `app`. They are stored like resources created through the Admin API, so a plugin added later survives restarts, even if the flags change or are omitted. The flags also override some configuration defaults, such as the listen addresses.
 //!
-//! A new site is created in the `default` namespace, where CLI commands also create routes. A site
-//! already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either
-//! name.
+//! A new site is created in the `default` namespace, where CLI commands also create routes. A site already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either name.
 
 use dgate_acme::is_loopback;
 use dgate_control::{Applied, ChangeSet, Control, Options};
@@ -124,15 +119,15 @@ impl Site {
         // A site with only local hostnames listens only on loopback. With an explicit port it skips
         // port 80, so it can run unprivileged.
         let is_local = self.hosts.iter().all(|host| is_loopback(host));
-        let mut plain = Vec::new();
+        let mut http_addresses = Vec::new();
         if !is_local || self.port.is_none() {
-            plain = listen_addresses(80, is_local, can_bind);
+            http_addresses = listen_addresses(80, is_local, can_bind);
         }
-        let secure = listen_addresses(self.port.unwrap_or(443), is_local, can_bind);
+        let https_addresses = listen_addresses(self.port.unwrap_or(443), is_local, can_bind);
         vec![
             ("/storage", json!({})),
-            ("/proxy/listen", json!(plain)),
-            ("/proxy/tls/listen", json!(secure)),
+            ("/proxy/listen", json!(http_addresses)),
+            ("/proxy/tls/listen", json!(https_addresses)),
             ("/proxy/tls/acme", json!({})),
         ]
     }
@@ -206,26 +201,27 @@ impl Site {
         }
         // As an alternative, add the route with the lowest priority to the namespace that currently
         // serves the hosts.
-        let serving = if exists(Kind::Domain, namespace) {
+        let serving_namespace = if exists(Kind::Domain, namespace) {
             namespace
         } else {
             DEFAULT
         };
-        let mut alternative = self.bundle(&state, serving);
-        if !exists(Kind::Route, serving) {
+        let mut alternative = self.bundle(&state, serving_namespace);
+        if !exists(Kind::Route, serving_namespace) {
             alternative["routes"][0]["priority"] =
-                json!(lowest_priority(&state, serving).saturating_sub(1));
+                json!(lowest_priority(&state, serving_namespace).saturating_sub(1));
         }
         if !has_custom_guard
             && count_bypasses(control, &alternative).is_ok_and(|count| count >= bypasses)
         {
             return Ok(Some((namespace, bundle)));
         }
-        let replaces_unrelated_domain = serving != namespace && exists(Kind::Domain, serving);
+        let replaces_unrelated_domain =
+            serving_namespace != namespace && exists(Kind::Domain, serving_namespace);
         if replaces_unrelated_domain {
             return Ok(None);
         }
-        Ok(Some((serving, alternative)))
+        Ok(Some((serving_namespace, alternative)))
     }
 
     /// Whether a route in `default` already sends every request to the upstream through a module or
@@ -249,14 +245,14 @@ impl Site {
                 return false;
             };
             // An unrelated route named `app` must not become the site.
-            let can_join = key.name == NAME || get(Kind::Route, NAME).is_none();
+            let has_no_name_conflict = key.name == NAME || get(Kind::Route, NAME).is_none();
             let is_catch_all =
                 route.hosts.is_empty() && route.paths.iter().any(|path| path == "/**");
             let is_guarded = !(route.modules.is_empty()
                 && route.plugins.is_empty()
                 && service.plugins.is_empty());
             let mut urls = service.urls.iter().map(|endpoint| endpoint.url());
-            can_join
+            has_no_name_conflict
                 && is_catch_all
                 && is_guarded
                 && urls.any(|url| url.trim_end_matches('/') == upstream)
@@ -265,10 +261,10 @@ impl Site {
 
     /// Whether a domain routes one of the hosts to a namespace other than `default` and the site's
     /// own.
-    fn is_served_by_other_namespace(&self, control: &Control, own: &str) -> bool {
+    fn is_served_by_other_namespace(&self, control: &Control, own_namespace: &str) -> bool {
         let snapshot = control.snapshot().load_full();
         let mut sites = self.hosts.iter().filter_map(|host| snapshot.site(host));
-        sites.any(|site| ![DEFAULT, own].contains(&&**site.namespace()))
+        sites.any(|site| ![DEFAULT, own_namespace].contains(&&**site.namespace()))
     }
 
     fn bundle(&self, state: &State, namespace: &str) -> Json {
@@ -306,7 +302,7 @@ impl Site {
         let mut route = stored_or(Kind::Route, new_route);
         let mut namespaces = Vec::new();
         if namespace == DEFAULT {
-            // Hosts without a domain reach this namespace too.
+            // `default` also receives requests for hosts that match no domain, so restrict the route to the site's hosts.
             route["hosts"] = json!(self.hosts);
         } else {
             namespaces.push(stored_or(Kind::Namespace, json!({})));
@@ -352,27 +348,26 @@ fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
     let stored = |kind: Kind, namespace: &str| state.get(&Key::new(kind, namespace, NAME));
     let has_any = |namespace: &str| KINDS.iter().any(|&kind| stored(kind, namespace).is_some());
     let is_tagged = |kind: Kind| in_default(state, kind).is_some();
-    // A restored backup may have added a second site, with other hosts.
+    // Prefer the site in `default`, even if a restored backup has added a second one in `app`.
     if is_tagged(Kind::Domain) {
         return DEFAULT;
     }
-    // Resources that only share the name are not overwritten. A file may have removed the tags, but
-    // not the hosts.
-    let names_host = |kind: Kind| match stored(kind, DEFAULT).map(|stored| &stored.spec) {
+    // Unrelated resources that happen to be named `app` must not be overwritten. Recognize the site's resources by their tag or, because applying a file can remove tags, by their hosts.
+    let matches_site_host = |kind: Kind| match stored(kind, DEFAULT).map(|stored| &stored.spec) {
         Some(Spec::Domain(domain)) => domain.patterns.iter().any(|host| hosts.contains(host)),
         Some(Spec::Route(route)) => route.hosts.iter().any(|host| hosts.contains(host)),
         _ => false,
     };
     let is_new = !KINDS
         .into_iter()
-        .any(|kind| is_tagged(kind) || names_host(kind));
+        .any(|kind| is_tagged(kind) || matches_site_host(kind));
     let is_name_taken = is_new && has_any(DEFAULT);
     // A file has declared the `app` namespace, perhaps with an authentication plugin. It has no
     // domain, so it can only be intended for the site.
-    let is_prepared = is_new
+    let has_predeclared_namespace = is_new
         && state.get(&Key::namespace(NAME)).is_some()
         && state.of_kind_in(Kind::Domain, NAME).next().is_none();
-    if has_any(NAME) || is_name_taken || is_prepared {
+    if has_any(NAME) || is_name_taken || has_predeclared_namespace {
         return NAME;
     }
     DEFAULT
@@ -440,7 +435,7 @@ mod tests {
     #[test]
     fn uses_default_ports_and_keeps_localhost_on_loopback() {
         let public = json!(["0.0.0.0:80", "[::]:80"]);
-        for (domain, plain, secure) in [
+        for (domain, http_addresses, https_addresses) in [
             (
                 "https://App.Example.com/",
                 &public,
@@ -464,8 +459,8 @@ mod tests {
             ),
         ] {
             let defaults = checked(&[domain], "3000").unwrap().defaults_with(|_| true);
-            assert_eq!(&defaults[1].1, plain, "{domain}");
-            assert_eq!(defaults[2].1, json!(secure), "{domain}");
+            assert_eq!(&defaults[1].1, http_addresses, "{domain}");
+            assert_eq!(defaults[2].1, json!(https_addresses), "{domain}");
         }
     }
 

@@ -29,16 +29,16 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
     use dgate_store::{Sealer, StoreError, open_or_defer, ownership_advice};
 
     let path = base_dir.join(&config.path);
-    let failed = |error: String| StartError::Storage(error);
-    let failed_to_open = |error: String| match ownership_advice(&path) {
-        Some(advice) => failed(format!("{error}; {advice}")),
-        None => failed(error),
+    let storage_error = |error: String| StartError::Storage(error);
+    let open_error = |error: String| match ownership_advice(&path) {
+        Some(advice) => storage_error(format!("{error}; {advice}")),
+        None => storage_error(error),
     };
     let env_key = Environment::of_process().value("DGATE_SECRET_KEY");
-    let env_key = env_key.map_err(failed)?;
+    let env_key = env_key.map_err(storage_error)?;
     let quota = config.quota.map(u64::from);
     let store = open_or_defer(&path, config.lock_timeout.get(), quota).map_err(|error| {
-        failed_to_open(if error.is_refusal() && !path.join("state").exists() {
+        open_error(if error.is_refusal() && !path.join("state").exists() {
             format!("{error}; with DGATE_STORAGE=none, the state is only in memory")
         } else {
             error.to_string()
@@ -53,9 +53,10 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
     // Do not generate a key to replace a lost one, because it could not decrypt the stored values.
     if env_key.is_none()
         && !file.exists()
-        && Ledger::exists_in(&*store).map_err(|error: StoreError| failed(error.to_string()))?
+        && Ledger::exists_in(&*store)
+            .map_err(|error: StoreError| storage_error(error.to_string()))?
     {
-        return Err(failed(format!(
+        return Err(storage_error(format!(
             "storage {}: its key file {} is missing: put it back, or set DGATE_SECRET_KEY; without the key, start \
              with another storage.path and restore a backup",
             path.display(),
@@ -63,12 +64,12 @@ fn on_disk(config: &StorageConfig, base_dir: &Path) -> Result<Ledger, StartError
         )));
     }
     let sealer = Sealer::load(key_file.as_deref(), env_key.as_deref(), &path)
-        .map_err(|e| failed_to_open(e.to_string()))?;
-    if let Some(made) = sealer.made() {
-        tracing::info!(target: LOG_TARGET, path = %made.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
+        .map_err(|e| open_error(e.to_string()))?;
+    if let Some(new_key_file) = sealer.made() {
+        tracing::info!(target: LOG_TARGET, path = %new_key_file.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
     let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
-        .map_err(|e| failed(format!("storage {}: {e}", path.display())))?;
+        .map_err(|e| storage_error(format!("storage {}: {e}", path.display())))?;
     tracing::info!(target: LOG_TARGET, path = %path.display(), revision = ledger.published().revision(), "storage opened");
     // Called for its side effect of logging an unwritable disk.
     ledger.storage().0.disk();

@@ -49,13 +49,13 @@ fn version(path: &Path) -> Option<FileVersion> {
 /// Tracks the files used by the most recent attempt to load the configuration.
 pub(super) struct Watch {
     /// The file versions at the time of that attempt.
-    read: FileVersions,
+    loaded_versions: FileVersions,
     /// The versions at the last poll.
     latest: FileVersions,
     /// When a poll last found a change.
     quiet_since: Instant,
     /// Files referenced only by an earlier attempt. They are watched until a load succeeds.
-    earlier: Vec<PathBuf>,
+    previous_files: Vec<PathBuf>,
     retry: Option<Instant>,
 }
 
@@ -64,10 +64,10 @@ impl Watch {
     /// also works for an invalid configuration, because the cause may be a missing file.
     pub(super) fn new(source: Option<&Path>, base_dir: &Path) -> Self {
         let mut watch = Self {
-            read: FileVersions::new(),
+            loaded_versions: FileVersions::new(),
             latest: FileVersions::new(),
             quiet_since: Instant::now(),
-            earlier: Vec::new(),
+            previous_files: Vec::new(),
             retry: None,
         };
         watch.add(source.map(Path::to_owned));
@@ -100,17 +100,18 @@ impl Watch {
     /// Prepares for another load attempt. Known files stay watched, because a failed load cannot
     /// determine which files the environment variables reference.
     pub(super) fn renew(&mut self, source: Option<&Path>, base_dir: &Path) {
-        let mut earlier = std::mem::replace(self, Self::new(source, base_dir)).read;
-        earlier.retain(|path, _| !self.read.contains_key(path));
-        self.earlier = earlier.into_keys().collect();
-        self.add(self.earlier.clone());
+        let mut previous_files =
+            std::mem::replace(self, Self::new(source, base_dir)).loaded_versions;
+        previous_files.retain(|path, _| !self.loaded_versions.contains_key(path));
+        self.previous_files = previous_files.into_keys().collect();
+        self.add(self.previous_files.clone());
     }
 
     /// Adds the files known only after a successful load, such as paths set by environment
-    /// variables. A file modified since `began` is marked as changed.
-    pub(super) fn complete(&mut self, loaded: &Loaded, began: SystemTime) {
-        for path in std::mem::take(&mut self.earlier) {
-            self.read.remove(&path);
+    /// variables. A file modified since `load_started_at` is marked as changed.
+    pub(super) fn complete(&mut self, loaded: &Loaded, load_started_at: SystemTime) {
+        for path in std::mem::take(&mut self.previous_files) {
+            self.loaded_versions.remove(&path);
         }
         let config = serde_json::to_value(&loaded.config).unwrap_or_default();
         self.add_referenced_files(&config, &loaded.base_dir);
@@ -120,9 +121,9 @@ impl Watch {
             (time.as_secs() as i64, i64::from(time.subsec_nanos()))
         };
         // The range has an upper bound because a file server's clock may be ahead.
-        let during = seconds(began)..=seconds(SystemTime::now());
-        for version in self.read.values_mut() {
-            version.take_if(|version| during.contains(&version.changed));
+        let load_period = seconds(load_started_at)..=seconds(SystemTime::now());
+        for version in self.loaded_versions.values_mut() {
+            version.take_if(|version| load_period.contains(&version.changed));
         }
     }
 
@@ -133,7 +134,7 @@ impl Watch {
 
     fn add(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
         for path in paths {
-            self.read
+            self.loaded_versions
                 .entry(path)
                 .or_insert_with_key(|path| version(path));
         }
@@ -167,7 +168,7 @@ impl Watch {
     pub(super) async fn changed(&mut self) -> Option<PathBuf> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let mut now = self.read.clone();
+            let mut now = self.loaded_versions.clone();
             // A network file system may block, and signals must still work.
             let poll = dgate_model::blocking::spawn_blocking(move || {
                 now.iter_mut().for_each(|(path, new)| *new = version(path));
@@ -180,7 +181,7 @@ impl Watch {
             } else if self.quiet_since.elapsed() >= DEBOUNCE {
                 let changed = now
                     .into_iter()
-                    .find(|(path, new)| self.read.get(path) != Some(new))
+                    .find(|(path, new)| self.loaded_versions.get(path) != Some(new))
                     .map(|(path, _)| path);
                 if changed.is_some() || self.retry.is_some_and(|at| at <= Instant::now()) {
                     return changed;

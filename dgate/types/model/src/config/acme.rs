@@ -22,7 +22,7 @@ const DIRECTORIES: [(&str, &str); 2] = [
 ];
 
 /// The maximum `on_demand.timeout`, which must stay below the 60 s handshake timeout.
-const MAX_WAIT: Duration = Duration::from_secs(55);
+const MAX_ON_DEMAND_TIMEOUT: Duration = Duration::from_secs(55);
 
 /// Automatic TLS certificates from an ACME certificate authority.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -138,9 +138,10 @@ impl OnDemandConfig {
             let detail = "`on_demand` needs either `collection` or `module` to decide which hostnames are allowed";
             errors.push(node.diagnose("/proxy/tls/acme/on_demand", detail));
         }
-        if self.timeout.get() > MAX_WAIT.get() {
-            let detail =
-                format!("`timeout` is longer than a handshake may take: use at most {MAX_WAIT}");
+        if self.timeout.get() > MAX_ON_DEMAND_TIMEOUT.get() {
+            let detail = format!(
+                "`timeout` is longer than a handshake may take: use at most {MAX_ON_DEMAND_TIMEOUT}"
+            );
             errors.push(node.diagnose("/proxy/tls/acme/on_demand/timeout", detail));
         }
     }

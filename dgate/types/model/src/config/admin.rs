@@ -363,7 +363,7 @@ impl AdminConfig {
                 for at in duplicates(keys.iter().map(|k| k.key.reveal())) {
                     report(
                         format!("{auth}/keys/{at}/key"),
-                        "another name has the same key",
+                        "this key is already used by another entry",
                     );
                 }
             }

@@ -50,7 +50,7 @@ impl BackupsConfig {
             );
         }
         if self.path.as_os_str().is_empty() {
-            report("/backups/path", "the path is empty: name a directory");
+            report("/backups/path", "the path is empty: specify a directory");
         }
         let passphrase = self.passphrase.reveal();
         if passphrase.chars().count() < MIN_PASSPHRASE {

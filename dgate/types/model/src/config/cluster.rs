@@ -151,11 +151,11 @@ impl ClusterConfig {
         if config.storage.is_none() {
             report(
                 "",
-                "a cluster needs `storage`, because its nodes must keep what they have acknowledged",
+                "a cluster needs `storage`, because nodes must persist acknowledged writes",
             );
         }
         match (&self.tls, &self.secret) {
-            (Some(_), Some(_)) => report("/secret", "`secret` and `tls` exclude each other"),
+            (Some(_), Some(_)) => report("/secret", "`secret` and `tls` are mutually exclusive"),
             (None, _) if !self.listen.is_loopback() => {
                 report(
                     "/listen",
@@ -174,7 +174,7 @@ impl ClusterConfig {
             {
                 report(
                     "/secret",
-                    "the secret must be printable ASCII, without spaces at its ends",
+                    "the secret must be printable ASCII, without leading or trailing spaces",
                 );
             }
             _ => {}
@@ -217,7 +217,7 @@ impl ClusterConfig {
         match self.expect {
             Some(_) if self.bootstrap => report(
                 "/bootstrap",
-                "`bootstrap` and `expect` exclude each other: remove `bootstrap`, and the nodes create the cluster together",
+                "`bootstrap` and `expect` are mutually exclusive: remove `bootstrap`, and the nodes create the cluster together",
             ),
             Some(2..) if self.seeds.is_empty() => report(
                 "/expect",
@@ -231,7 +231,7 @@ impl ClusterConfig {
         {
             report(
                 "/advertise",
-                "`advertise` is required, because `listen` names no specific address",
+                "`advertise` is required, because `listen` is a wildcard address",
             );
         }
     }

@@ -75,7 +75,10 @@ impl CountersConfig {
             Ok(_) => {}
         }
         if self.timeout.is_zero() {
-            report("timeout", "the timeout is 0: set a time such as `500ms`");
+            report(
+                "timeout",
+                "the timeout is 0: set a duration such as `500ms`",
+            );
         }
         match (&self.cert_file, &self.key_file) {
             (Some(_), None) => report("cert_file", "`cert_file` needs a `key_file`"),

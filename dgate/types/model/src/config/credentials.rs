@@ -24,7 +24,7 @@ pub fn warning(field: &str, text: &str) -> Option<String> {
         );
     }
     text.ends_with(char::is_whitespace).then(|| {
-        format!("`{field}` ends with a blank or a line break, which is part of it: remove that")
+        format!("`{field}` ends with a blank or a line break, which clients would have to send too: remove the trailing whitespace")
     })
 }
 

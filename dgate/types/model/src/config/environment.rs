@@ -98,8 +98,9 @@ impl Environment {
     /// once.
     pub(super) fn without_pipes(&self) -> Self {
         let is_pipe = |path| Path::new(path).metadata().is_ok_and(|file| !file.is_file());
-        let is_kept = |&(name, value): &(&str, _)| !(name.ends_with(FILE_SUFFIX) && is_pipe(value));
-        self.iter().filter(is_kept).collect()
+        let is_rereadable =
+            |&(name, value): &(&str, _)| !(name.ends_with(FILE_SUFFIX) && is_pipe(value));
+        self.iter().filter(is_rereadable).collect()
     }
 
     /// Returns whether a substitution used a value from a `_FILE` variable.
@@ -118,9 +119,9 @@ impl Environment {
     /// # Errors
     /// Variables that are not set and have no default, with their positions.
     pub fn substitute(&self, node: &mut Node) -> Vec<Diagnostic> {
-        let mut found = SubstitutionReport::default();
-        self.substitute_at(node, "", &mut found);
-        found.errors
+        let mut report = SubstitutionReport::default();
+        self.substitute_at(node, "", &mut report);
+        report.errors
     }
 
     /// Like [`Self::substitute`], for the part of a file at `pointer`.
@@ -128,23 +129,23 @@ impl Environment {
         &self,
         node: &mut Node,
         pointer: &str,
-        found: &mut SubstitutionReport,
+        report: &mut SubstitutionReport,
     ) {
         match &mut node.value {
             Value::String(text) if text.contains("${") && !is_module_source(pointer) => {
-                let written = text.clone();
+                let template = text.clone();
                 let mut expansion = Expansion::default();
                 let diagnostic = |detail| Diagnostic::new(pointer, node.span, detail);
-                match expansion.expand(&written, &|name| self.value(name)) {
+                match expansion.expand(&template, &|name| self.value(name)) {
                     Ok(expanded) => *text = expanded,
-                    Err(detail) => found.errors.push(diagnostic(detail)),
+                    Err(detail) => report.errors.push(diagnostic(detail)),
                 }
-                found.warnings.extend(expansion.warning.map(diagnostic));
+                report.warnings.extend(expansion.warning.map(diagnostic));
                 if !expansion.values.is_empty() {
-                    found.uses.push(VariableUse {
-                        expanded: (*text != written).then(|| text.clone()),
+                    report.uses.push(VariableUse {
+                        expanded: (*text != template).then(|| text.clone()),
                         pointer: pointer.to_owned(),
-                        written,
+                        template,
                         values: expansion.values,
                         missing: expansion.missing,
                     });
@@ -154,13 +155,13 @@ impl Environment {
                 for (i, item) in items.iter_mut().enumerate() {
                     let pointer = join(pointer, &i.to_string());
                     openapi::without_document(item, &pointer, |item| {
-                        self.substitute_at(item, &pointer, found)
+                        self.substitute_at(item, &pointer, report)
                     });
                 }
             }
             Value::Map(entries) => {
                 for (key, value) in entries {
-                    self.substitute_at(value, &join(pointer, &key.text), found);
+                    self.substitute_at(value, &join(pointer, &key.text), report);
                 }
             }
             _ => {}
@@ -169,7 +170,7 @@ impl Environment {
             .as_str()
             .and_then(|text| credentials::warning_at(pointer, text))
         {
-            found
+            report
                 .warnings
                 .push(Diagnostic::new(pointer, node.span, detail));
         }
@@ -197,7 +198,7 @@ impl SubstitutionReport {
     pub(super) fn whole_value_pointers(&self) -> Vec<String> {
         self.uses
             .iter()
-            .filter(|usage| is_single_expression(&usage.written))
+            .filter(|usage| is_single_expression(&usage.template))
             .map(|usage| usage.pointer.clone())
             .collect()
     }
@@ -207,8 +208,8 @@ impl SubstitutionReport {
 #[derive(Debug)]
 pub(super) struct VariableUse {
     pub(super) pointer: String,
-    /// The string as written in the file.
-    pub(super) written: String,
+    /// The string before substitution, such as `http://${HOST}`.
+    pub(super) template: String,
     /// The string after substitution, or `None` if it failed or changed nothing.
     pub(super) expanded: Option<String>,
     /// The name and value of each variable.
@@ -273,8 +274,8 @@ fn escape_text(text: &mut String, pointer: &str) {
     }
     // `${secret:NAME}` needs no escape.
     let mut expansion = Expansion::default();
-    let same = expansion.expand(text, &|_| Ok(None));
-    if same.as_ref() != Ok(text) || expansion.warning.is_some() {
+    let expanded_text = expansion.expand(text, &|_| Ok(None));
+    if expanded_text.as_ref() != Ok(text) || expansion.warning.is_some() {
         *text = text.replace("${", "$${");
     }
 }
@@ -284,8 +285,8 @@ fn escape_text(text: &mut String, pointer: &str) {
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_uppercase());
     let words: Vec<&str> = name.split('_').collect();
-    let describes_port = |three: &[&str]| {
-        three[0] == "PORT" && three[1].parse::<u16>().is_ok() && is_protocol(three[2])
+    let describes_port = |window: &[&str]| {
+        window[0] == "PORT" && window[1].parse::<u16>().is_ok() && is_protocol(window[2])
     };
     let scheme = value.split_once("://").map(|(scheme, _)| scheme);
     name.ends_with("_SERVICE_HOST")

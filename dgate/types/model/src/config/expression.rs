@@ -5,7 +5,7 @@
 use crate::input::DiagnosticKind::UnsetVariable;
 
 /// The maximum nesting depth of variable expressions.
-const MAX_NESTING: usize = 16;
+pub(super) const MAX_NESTING: usize = 16;
 
 /// Returns the value of a variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Result<Option<String>, String>;
@@ -45,8 +45,8 @@ impl<'a> Expression<'a> {
             // `${i+1}` and `${user?.name}` are JavaScript.
             _ if !has_colon && name.contains(|c: char| c.is_ascii_lowercase()) => return None,
             sign @ ('-' | '?' | '+') => {
-                let (word, after) = until_closed(chars.as_str())?;
-                (Some((sign, word)), after)
+                let (operand, after) = split_at_closing_brace(chars.as_str())?;
+                (Some((sign, operand)), after)
             }
             _ => return None,
         };
@@ -61,21 +61,22 @@ impl<'a> Expression<'a> {
     /// Returns whether the closing `}` was probably meant to match an inner `{`, as in
     /// `${NAME:-{"a":1}}`.
     fn ends_early(&self, after: &str) -> bool {
-        let is_open =
-            |(_, word): (char, &str)| word.matches('{').count() > word.matches('}').count();
-        self.operator.is_some_and(is_open) && after.contains('}')
+        let has_unclosed_brace = |(_, operand): (char, &str)| {
+            operand.matches('{').count() > operand.matches('}').count()
+        };
+        self.operator.is_some_and(has_unclosed_brace) && after.contains('}')
     }
 
     /// Returns the operator if the expression looks like arithmetic or a hyphenated name, such as
     /// `${MAX-USED}`, `${COUNT+1}` or `${X-Request-Id}`. `${PORT-8080}` and `${LEVEL-info}` are
     /// accepted as defaults.
     fn ambiguous_operator(&self) -> Option<char> {
-        let (sign, word) = self.operator?;
+        let (sign, operand) = self.operator?;
         if self.has_colon || sign == '?' {
             return None;
         }
-        let is_name = word.starts_with(|c: char| c.is_ascii_uppercase());
-        let is_operand = word == "1" || (sign == '+' && word.parse::<u64>().is_ok());
+        let is_name = operand.starts_with(|c: char| c.is_ascii_uppercase());
+        let is_operand = operand == "1" || (sign == '+' && operand.parse::<u64>().is_ok());
         (is_name || is_operand).then_some(sign)
     }
 }
@@ -87,7 +88,7 @@ pub(super) fn split_name(text: &str) -> (&str, &str) {
 }
 
 /// Splits a string at the first `}` that does not close a nested `${`.
-fn until_closed(text: &str) -> Option<(&str, &str)> {
+fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     let mut depth = 0;
     for (at, brace) in text.match_indices(['{', '}']) {
         match brace {
@@ -149,27 +150,27 @@ impl Expansion {
         lookup: Lookup<'_>,
     ) -> Result<String, String> {
         let name = expression.name;
-        let found = lookup(expression.name)?;
-        if found.is_none()
+        let raw_value = lookup(expression.name)?;
+        if raw_value.is_none()
             && let Some(sign) = expression.ambiguous_operator()
         {
             self.warning
                 .get_or_insert_with(|| ambiguity_warning(name, sign));
         }
-        let state = if found.is_some() {
+        let state = if raw_value.is_some() {
             "is empty".to_owned()
         } else {
             UnsetVariable.to_string()
         };
-        let value = found.clone().unwrap_or_default();
+        let value = raw_value.clone().unwrap_or_default();
         if value.is_empty() && matches!(expression.operator, None | Some(('?', _))) {
             self.missing.get_or_insert_with(|| name.to_owned());
         }
-        let is_set = found.is_some() && !(expression.has_colon && value.is_empty());
+        let is_set = raw_value.is_some() && !(expression.has_colon && value.is_empty());
         self.values.push((name.to_owned(), value.clone()));
         if is_set {
             return match expression.operator {
-                Some(('+', word)) => self.expand(word, lookup),
+                Some(('+', operand)) => self.expand(operand, lookup),
                 _ => Ok(value),
             };
         }

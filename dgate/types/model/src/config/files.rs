@@ -136,7 +136,7 @@ impl Field {
             // Detect inline content here, because an I/O error would print a private key as the
             // path.
             Some(text) if text.contains("-----BEGIN") || text.contains('\n') => Err(format!(
-                "`{file}` must be the path of a file: write `{name}` for the text itself"
+                "`{file}` must be the path of a file: use `{name}` for inline content"
             )),
             Some(path) => {
                 let dir = dir(node.span);

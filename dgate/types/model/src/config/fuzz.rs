@@ -1,6 +1,7 @@
 //! The fuzz target for the configuration: encodings, the three file formats, variables and single
 //! values.
 
+use super::expression::MAX_NESTING;
 use super::{Environment, Format, ListenAddr, MAX_DEPTH, Node, Value, parse, parse_network};
 use crate::input::text::{clean, decode, normalize_newlines};
 use dgate_core::fuzz::FuzzTarget;
@@ -72,19 +73,19 @@ fn check(input: &[u8]) {
 }
 
 fn check_text(text: &str) {
-    // NUL bytes are how UTF-32 is recognized.
+    // Skip a leading NUL, because a UTF-16 byte order mark followed by NUL is detected as UTF-32.
     if !text.starts_with('\0') {
-        let marked = format!("\u{feff}{text}");
+        let with_bom = format!("\u{feff}{text}");
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let encoded: Vec<u8> = marked.encode_utf16().flat_map(bytes).collect();
+            let encoded: Vec<u8> = with_bom.encode_utf16().flat_map(bytes).collect();
             assert_eq!(decode(&encoded).as_deref(), Ok(text));
         }
-        assert_eq!(decode(marked.as_bytes()).as_deref(), Ok(text));
+        assert_eq!(decode(with_bom.as_bytes()).as_deref(), Ok(text));
     }
     for keeps_crlf in [false, true] {
-        let plain = normalize_newlines(text, keeps_crlf);
-        assert_eq!(normalize_newlines(&plain, keeps_crlf), plain);
-        assert!(keeps_crlf || !plain.contains('\r'));
+        let normalized = normalize_newlines(text, keeps_crlf);
+        assert_eq!(normalize_newlines(&normalized, keeps_crlf), normalized);
+        assert!(keeps_crlf || !normalized.contains('\r'));
     }
 }
 
@@ -161,13 +162,13 @@ fn check_variables(text: &str) {
         }
         node.as_str().map(str::to_owned)
     };
-    assert_eq!(expand(text), expanded(text, &environment));
+    assert_eq!(expand(text), reference_expand(text, &environment));
     assert_eq!(expand(&text.replace("${", "$${")).as_deref(), Some(text));
 }
 
 /// A reference implementation of variable expansion. Returns `None` if a required variable is
 /// unset.
-fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
+fn reference_expand(mut text: &str, environment: &Environment) -> Option<String> {
     static START: LazyLock<Regex> = LazyLock::new(|| {
         let forms = r"\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*)(\}|:[-?+])|\$\{([A-Z_][A-Z0-9_]*)([-?+])";
         Regex::new(forms).expect("a valid pattern")
@@ -192,7 +193,8 @@ fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
         let mut depth = 1;
         let end = BRACE.find_iter(text).find(|brace| {
             depth += if brace.as_str() == "}" { -1 } else { 1 };
-            depth == 0 || depth > 17
+            // `depth` also counts the outer expression, which `MAX_NESTING` does not.
+            depth == 0 || depth > MAX_NESTING as i32 + 1
         });
         let Some(end) = end.filter(|_| depth == 0) else {
             result += start.as_str();
@@ -200,7 +202,9 @@ fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
         };
         let value = value.filter(|value| !value.is_empty() || !sign.starts_with(':'));
         match (sign.trim_start_matches(':'), value) {
-            ("+", Some(_)) | ("-", None) => result += &expanded(&text[..end.start()], environment)?,
+            ("+", Some(_)) | ("-", None) => {
+                result += &reference_expand(&text[..end.start()], environment)?
+            }
             ("+", None) => {}
             _ => result += value?,
         }
@@ -211,7 +215,7 @@ fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
 
 /// Checks that the multi-document parser agrees on a single document, unless it streams `documents`
 /// separately.
-fn check_documents(text: &str, format: Format, one: Option<&Node>) {
+fn check_documents(text: &str, format: Format, single_document: Option<&Node>) {
     let mut streamed = 0;
     let all = crate::input::parse_all(text, format, &mut |_| streamed += 1);
     // YAML input that is valid JSON goes to the JSON parser, which has different limits.
@@ -219,15 +223,17 @@ fn check_documents(text: &str, format: Format, one: Option<&Node>) {
         && normalize_newlines(text, false)
             .trim_start()
             .starts_with('{');
-    if let Some(one) = one.filter(|one| one.value != Value::Null && streamed == 0 && !is_json) {
-        assert_eq!(all, Ok(vec![one.clone()]));
+    if let Some(single_document) = single_document
+        .filter(|single_document| single_document.value != Value::Null && streamed == 0 && !is_json)
+    {
+        assert_eq!(all, Ok(vec![single_document.clone()]));
     }
 }
 
 fn check_tree(text: &str, format: Format) {
-    let plain = normalize_newlines(text, false);
+    let normalized = normalize_newlines(text, false);
     // The YAML parser reports the end of input on an extra line.
-    let lines = plain.split('\n').count() + 1;
+    let lines = normalized.split('\n').count() + 1;
     let parsed = parse(text, format);
     check_documents(text, format, parsed.as_ref().ok());
     let tree = match parsed {
@@ -244,7 +250,7 @@ fn check_tree(text: &str, format: Format) {
     }
     let json = tree.to_json();
     if format == Format::Json {
-        assert_eq!(serde_json::from_str(&plain).ok().as_ref(), Some(&json));
+        assert_eq!(serde_json::from_str(&normalized).ok().as_ref(), Some(&json));
     }
     let read = |text: &str, format| parse(text, format).map(|tree| tree.to_json());
     assert_eq!(Node::from_json(&json).to_json(), json);
@@ -255,15 +261,15 @@ fn check_tree(text: &str, format: Format) {
 /// Checks the invariants of [`Value`]. Returns the node count plus the total string length.
 fn check_node(node: &Node, depth: usize, lines: usize) -> usize {
     assert!(depth <= MAX_DEPTH && node.span.line <= lines);
-    let below = |node| check_node(node, depth + 1, lines);
+    let check_child = |node| check_node(node, depth + 1, lines);
     1 + match &node.value {
-        Value::List(items) => items.iter().map(below).sum(),
+        Value::List(items) => items.iter().map(check_child).sum(),
         Value::Map(entries) => {
             let keys: HashSet<_> = entries.iter().map(|(key, _)| &key.text).collect();
             assert_eq!(keys.len(), entries.len());
             entries
                 .iter()
-                .map(|(key, node)| key.text.len() + below(node))
+                .map(|(key, node)| key.text.len() + check_child(node))
                 .sum()
         }
         Value::String(text) => text.len(),

@@ -115,7 +115,7 @@ impl Rights<'_> {
         match self.namespaces {
             Some(_) if self.role() == AdminRole::Admin => Some((
                 "role",
-                "an `admin` has all namespaces: use `editor` or `viewer`, or remove `namespaces`",
+                "an `admin` has access to all namespaces: use `editor` or `viewer`, or remove `namespaces`",
             )),
             Some(names) if names.iter().any(is_reserved) => Some((
                 "namespaces",
@@ -123,7 +123,7 @@ impl Rights<'_> {
             )),
             None if !self.hosts.is_empty() => Some((
                 "hosts",
-                "`hosts` limits only an entry with `namespaces`: add `namespaces`, or remove `hosts`",
+                "`hosts` applies only to an entry with `namespaces`: add `namespaces`, or remove `hosts`",
             )),
             _ => None,
         }

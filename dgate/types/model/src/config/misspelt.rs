@@ -8,10 +8,10 @@ use super::overrides::{SECTIONS, overrides};
 use crate::input::validate::{field_paths, nearest, schema_of};
 
 /// Known variables that do not map to a configuration field, without their prefix.
-const PLAIN: [&str; 2] = ["CONFIG", "ADMIN_API"];
+const STANDALONE_VARIABLES: [&str; 2] = ["CONFIG", "ADMIN_API"];
 
-/// Like [`PLAIN`], but for variables that also have a `_FILE` variant.
-const SECRET: [&str; 6] = [
+/// Like [`STANDALONE_VARIABLES`], but for variables that also have a `_FILE` variant.
+const SECRET_VARIABLES: [&str; 6] = [
     "ADMIN_AUTH",
     "ADMIN_KEY",
     "BACKUP_PASSPHRASE",
@@ -31,7 +31,8 @@ pub(super) fn warnings(env: &Environment, file: &str) -> Vec<String> {
             continue;
         };
         let stem = unprefixed.strip_suffix(FILE_SUFFIX).unwrap_or(unprefixed);
-        let has_effect = name == upper && (PLAIN.contains(&unprefixed) || SECRET.contains(&stem))
+        let has_effect = name == upper
+            && (STANDALONE_VARIABLES.contains(&unprefixed) || SECRET_VARIABLES.contains(&stem))
             || overrides.iter().any(|variable| variable.name == name)
             || is_used(name, file)
             || is_used(name.strip_suffix(FILE_SUFFIX).unwrap_or(name), file);
@@ -70,29 +71,34 @@ fn suggestion(name: &str) -> Option<String> {
         .filter(|path| SECTIONS.contains(&path[0].as_str()));
     let fields = fields.map(|path| path.join("__").to_uppercase());
     let known: Vec<String> = fields
-        .chain(PLAIN.into_iter().chain(SECRET).map(str::to_owned))
+        .chain(
+            STANDALONE_VARIABLES
+                .into_iter()
+                .chain(SECRET_VARIABLES)
+                .map(str::to_owned),
+        )
         .collect();
-    let letters = |name: &str| name.replace(['_', '.', '-'], "");
-    let with_same_letters = |name: &str| {
+    let strip_separators = |name: &str| name.replace(['_', '.', '-'], "");
+    let find_ignoring_separators = |name: &str| {
         known
             .iter()
-            .find(|variable| letters(variable) == letters(name))
+            .find(|variable| strip_separators(variable) == strip_separators(name))
     };
-    let last_step = || {
+    let find_by_field_name = || {
         let end = format!("__{name}");
         known
             .iter()
             .filter(|variable| variable.ends_with(&end))
             .min_by_key(|variable| variable.len())
     };
-    if let Some(found) = with_same_letters(name).or_else(last_step) {
+    if let Some(found) = find_ignoring_separators(name).or_else(find_by_field_name) {
         return Some(found.clone());
     }
     let similar = |name: &str| nearest(name, known.iter().map(String::as_str));
     let Some(stem) = name.strip_suffix(FILE_SUFFIX) else {
         return similar(name).map(str::to_owned);
     };
-    let found = with_same_letters(stem).map(String::as_str);
+    let found = find_ignoring_separators(stem).map(String::as_str);
     if found.is_none()
         && let Some(field) = similar(name)
         && field.ends_with(FILE_SUFFIX)
@@ -100,8 +106,9 @@ fn suggestion(name: &str) -> Option<String> {
         return Some(field.to_owned());
     }
     match found.or_else(|| similar(stem))? {
+        // `DGATE_LOG_FILE` is meant as a log destination, and there is no such setting to suggest.
         "LOG" => None,
-        found if PLAIN.contains(&found) => Some(found.to_owned()),
+        found if STANDALONE_VARIABLES.contains(&found) => Some(found.to_owned()),
         found => Some(format!("{found}{FILE_SUFFIX}")),
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn overrides(env: &Environment) -> Vec<Override<'_>> {
     let mut all: Vec<_> = env
         .iter()
         .filter(is_set)
-        .filter_map(|(name, _)| read_name(name, &schema))
+        .filter_map(|(name, _)| parse_variable_name(name, &schema))
         .collect();
     all.sort_by_cached_key(|variable| {
         variable
@@ -76,7 +76,7 @@ pub(super) fn overrides(env: &Environment) -> Vec<Override<'_>> {
     all
 }
 
-fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
+fn parse_variable_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
     let path_of = |name: &str| {
         let steps = name.strip_prefix(PREFIX)?.split("__");
         let path: Vec<String> = steps.map(str::to_lowercase).collect();
@@ -84,8 +84,7 @@ fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
         known.then_some(path)
     };
     let full_path = path_of(name);
-    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. Probing an empty
-    // key distinguishes it from a free-form map key.
+    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. A free-form map has a schema for every key, so also look up the empty key: if that succeeds, the name is not a declared field.
     let is_field = full_path.as_ref().is_some_and(|path| {
         let any_key = [&path[..path.len() - 1], &[String::new()]].concat();
         schema_at_with_items(schema, path).is_some()
@@ -135,16 +134,16 @@ pub(super) fn apply<'a>(
 ) -> (Vec<Override<'a>>, Vec<Diagnostic>) {
     let schema = schema_of::<Config>();
     let mut errors = Vec::new();
-    let mut has_no_storage = false;
+    let mut is_storage_disabled = false;
     all.retain(|variable| {
-        // The container image sets `DGATE_STORAGE__PATH`, which its users cannot unset.
-        if has_no_storage && variable.path[0] == "storage" {
+        // `DGATE_STORAGE=none` overrides the other storage variables, because the container image sets `DGATE_STORAGE__PATH` and its users cannot unset it.
+        if is_storage_disabled && variable.path[0] == "storage" {
             return false;
         }
         let set = variable.text(env).and_then(|text| {
-            let is_off = variable.path == ["storage"] && text == "none";
-            has_no_storage |= is_off;
-            let node = if is_off {
+            let disables_storage = variable.path == ["storage"] && text == "none";
+            is_storage_disabled |= disables_storage;
+            let node = if disables_storage {
                 Node::new(Value::Null)
             } else {
                 interpret(&text, variable, &schema)?
@@ -180,8 +179,13 @@ pub(super) fn set(tree: &mut Node, path: &[String], node: Node) -> Result<(), St
         if index == length {
             items.push(Node::new(Value::Null));
         }
-        let gap = || format!("item {length} of the list is missing: number the items from 0");
-        return set(items.get_mut(index).ok_or_else(gap)?, rest, node);
+        let missing_item_error =
+            || format!("item {length} of the list is missing: number the items from 0");
+        return set(
+            items.get_mut(index).ok_or_else(missing_item_error)?,
+            rest,
+            node,
+        );
     }
     let mut field = tree.get(step).cloned().unwrap_or(Node::new(Value::Null));
     set(&mut field, rest, node)?;
@@ -224,7 +228,7 @@ fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node,
         _ => {}
     }
     if variable.path[0] == "resources" {
-        // A bundle, its resources of one kind, or one resource.
+        // Paths up to `resources.KIND.INDEX` set a whole bundle, list or resource, so the value is structured.
         if variable.path.len() <= 3 {
             return Ok(json.or_else(yaml).unwrap_or_else(|| string(text)));
         }

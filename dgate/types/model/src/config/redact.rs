@@ -6,25 +6,28 @@ use crate::input::validate::{schema_of, validate_hiding};
 use crate::input::{Diagnostic, Node, Value};
 use std::collections::BTreeSet;
 
-/// Redacts the values at and below the `hidden` pointers from error messages.
-pub(super) fn redact(errors: &mut [Diagnostic], tree: &Node, hidden: &BTreeSet<String>) {
+/// Redacts the values at and below the `secret_pointers` pointers from error messages.
+pub(super) fn redact(errors: &mut [Diagnostic], tree: &Node, secret_pointers: &BTreeSet<String>) {
     let mut secrets = Vec::new();
-    for node in hidden.iter().filter_map(|pointer| tree.at(pointer)) {
+    for node in secret_pointers
+        .iter()
+        .filter_map(|pointer| tree.at(pointer))
+    {
         collect(node, &mut secrets);
     }
     if secrets.is_empty() {
         return;
     }
-    let mut without_values = validate_hiding(tree, &schema_of::<Config>(), "", hidden);
+    let mut redacted_errors = validate_hiding(tree, &schema_of::<Config>(), "", secret_pointers);
     for error in errors {
         let is_related =
             |at: &String| error.pointer.starts_with(at) || at.starts_with(&error.pointer);
-        if !hidden.iter().any(is_related) {
+        if !secret_pointers.iter().any(is_related) {
             continue;
         }
-        let same = |other: &Diagnostic| other.pointer == error.pointer;
-        error.detail = match without_values.iter().position(same) {
-            Some(at) => without_values.remove(at).detail,
+        let has_same_pointer = |other: &Diagnostic| other.pointer == error.pointer;
+        error.detail = match redacted_errors.iter().position(has_same_pointer) {
+            Some(at) => redacted_errors.remove(at).detail,
             // This is not a schema error, so there is no value-free message to use instead.
             None => redact_quoted(&error.detail, &secrets),
         };

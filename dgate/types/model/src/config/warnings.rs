@@ -19,17 +19,17 @@ impl Config {
     // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
     pub fn warnings(&self) -> Vec<ConfigWarning> {
-        let mut found = match self.admin.listen.get() {
+        let mut warnings = match self.admin.listen.get() {
             Some(address) => self.admin.warnings(!address.is_loopback()),
             None => Vec::new(),
         };
-        found.extend(
+        warnings.extend(
             self.cluster
                 .as_ref()
                 .and_then(|cluster| cluster.warning(self.node.id)),
         );
-        found.extend(self.proxy.warnings());
-        found
+        warnings.extend(self.proxy.warnings());
+        warnings
     }
 }
 
@@ -51,7 +51,7 @@ impl ProxyConfig {
         if has_placeholder && !self.placeholders {
             warnings.push(ConfigWarning {
                 pointer: "/proxy/response_headers",
-                detail: "a placeholder in `proxy.response_headers` is sent as it is written: set `proxy.placeholders: true` for its value",
+                detail: "a placeholder in `proxy.response_headers` is sent as it is written: set `proxy.placeholders: true` to expand it",
             });
         }
         let mut values = self.response_headers.values();
@@ -67,7 +67,7 @@ impl ProxyConfig {
         if is_custom && self.trusted_proxies.is_empty() {
             warnings.push(ConfigWarning {
                 pointer: "/proxy/client_ip_headers",
-                detail: "`proxy.client_ip_headers` has no effect without `proxy.trusted_proxies`: list the networks of the proxies in front",
+                detail: "`proxy.client_ip_headers` has no effect without `proxy.trusted_proxies`: list the CIDR ranges of your load balancers",
             });
         }
         let needs_proxies = self.trace_context_from == super::TraceContextFrom::TrustedProxies;
@@ -99,24 +99,24 @@ impl AdminConfig {
     // Internal API, used by `dgate-admin` and `dgate-program`.
     #[doc(hidden)]
     pub fn warnings(&self, exposed: bool) -> Vec<ConfigWarning> {
-        let mut found = Vec::new();
+        let mut warnings = Vec::new();
         if let AdminAuth::Jwt(jwt) = &self.auth
             && jwt.jwks_url.is_some()
             && jwt.audience.is_none()
         {
-            found.push(ConfigWarning {
+            warnings.push(ConfigWarning {
                 pointer: "/admin/auth/audience",
                 detail: "`admin.auth` has no `audience`: tokens that the issuer made for other applications are \
                          accepted too; set the `aud` of tokens for this gateway",
             });
         }
         if exposed && self.tls.is_none() {
-            found.push(ConfigWarning {
+            warnings.push(ConfigWarning {
                 pointer: "/admin/tls",
                 detail: "the Admin API is open beyond loopback without `admin.tls`: anybody on the network can read keys, \
-                         passwords and secrets, unless a proxy in front speaks HTTPS",
+                         passwords and secrets, unless a reverse proxy terminates HTTPS",
             });
         }
-        found
+        warnings
     }
 }

@@ -181,7 +181,7 @@ pub(crate) fn socket_path(text: &str) -> Result<Option<&str>, AddressError> {
         || path.contains(char::is_control)
     {
         return Err(AddressError(format!(
-            "invalid unix socket `{text}`: write the path of a file with at most {MAX_SOCKET_PATH} bytes, for example `unix:/run/dgate/proxy.sock`"
+            "invalid unix socket `{text}`: expected a file path of at most {MAX_SOCKET_PATH} bytes, for example `unix:/run/dgate/proxy.sock`"
         )));
     }
     Ok(Some(path))

@@ -24,7 +24,7 @@ const PUBLIC_KEY: &str = "the file is a public key in DER: convert it to PEM wit
 pub(super) fn conversion_advice(bytes: &[u8]) -> Option<&'static str> {
     let content = sequence_content(bytes)?;
     match content {
-        // The first field is a version.
+        // The first field is a version number: 3 for PKCS #12, and 0 or 1 for private keys.
         [INTEGER, 1, 3, ..] => return Some(PKCS12),
         [INTEGER, 1, 0 | 1, ..] => return Some(PRIVATE_KEY),
         [OBJECT_ID, 9, id @ ..] if id.starts_with(&PKCS) => return Some(PKCS7),
@@ -35,7 +35,7 @@ pub(super) fn conversion_advice(bytes: &[u8]) -> Option<&'static str> {
             Some([5 | 12, ..]) => Some(PRIVATE_KEY),
             _ => Some(PUBLIC_KEY),
         },
-        // The version, or in version 1 the serial number.
+        // A certificate starts with its version (tag `0xa0`) or, in X.509 v1, with its serial number.
         [0xa0, 3, INTEGER, ..] | [INTEGER, ..] => Some(CERTIFICATE),
         _ => None,
     }

@@ -211,7 +211,7 @@ impl Value {
         match self {
             // `-0` is a floating-point number in JSON, although it looks like an integer.
             Self::Float(n) if n != 0.0 && !text.contains(['.', 'e', 'E']) => Err(format!(
-                "the integer `{}` is beyond 64 bits: write it as text, in quotes",
+                "the integer `{}` is beyond 64 bits: put it in quotes to use it as a string",
                 shortened(text)
             )),
             number => Ok(number),

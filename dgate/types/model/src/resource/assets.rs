@@ -214,13 +214,13 @@ impl Assets {
             let count = self.files.len();
             errors.push((
                 "files",
-                format!("there are {count} assets, more than {MAX_ASSET_FILES}: leave some out"),
+                format!("there are {count} assets, more than {MAX_ASSET_FILES}: remove some files"),
             ));
         }
         if let Some(path) = self.files.keys().find(|path| !is_file_path(path)) {
             errors.push((
                 "files",
-                format!("invalid path `{path}`: write one such as `/css/site.css`"),
+                format!("invalid path `{path}`: expected a path such as `/css/site.css`"),
             ));
         }
         for (field, text) in [("headers", &self.headers), ("redirects", &self.redirects)] {

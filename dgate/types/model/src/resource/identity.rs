@@ -37,7 +37,7 @@ pub struct Identity {
     /// would reject them inside the bundle.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub credentials: BTreeMap<String, Vec<CreationTime>>,
-    #[serde(default, skip_serializing_if = "Past::is_empty")]
+    #[serde(default, skip_serializing_if = "History::is_empty")]
     pub past: History,
     /// The current stage, if this request is part of a multi-stage restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -186,14 +186,14 @@ impl Identity {
         owners.get(&key.to_string())
     }
 
-    /// Returns the ownership that a restore should assign, or `None` to keep the `present` one.
+    /// Returns the ownership that a restore should assign, or `None` to keep the `current` one.
     ///
     /// The gateway's own configuration file is authoritative, so file ownership from a backup only
     /// applies to unowned resources.
-    pub fn restored_ownership(&self, key: &Key, present: &Ownership) -> Option<Ownership> {
+    pub fn restored_ownership(&self, key: &Key, current: &Ownership) -> Option<Ownership> {
         let ownership = self.ownership(key)?;
-        let wins = matches!(ownership, Ownership::Pipeline(_)) || *present == Ownership::Nobody;
-        (wins && ownership != present).then(|| ownership.clone())
+        let wins = matches!(ownership, Ownership::Pipeline(_)) || *current == Ownership::Nobody;
+        (wins && ownership != current).then(|| ownership.clone())
     }
 
     /// Serializes a backup up to its first document. The caller appends the documents and `]}`.
@@ -224,11 +224,12 @@ impl Identity {
     ///
     /// # Errors
     /// The identity is invalid.
-    pub fn from_backup(plain: &[u8]) -> serde_json::Result<Option<Self>> {
-        if !plain.starts_with(BACKUP_PREFIX.as_bytes()) {
+    pub fn from_backup(plaintext: &[u8]) -> serde_json::Result<Option<Self>> {
+        if !plaintext.starts_with(BACKUP_PREFIX.as_bytes()) {
             return Ok(None);
         }
-        let mut reader = serde_json::Deserializer::from_slice(&plain[BACKUP_PREFIX.len() - 1..]);
+        let mut reader =
+            serde_json::Deserializer::from_slice(&plaintext[BACKUP_PREFIX.len() - 1..]);
         Self::deserialize(&mut reader).map(Some)
     }
 }

@@ -25,9 +25,11 @@ const SOURCE: &str = "`source` with plain text, and `api: v1` for a module of th
 pub(super) fn explain(kind: Kind, prefix: &str, errors: &mut [Diagnostic]) {
     for error in errors {
         let name = steps(&error.pointer).last().unwrap_or_default();
-        let plain = name.to_lowercase().replace('_', "");
-        let plain = plain.strip_suffix("ms").unwrap_or(&plain);
-        let found = FIELDS.iter().find(|row| (row.0, row.1) == (kind, plain));
+        let normalized = name.to_lowercase().replace('_', "");
+        let normalized = normalized.strip_suffix("ms").unwrap_or(&normalized);
+        let found = FIELDS
+            .iter()
+            .find(|row| (row.0, row.1) == (kind, normalized));
         if let Some((_, _, new)) = found
             && error.pointer == join(prefix, &name)
         {

@@ -405,7 +405,7 @@ impl Spec {
     pub fn read_at(key: &Key, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         let mut node = node.clone();
         let (collection, id) = key.place();
-        let named = match key.kind {
+        let key_fields = match key.kind {
             Kind::Namespace => vec![("name", &*key.name)],
             Kind::Document => vec![
                 ("namespace", &*key.namespace),
@@ -415,9 +415,9 @@ impl Spec {
             _ => vec![("name", &*key.name), ("namespace", &*key.namespace)],
         };
         let mut errors = Vec::new();
-        for (field, expected) in named {
-            match node.get(field).filter(|given| given.value != Value::Null) {
-                Some(given) if given.as_str() != Some(expected) => {
+        for (field, expected) in key_fields {
+            match node.get(field).filter(|actual| actual.value != Value::Null) {
+                Some(actual) if actual.as_str() != Some(expected) => {
                     let detail = format!(
                         "{field} differs from `{expected}` in the URL: correct it or leave it out"
                     );

@@ -293,7 +293,7 @@ impl Module {
             {
                 report(
                     &["assets", "binding"],
-                    format!("`env` has `{name}` too: rename one of them"),
+                    format!("`env` already defines `{name}`: rename one of them"),
                 );
             }
         }

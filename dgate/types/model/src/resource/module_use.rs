@@ -11,8 +11,11 @@ use serde_json::{Value as Json, json};
 impl Route {
     /// Deserializes a route whose module entries may use either form.
     pub(super) fn read(node: &Node, prefix: &str) -> Result<Self, Vec<Diagnostic>> {
-        let listed = node.get("modules").map(Node::to_json).unwrap_or_default();
-        let entries = listed.as_array().map(Vec::as_slice).unwrap_or_default();
+        let modules_json = node.get("modules").map(Node::to_json).unwrap_or_default();
+        let entries = modules_json
+            .as_array()
+            .map(Vec::as_slice)
+            .unwrap_or_default();
         if !entries.iter().any(Json::is_object) {
             return typed_at(node, prefix);
         }
@@ -20,8 +23,8 @@ impl Route {
         if !errors.is_empty() {
             return Err(errors);
         }
-        let mut short = node.clone();
-        short.set(
+        let mut short_form = node.clone();
+        short_form.set(
             &["modules"],
             Node::from_json(
                 &entries
@@ -30,7 +33,7 @@ impl Route {
                     .collect(),
             ),
         );
-        let mut route: Self = typed_at(&short, prefix)?;
+        let mut route: Self = typed_at(&short_form, prefix)?;
         for (at, (name, entry)) in route.modules.iter().zip(entries).enumerate() {
             let env: Option<Env> = serde_json::from_value(entry["env"].clone()).map_err(|_| {
                 let detail =

@@ -56,7 +56,7 @@ impl NetPermission {
     /// Whether the entry allows a connection to this host and port. IPv6 addresses may have
     /// brackets, as in URLs.
     pub fn allows(&self, host: &str, port: u16) -> bool {
-        if self.port.is_some_and(|own| own != port) {
+        if self.port.is_some_and(|allowed_port| allowed_port != port) {
             return false;
         }
         self.allows_host(host)
@@ -67,7 +67,7 @@ impl NetPermission {
     #[doc(hidden)]
     pub fn allows_host(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
-        let bare = host
+        let unbracketed = host
             .strip_prefix('[')
             .and_then(|h| h.strip_suffix(']'))
             .unwrap_or(host);
@@ -75,15 +75,15 @@ impl NetPermission {
             Host::Public => true,
             Host::Name(name) => host.eq_ignore_ascii_case(name),
             // The wildcard must match at least one character.
-            Host::Below(end) => {
-                host.len() > end.len()
+            Host::Below(suffix) => {
+                host.len() > suffix.len()
                     && host
-                        .get(host.len() - end.len()..)
-                        .is_some_and(|tail| tail.eq_ignore_ascii_case(end))
+                        .get(host.len() - suffix.len()..)
+                        .is_some_and(|tail| tail.eq_ignore_ascii_case(suffix))
             }
-            Host::Address(address) => bare
+            Host::Address(address) => unbracketed
                 .parse::<IpAddr>()
-                .is_ok_and(|found| found.to_canonical() == address.to_canonical()),
+                .is_ok_and(|parsed| parsed.to_canonical() == address.to_canonical()),
         }
     }
 }
@@ -133,6 +133,7 @@ fn parse_host(text: &str) -> Option<Host> {
         None => (false, text),
     };
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    // RFC 1035 limits a label to 63 characters, and a name to 253.
     let label = |label: &str| {
         (1..=63).contains(&label.len())
             && label

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// Maximum number of entries in a chunk.
-const CHUNK: usize = 96;
+const CHUNK_CAPACITY: usize = 96;
 
 /// A sorted map that is cheap to clone and to compare with its clones.
 pub struct SharedMap<K, V> {
@@ -131,14 +131,15 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             Ok(at) => entries[at].1 = value,
             // Start a new chunk instead of splitting, so that sequential inserts produce full
             // chunks.
-            Err(CHUNK) if is_last => self.chunks.push(Arc::new(vec![(key, value)])),
+            Err(CHUNK_CAPACITY) if is_last => self.chunks.push(Arc::new(vec![(key, value)])),
             Err(at) => {
+                // Grow in small increments, because doubling would leave much of each chunk unused.
                 if entries.len() == entries.capacity() {
-                    entries.reserve_exact(entries.len().min(CHUNK / 6));
+                    entries.reserve_exact(entries.len().min(CHUNK_CAPACITY / 6));
                 }
                 entries.insert(at, (key, value));
-                if entries.len() > CHUNK {
-                    let second = entries.split_off(CHUNK / 2);
+                if entries.len() > CHUNK_CAPACITY {
+                    let second = entries.split_off(CHUNK_CAPACITY / 2);
                     entries.shrink_to_fit();
                     self.chunks.insert(chunk + 1, Arc::new(second));
                 }
@@ -175,11 +176,11 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             {
                 return keep(first);
             }
-            let kept = chunk.iter().filter(|(key, _)| keep(key)).count();
-            if 0 < kept && kept < chunk.len() {
+            let retained_count = chunk.iter().filter(|(key, _)| keep(key)).count();
+            if 0 < retained_count && retained_count < chunk.len() {
                 Arc::make_mut(chunk).retain(|(key, _)| keep(key));
             }
-            kept > 0
+            retained_count > 0
         });
     }
 
@@ -187,7 +188,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub fn differences<'a>(
         &'a self,
         newer: &'a Self,
-        same: impl Fn(&V, &V) -> bool,
+        values_equal: impl Fn(&V, &V) -> bool,
     ) -> Vec<(&'a K, Option<&'a V>, Option<&'a V>)> {
         let mut found = Vec::new();
         let mut old = Cursor::new(&self.chunks);
@@ -210,7 +211,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             let before = if order.is_le() { old.take() } else { None };
             let after = if order.is_ge() { new.take() } else { None };
             match (before, after) {
-                (Some((key, before)), Some((_, after))) if !same(before, after) => {
+                (Some((key, before)), Some((_, after))) if !values_equal(before, after) => {
                     found.push((key, Some(before), Some(after)));
                 }
                 (Some((key, removed)), None) => found.push((key, Some(removed), None)),

@@ -31,8 +31,8 @@ impl ClientPoint {
 
     /// Returns the client's slot. A very small candidate share is spread over extra slots.
     pub fn slot(self, share: Percent) -> u16 {
-        let is_narrow = share.0 * u32::from(SLOTS) < Percent::ALL.0 * u32::from(MIN_SLOTS);
-        if is_narrow && self.is_within(share) {
+        let needs_extra_slots = share.0 * u32::from(SLOTS) < Percent::ALL.0 * u32::from(MIN_SLOTS);
+        if needs_extra_slots && self.is_within(share) {
             SLOTS + (self.0 % u32::from(MIN_SLOTS)) as u16
         } else {
             ((u64::from(self.0) * u64::from(SLOTS)) >> 32) as u16
@@ -61,6 +61,7 @@ impl Client {
         self.faults[fault as usize]
     }
 
+    /// Returns the latencies recorded since an earlier snapshot. If the maximum has not risen, the period's own maximum is unknown, so its mean is used instead.
     pub(super) fn latencies_since(&self, earlier: &Self) -> Self {
         let micros = self.micros.saturating_sub(earlier.micros);
         // An in-flight request's latency can grow without adding a sample.

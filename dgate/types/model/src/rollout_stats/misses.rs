@@ -1,5 +1,4 @@
-//! Cache miss statistics for rollouts, which account for the candidate's cold cache. Nodes on older
-//! releases neither send nor read them.
+//! Cache miss statistics for rollouts. The new version (the candidate) starts with an empty cache, so it can look slower than the live version even if it is not. These statistics let the latency comparison correct for that. Nodes on older releases neither send nor read them.
 
 use super::Latencies;
 use dgate_core::internal::exchange::Miss;

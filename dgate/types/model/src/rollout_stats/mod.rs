@@ -1,5 +1,4 @@
-//! Request statistics for one round of a rollout, comparing the live version with the candidate in
-//! total, per route and per client.
+//! Request statistics for one measurement period of a rollout (canary release). They compare the live version with the candidate in total, per route and per client. Clients are grouped by hash into a fixed number of buckets, called *slots*.
 
 mod clients;
 mod misses;
@@ -218,9 +217,9 @@ impl Counts {
         self.module_limits += other.module_limits;
         self.latency.add(&other.latency);
         self.misses.add(other.misses);
-        for (own, later) in self.examples.iter_mut().zip(&other.examples) {
-            if later.is_some() {
-                own.clone_from(later);
+        for (current_example, newer_example) in self.examples.iter_mut().zip(&other.examples) {
+            if newer_example.is_some() {
+                current_example.clone_from(newer_example);
             }
         }
         let micros = |counts: &Self| counts.slowest.as_ref().map(|(micros, _)| *micros);
@@ -410,9 +409,9 @@ mod tests {
         let mut sum = RolloutStats::default();
         sum.add(&older);
         assert_eq!(sum.to_json()["candidate"]["routes"][0]["errors"], 1);
-        let sent = serde_json::to_value(&sum).unwrap();
+        let serialized = serde_json::to_value(&sum).unwrap();
         for (name, value) in counts.as_object().unwrap() {
-            assert_eq!(&sent["live"][name], value);
+            assert_eq!(&serialized["live"][name], value);
         }
     }
 }

@@ -17,15 +17,15 @@ impl CertificateInfo {
     /// are ignored, because clients use their own copies.
     pub fn from_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
         let (leaf, rest) = chain.split_first()?;
-        let mut facts = Self::from_der(leaf.as_ref())?;
+        let mut info = Self::from_der(leaf.as_ref())?;
         for der in rest {
             if let Ok((_, cert)) = x509_parser::parse_x509_certificate(der.as_ref())
                 && cert.subject() != cert.issuer()
             {
-                facts.not_after = facts.not_after.min(cert.validity.not_after.to_datetime());
+                info.not_after = info.not_after.min(cert.validity.not_after.to_datetime());
             }
         }
-        Some(facts)
+        Some(info)
     }
 
     /// Returns whether the current time is within the validity period.

@@ -78,10 +78,10 @@ impl MixedSegment {
     /// first occurrence, which leaves the most text for the others. This finds every match without
     /// backtracking, so the time is at most the product of both lengths.
     pub fn capture<'p>(&self, segment: &'p str, values: &mut SmallVec<[&'p str; 4]>) -> bool {
-        let mark = values.len();
+        let original_len = values.len();
         let matched = self.try_capture(segment, values).is_some();
         if !matched {
-            values.truncate(mark);
+            values.truncate(original_len);
         }
         matched
     }
@@ -128,7 +128,7 @@ impl MixedSegment {
 
 /// Whether the position is inside an escape. The literal `0` must not match the end of `%20`.
 fn is_within_escape(text: &str, at: usize) -> bool {
-    let begins =
+    let escape_starts_at =
         |back: usize| at >= back && path::decode_escape(text.as_bytes(), at - back).is_some();
-    begins(1) || begins(2)
+    escape_starts_at(1) || escape_starts_at(2)
 }

@@ -188,29 +188,29 @@ impl Pattern {
         let column_of =
             |remaining: &str| column + text[..text.len() - remaining.len()].chars().count();
         while let Some(first) = remaining.chars().next() {
-            let here = column_of(remaining);
-            let at_last = literals.len() - 1;
+            let current_column = column_of(remaining);
+            let last_index = literals.len() - 1;
             if first == '{' {
                 let Some(end) = closing_brace(remaining) else {
                     return Err(PatternError::new(
-                        here,
+                        current_column,
                         "brace is not closed within the segment",
                     ));
                 };
-                let (name, source) = split_parameter(&remaining[1..end], here)?;
+                let (name, source) = split_parameter(&remaining[1..end], current_column)?;
                 remaining = &remaining[end + 1..];
                 if let Some(name) = name.strip_prefix('*') {
-                    if here != column || !remaining.is_empty() {
+                    if current_column != column || !remaining.is_empty() {
                         let problem = "a rest parameter must be a whole segment";
-                        return Err(PatternError::new(here, problem));
+                        return Err(PatternError::new(current_column, problem));
                     }
-                    return self.set_rest_parameter(name, source, here);
+                    return self.set_rest_parameter(name, source, current_column);
                 }
-                if at_last > 0 && literals[at_last].is_empty() {
+                if last_index > 0 && literals[last_index].is_empty() {
                     let problem = "two parameters need a literal text between them";
-                    return Err(PatternError::new(here, problem));
+                    return Err(PatternError::new(current_column, problem));
                 }
-                self.add_parameter(name, here + 1)?;
+                self.add_parameter(name, current_column + 1)?;
                 literals.push(String::new());
                 sources.push(source);
                 continue;
@@ -219,17 +219,17 @@ impl Pattern {
                 .find(['{', '}', '*', '?', '#', '%'])
                 .unwrap_or(remaining.len());
             if end > 0 {
-                path::push_normalized(&mut literals[at_last], &remaining[..end]);
+                path::push_normalized(&mut literals[last_index], &remaining[..end]);
                 remaining = &remaining[end..];
                 continue;
             }
             if first == '%' && path::decode_escape(remaining.as_bytes(), 0).is_some() {
-                path::push_normalized(&mut literals[at_last], &remaining[..3]);
+                path::push_normalized(&mut literals[last_index], &remaining[..3]);
                 remaining = &remaining[3..];
                 continue;
             }
             let problem = misplaced_character(first, remaining);
-            return Err(PatternError::new(here, problem));
+            return Err(PatternError::new(current_column, problem));
         }
         self.segments
             .push(segment_from_parts(literals, &sources, column)?);

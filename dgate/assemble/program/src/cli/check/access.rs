@@ -1,7 +1,7 @@
 //! Loads the files for `dgate access FILE…`, the offline access audit. The files are audited
 //! together, because a route in one file may bypass the authentication of a route in another.
 
-use super::{Report, check_alone, check_together};
+use super::{Report, check_merged_files, check_single_file};
 use crate::start::Builder;
 use dgate_model::config::Environment;
 use serde_json::{Value, json};
@@ -21,9 +21,9 @@ pub(in crate::cli) fn audit(
     };
     match files {
         [file] if overlays.is_empty() && !file.is_dir() => {
-            check_alone(builder, file, &environment, &mut report);
+            check_single_file(builder, file, &environment, &mut report);
         }
-        _ => check_together(builder, files, overlays, &environment, &mut report),
+        _ => check_merged_files(builder, files, overlays, &environment, &mut report),
     }
     if let [first, second, ..] = &report.configuration_files[..] {
         return Err(vec![format!(

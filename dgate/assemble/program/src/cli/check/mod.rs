@@ -97,8 +97,8 @@ impl Report {
             Err(errors) => {
                 for error in errors {
                     eprintln!("{error}");
-                    let is_served = kind != BUNDLE_SUFFIX && !is_module(name);
-                    if is_served && let Some(hint) = super::bundling_hint(&error) {
+                    let is_config_file = kind != BUNDLE_SUFFIX && !is_module(name);
+                    if is_config_file && let Some(hint) = super::bundling_hint(&error) {
                         eprintln!("hint: {hint}");
                     }
                     self.errors.push(error.to_string());
@@ -107,7 +107,7 @@ impl Report {
         }
     }
 
-    fn add_alone(&mut self, file: &Path, result: Result<Findings, StartError>) {
+    fn add_file_result(&mut self, file: &Path, result: Result<Findings, StartError>) {
         self.add(file, "", result.map_err(|error| vec![error]));
     }
 
@@ -116,7 +116,7 @@ impl Report {
             warnings,
             ..Findings::default()
         });
-        self.add_alone(file, findings);
+        self.add_file_result(file, findings);
     }
 }
 
@@ -126,10 +126,10 @@ impl Check {
         let mut report = Report::default();
         if self.overlays.is_empty() && !self.files.iter().any(|path| path.is_dir()) {
             for file in &self.files {
-                check_alone(builder, file, &environment, &mut report);
+                check_single_file(builder, file, &environment, &mut report);
             }
         } else {
-            check_together(
+            check_merged_files(
                 builder,
                 &self.files,
                 &self.overlays,
@@ -146,7 +146,7 @@ impl Check {
     }
 }
 
-fn check_together(
+fn check_merged_files(
     builder: &Builder,
     files: &[PathBuf],
     overlays: &[PathBuf],
@@ -160,7 +160,7 @@ fn check_together(
     for file in &modules {
         report.add_module(file);
     }
-    let read = read_together(builder, &others, overlays, environment, report);
+    let read = read_merged_files(builder, &others, overlays, environment, report);
     let result = read.map_err(|error| vec![error]).and_then(|read| {
         // With several configuration files, the bundles' target gateway is ambiguous.
         let has_one_gateway = report.configuration_files.len() == 1;
@@ -180,9 +180,9 @@ struct JoinedFiles<'e> {
 
 /// Reads the files as `dgate apply` does. An explicitly named configuration file is also checked on
 /// its own.
-fn read_together<'e>(
+fn read_merged_files<'e>(
     builder: &Builder,
-    named: &[PathBuf],
+    explicit_paths: &[PathBuf],
     overlays: &[PathBuf],
     environment: &'e Environment,
     report: &mut Report,
@@ -193,9 +193,9 @@ fn read_together<'e>(
     for file in &overlays {
         bundles.overlay(file, &read_file(file)?);
     }
-    for file in expand_folders(named, &overlays)? {
+    for file in expand_folders(explicit_paths, &overlays)? {
         let bytes = read_file(&file)?;
-        if named.contains(&file) && has_settings(&file, &bytes) {
+        if explicit_paths.contains(&file) && has_settings(&file, &bytes) {
             let declares_resources = has_resources(&file, &bytes);
             let mut checked = check_config(builder.for_check(), &file, &bytes, environment);
             if let Ok(findings) = &mut checked {
@@ -206,7 +206,7 @@ fn read_together<'e>(
             report.configuration_files.push(file.clone());
             // The file's resources may be invalid until the overlays are applied.
             if overlays.is_empty() || !declares_resources {
-                report.add_alone(&file, checked);
+                report.add_file_result(&file, checked);
             }
             if !declares_resources {
                 continue;
@@ -246,7 +246,12 @@ fn is_module(file: &Path) -> bool {
     matches!(extension, Some("ts" | "js" | "mts" | "mjs" | "tsx" | "jsx"))
 }
 
-fn check_alone(builder: &Builder, file: &Path, environment: &Environment, report: &mut Report) {
+fn check_single_file(
+    builder: &Builder,
+    file: &Path,
+    environment: &Environment,
+    report: &mut Report,
+) {
     if is_module(file) {
         return report.add_module(file);
     }
@@ -270,7 +275,7 @@ fn check_alone(builder: &Builder, file: &Path, environment: &Environment, report
         read => {
             let check =
                 |bytes: Vec<u8>| check_config(builder.for_check(), file, &bytes, environment);
-            report.add_alone(file, read.and_then(check));
+            report.add_file_result(file, read.and_then(check));
         }
     }
 }
@@ -348,8 +353,8 @@ fn check_config(
 fn settings_warnings(loaded: &mut config::Loaded, tree: &Node) -> Vec<Diagnostic> {
     let warning =
         |pointer: &str, detail: &str| tree.diagnose(pointer, format!("warning: {detail}"));
-    let about_variables = std::mem::take(&mut loaded.config.variables.warnings);
-    let mut warnings: Vec<_> = about_variables
+    let variable_warnings = std::mem::take(&mut loaded.config.variables.warnings);
+    let mut warnings: Vec<_> = variable_warnings
         .iter()
         .map(|item| warning(&item.pointer, &item.detail))
         .collect();
@@ -383,16 +388,16 @@ fn snapshot_warnings(gateway: &Gateway, file: &Node, admin: &AdminConfig) -> Vec
         Some(address) if admin.auth == AdminAuth::None => snapshot.admin_routes(address.get()),
         _ => Vec::new(),
     };
-    let unreached_streams = gateway.control().stream_port_warnings();
+    let stream_port_warnings = gateway.control().stream_port_warnings();
     // Only a configuration file, not a bundle, determines whether traces are exported.
-    let unexported_samples = match file.get("version") {
+    let trace_sample_warnings = match file.get("version") {
         Some(_) => gateway.control().trace_sample_warnings(),
         None => Vec::new(),
     };
     let warnings = snapshot
         .warnings()
-        .chain(&unexported_samples)
-        .chain(&unreached_streams)
+        .chain(&trace_sample_warnings)
+        .chain(&stream_port_warnings)
         .chain(admin_routes.iter().map(|route| &route.warning));
     let diagnostics = warnings.map(|warning| {
         let text = format!("warning: {}: {}", warning.key, warning.detail);

@@ -29,13 +29,13 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
             ConfigError::from_problems(Some(file), vec![problem(None, None, other.to_string())])
         }
     })?;
-    let misnamed = modules.iter().filter_map(|source_file| {
+    let name_errors = modules.iter().filter_map(|source_file| {
         let why = file_name_problem(&source_file.path)?;
         Some(problem(Some(source_file.path.clone()), None, why))
     });
-    let misnamed: Vec<_> = misnamed.collect();
-    if !misnamed.is_empty() {
-        return Err(ConfigError::from_problems(Some(file), misnamed).into());
+    let name_errors: Vec<_> = name_errors.collect();
+    if !name_errors.is_empty() {
+        return Err(ConfigError::from_problems(Some(file), name_errors).into());
     }
     let locate = |fault: &Fault| {
         let found = modules

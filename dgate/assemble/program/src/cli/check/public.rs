@@ -53,7 +53,7 @@ fn proxy_warnings(config: &Config, specs: &[(Spec, String)]) -> Vec<Warning> {
         if let Some(at) = catch_all_pointer(networks) {
             let detail = format!(
                 "`{name}` contains all addresses: every client can choose the address that `rate-limit`, \
-                 `ip-restriction` and the logs see. List only the load balancers in front"
+                 `ip-restriction` and the logs see. List only your load balancers"
             );
             warn(&format!("{name}{at}"), &detail);
         }
@@ -102,7 +102,7 @@ fn proxy_warnings(config: &Config, specs: &[(Spec, String)]) -> Vec<Warning> {
         (
             "idle_timeout",
             limits.idle_timeout == Limit::None,
-            "idle connections, and clients that do not read, are never closed. Set a time, such as `75s`",
+            "idle connections, and clients that do not read, are never closed. Set a timeout, such as `75s`",
         ),
         (
             "max_connections",
@@ -139,7 +139,7 @@ fn resource_warnings(spec: &Spec, pointer: &str) -> Vec<Warning> {
             let mut warnings = plugin_list_warnings(&service.plugins, pointer);
             if service.tls.as_ref().is_some_and(|tls| tls.skip_verify) {
                 let detail = format!(
-                    "service `{}` accepts any certificate of its upstream: others on the network can read and change \
+                    "service `{}` accepts any certificate from its upstream: others on the network can read and change \
                      the requests. Set `tls.ca_cert` instead of `skip_verify`",
                     service.name
                 );

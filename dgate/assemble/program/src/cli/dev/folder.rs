@@ -81,12 +81,14 @@ pub(super) fn worker(projects: &LocalProjects<'_>) -> Result<Folder, StartError>
 
 /// Loads the modules of a folder without a configuration.
 fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
-    let (mut found, mut skipped) = find(dir)?;
+    let (mut module_files, mut skipped) = find(dir)?;
     let mut warnings = Vec::new();
-    let inputs = bundle(&mut found, &mut skipped, &mut warnings)?;
-    let compiled = compile_alone(found.values().map(|(_, module)| module))
-        .map_err(|faults| ConfigError::from_problems(None, to_problems(&found, faults)))?;
-    let entries = found.values().map(|(path, module)| (Some(path), module));
+    let inputs = bundle(&mut module_files, &mut skipped, &mut warnings)?;
+    let compiled = compile_alone(module_files.values().map(|(_, module)| module))
+        .map_err(|faults| ConfigError::from_problems(None, to_problems(&module_files, faults)))?;
+    let entries = module_files
+        .values()
+        .map(|(path, module)| (Some(path), module));
     let (list, mut files) = module_resources(entries, |_| json!({}));
     add_inputs(&mut files, inputs);
     let mut bundle = json!({
@@ -97,7 +99,7 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
         // Most applications compare `Host` with the address in the browser.
         bundle["services"] = json!([{"name": UPSTREAM, "urls": [url], "preserve_host": true}]);
     }
-    bundle["routes"] = routes(&found, &compiled, upstream.is_some(), &mut skipped).into();
+    bundle["routes"] = routes(&module_files, &compiled, upstream.is_some(), &mut skipped).into();
     let loaded = Loaded {
         resources: Some(Node::from_json(&bundle)),
         files,
@@ -139,7 +141,7 @@ fn is_optional(path: &Path) -> bool {
 }
 
 fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
-    let mut found = ModuleFiles::new();
+    let mut module_files = ModuleFiles::new();
     let mut skipped = SkippedFiles::new();
     let mut problems = Vec::new();
     let files = sources(dir).map_err(StartError::io(dir.display().to_string()))?;
@@ -170,7 +172,7 @@ fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
             skipped.insert(path, reason.to_owned());
             continue;
         }
-        if let Some((first, _)) = found.get(&module.name) {
+        if let Some((first, _)) = module_files.get(&module.name) {
             let first = first.file_name().unwrap_or_default().to_string_lossy();
             let detail = format!("{first} is a module with the same name: rename one of them");
             if is_optional(&path) {
@@ -180,10 +182,10 @@ fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
             }
             continue;
         }
-        found.insert(module.name.clone(), (path, module));
+        module_files.insert(module.name.clone(), (path, module));
     }
     if problems.is_empty() {
-        Ok((found, skipped))
+        Ok((module_files, skipped))
     } else {
         Err(ConfigError::from_problems(None, problems).into())
     }
@@ -191,23 +193,23 @@ fn find(dir: &Path) -> Result<(ModuleFiles, SkippedFiles), StartError> {
 
 /// Whether any module in a folder without a configuration file needs bundling.
 pub(super) fn needs_bundling(dir: &Path) -> bool {
-    let needs = |(path, module): &(PathBuf, Module)| {
+    let needs_bundle = |(path, module): &(PathBuf, Module)| {
         Entry::for_module(path, module).needs_bundle(&|name| is_sibling_module(dir, name))
     };
-    find(dir).is_ok_and(|(found, _)| found.values().any(needs))
+    find(dir).is_ok_and(|(module_files, _)| module_files.values().any(needs_bundle))
 }
 
 /// Bundles the modules that need it, and removes the files that cannot be served. Returns further
 /// files to watch.
 fn bundle(
-    found: &mut ModuleFiles,
+    module_files: &mut ModuleFiles,
     skipped: &mut SkippedFiles,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<PathBuf>, ConfigError> {
-    let names: BTreeSet<_> = found.keys().cloned().collect();
+    let names: BTreeSet<_> = module_files.keys().cloned().collect();
     let mut inputs = BTreeMap::new();
-    let mut failed = BTreeMap::new();
-    for (name, (path, module)) in &mut *found {
+    let mut bundle_errors = BTreeMap::new();
+    for (name, (path, module)) in &mut *module_files {
         let folder = path.parent().unwrap_or(Path::new(""));
         let is_module = |name: &str| names.contains(name) && is_sibling_module(folder, name);
         match Entry::for_module(path, module).bundle(&is_module) {
@@ -223,12 +225,13 @@ fn bundle(
                 );
             }
             Err(problems) => {
-                failed.insert(name.clone(), problems);
+                bundle_errors.insert(name.clone(), problems);
             }
         }
     }
+    // A file that was bundled into another module does not need a valid module name, so drop that warning.
     skipped.retain(|path, _| file_name_problem(path).is_none() || !inputs.contains_key(path));
-    found.retain(|_, (path, _)| {
+    module_files.retain(|_, (path, _)| {
         let Some(importer) = inputs.get(path) else {
             return true;
         };
@@ -238,10 +241,19 @@ fn bundle(
         false
     });
     let mut watched: Vec<_> = inputs.into_keys().collect();
-    watched.extend(failed.values().flatten().filter_map(|p| p.file.clone()));
-    skip_unusable_optional_files(found, &failed, skipped);
+    watched.extend(
+        bundle_errors
+            .values()
+            .flatten()
+            .filter_map(|p| p.file.clone()),
+    );
+    skip_unusable_optional_files(module_files, &bundle_errors, skipped);
     let mut problems = Vec::new();
-    for problem in found.keys().filter_map(|name| failed.get(name)).flatten() {
+    for problem in module_files
+        .keys()
+        .filter_map(|name| bundle_errors.get(name))
+        .flatten()
+    {
         if !problems.contains(problem) {
             problems.push(problem.clone());
         }
@@ -254,24 +266,25 @@ fn bundle(
 }
 
 /// Skips optional files that are broken or export no hook, unless a served module imports them.
-/// `failed` maps module names to bundling errors.
+/// `bundle_errors` maps module names to bundling errors.
 fn skip_unusable_optional_files(
-    found: &mut ModuleFiles,
-    failed: &BTreeMap<String, Vec<Problem>>,
+    module_files: &mut ModuleFiles,
+    bundle_errors: &BTreeMap<String, Vec<Problem>>,
     skipped: &mut SkippedFiles,
 ) {
-    let (optional, required): (Vec<_>, Vec<_>) =
-        found.values().partition(|(path, _)| is_optional(path));
+    let (optional, required): (Vec<_>, Vec<_>) = module_files
+        .values()
+        .partition(|(path, _)| is_optional(path));
     if optional.is_empty() {
         return;
     }
-    let mut served = with_imports(found, required.iter().map(|(_, module)| module));
+    let mut served = with_imports(module_files, required.iter().map(|(_, module)| module));
     let mut reasons = BTreeMap::new();
     for (_, module) in optional {
-        let import_closure = with_imports(found, [module]);
-        let reason = match failed.get(&module.name) {
+        let import_closure = with_imports(module_files, [module]);
+        let reason = match bundle_errors.get(&module.name) {
             Some(problems) => lines(problems).into_iter().next(),
-            None => reason_to_skip(found, &module.name, &import_closure),
+            None => reason_to_skip(module_files, &module.name, &import_closure),
         };
         match reason {
             Some(reason) => {
@@ -284,13 +297,13 @@ fn skip_unusable_optional_files(
         .into_iter()
         .filter(|(name, _)| !served.contains(name))
     {
-        skipped.extend(found.remove(&name).map(|(path, _)| (path, reason)));
+        skipped.extend(module_files.remove(&name).map(|(path, _)| (path, reason)));
     }
 }
 
 /// Returns the names of `modules` and their transitive imports.
 fn with_imports<'a>(
-    found: &'a ModuleFiles,
+    module_files: &'a ModuleFiles,
     modules: impl IntoIterator<Item = &'a Module>,
 ) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
@@ -303,7 +316,7 @@ fn with_imports<'a>(
             let stem = name
                 .strip_suffix(".ts")
                 .or_else(|| name.strip_suffix(".js"));
-            let imported = found.get(&name).or_else(|| found.get(stem?));
+            let imported = module_files.get(&name).or_else(|| module_files.get(stem?));
             pending.extend(imported.map(|(_, module)| module));
         }
     }
@@ -313,38 +326,38 @@ fn with_imports<'a>(
 /// Returns the reason a module cannot be served, if any. `import_closure` contains the module and
 /// its transitive imports.
 fn reason_to_skip(
-    found: &ModuleFiles,
+    module_files: &ModuleFiles,
     name: &str,
     import_closure: &BTreeSet<String>,
 ) -> Option<String> {
     let modules = import_closure
         .iter()
-        .filter_map(|name| Some(&found.get(name)?.1));
+        .filter_map(|name| Some(&module_files.get(name)?.1));
     match compile_alone(modules) {
         Ok(compiled) => {
             let module = compiled.get(name)?;
             let has_hook = module.exports() != HookSet::NONE || module.is_unambiguous_plugin();
             (!has_hook).then(|| "it exports no hook".to_owned())
         }
-        Err(faults) => lines(&to_problems(found, faults)).into_iter().next(),
+        Err(faults) => lines(&to_problems(module_files, faults)).into_iter().next(),
     }
 }
 
 /// Maps compile errors back to their original files and positions.
-fn to_problems(found: &ModuleFiles, faults: Vec<Fault>) -> Vec<Problem> {
-    let place = |fault: Fault| {
-        let Some((path, module)) = found.get(&fault.module) else {
+fn to_problems(module_files: &ModuleFiles, faults: Vec<Fault>) -> Vec<Problem> {
+    let to_problem = |fault: Fault| {
+        let Some((path, module)) = module_files.get(&fault.module) else {
             return problem(None, fault.position, fault.detail);
         };
         let (file, position) = original_position(path, &module.source, fault.position);
         problem(Some(file), position, fault.detail)
     };
-    faults.into_iter().map(place).collect()
+    faults.into_iter().map(to_problem).collect()
 }
 
 /// A route for each module with a request handler, and one for the upstream with all other modules.
 fn routes(
-    found: &ModuleFiles,
+    module_files: &ModuleFiles,
     compiled: &Modules,
     has_upstream: bool,
     skipped: &mut SkippedFiles,
@@ -352,15 +365,15 @@ fn routes(
     let mut routes = Vec::new();
     let mut modules = Vec::new();
     let mut plugins = Vec::new();
-    for (name, (path, _)) in found {
+    for (name, (path, _)) in module_files {
         let Some(module) = compiled.get(name) else {
             continue;
         };
         let is_handler = module.exports().contains(HookSet::REQUEST_HANDLER);
         let paths = [format!("/{name}/**")];
         let entry = format!("module/{name}");
-        // In a library, `authenticate` is an ordinary function.
-        if !module.is_unambiguous_plugin() || is_imported(found, name) {
+        // A module that other modules import is a library. Do not treat it as a plugin, even if it exports a function named `authenticate`.
+        if !module.is_unambiguous_plugin() || is_imported(module_files, name) {
             if is_handler {
                 routes.push(json!({"name": name, "paths": paths, "modules": [name]}));
             } else {
@@ -389,7 +402,7 @@ fn routes(
     routes
 }
 
-fn is_imported(found: &ModuleFiles, name: &str) -> bool {
-    let all = found.values().map(|(_, module)| module);
-    with_imports(found, all.filter(|module| module.name != name)).contains(name)
+fn is_imported(module_files: &ModuleFiles, name: &str) -> bool {
+    let all = module_files.values().map(|(_, module)| module);
+    with_imports(module_files, all.filter(|module| module.name != name)).contains(name)
 }

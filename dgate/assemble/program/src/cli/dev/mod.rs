@@ -101,7 +101,8 @@ impl Dev {
     /// addresses, but errors in resources are only reported later.
     async fn start(self, builder: Builder) -> Result<(), StartError> {
         let signals = Signals::new().map_err(StartError::io("signal handlers"))?;
-        let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
+        let mut watch =
+            Watch::new(&self.dir).map_err(StartError::io("failed to watch the folder"))?;
         let loaded = match config_file(&self.dir) {
             Some(_) => self.load_and_watch(&mut watch)?.loaded,
             None => self.with_options(folder::empty(&self.dir)?),
@@ -301,7 +302,7 @@ struct FolderReloader<'a> {
 }
 
 impl FolderReloader<'_> {
-    /// Sends the error to all clients, until a valid folder replaces the settings.
+    /// Makes the gateway respond to every request with 503 and this error, until the folder loads successfully.
     fn reject_requests(&self, error: &StartError) {
         let mut settings = Arc::unwrap_or_clone(self.gateway.settings());
         settings.not_ready = Some(client_error_message(error).into());
@@ -364,7 +365,7 @@ impl FolderReloader<'_> {
                     self.reject_requests(&error);
                     "nothing is served yet: requests get 503 until you fix the error".to_owned()
                 };
-                // Unrelated files are also saved, so the same error is not reported again.
+                // Saving an unrelated file triggers a reload too, so print the error only if it has changed.
                 let text = report(&error);
                 if self.last_error.as_ref() != Some(&text) {
                     eprintln!("{text}");

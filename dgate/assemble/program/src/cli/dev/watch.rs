@@ -29,7 +29,7 @@ pub(super) struct Watch {
     events: mpsc::Receiver<()>,
     folders: BTreeSet<PathBuf>,
     /// The start of the last attempt to load the folder.
-    renewed: Instant,
+    load_started_at: Instant,
     /// Whether a change may happen in a folder that is not watched.
     pub(super) incomplete: bool,
 }
@@ -45,7 +45,7 @@ impl Watch {
             send,
             events,
             folders: BTreeSet::new(),
-            renewed: Instant::now(),
+            load_started_at: Instant::now(),
             incomplete: false,
         };
         watch.add(dir).map_err(std::io::Error::other)?;
@@ -55,14 +55,14 @@ impl Watch {
     /// Recreates the watches for all known paths. A watch follows the folder's inode, so it goes
     /// stale when a build deletes or renames the folder and creates a new one.
     pub(super) fn renew(&mut self) {
-        self.renewed = Instant::now();
+        self.load_started_at = Instant::now();
         if let Some(working_dir) = &self.working_dir {
-            // Relative paths would refer to the old folder too.
+            // The working directory may have been replaced too. Enter it again, so that relative paths resolve in the new folder.
             let _ = std::env::set_current_dir(working_dir);
         }
         // Keep the old watcher until the new one is set up, so that no event is lost.
-        let fresh = watcher(self.send.clone());
-        let _old = fresh.map(|fresh| std::mem::replace(&mut self.watcher, fresh));
+        let new_watcher = watcher(self.send.clone());
+        let _old = new_watcher.map(|new_watcher| std::mem::replace(&mut self.watcher, new_watcher));
         let known = std::mem::take(&mut self.folders);
         for folder in known.into_iter().chain([self.dir.clone()]) {
             // If a folder is missing and still needed, loading fails and reports that.
@@ -84,8 +84,13 @@ impl Watch {
             folders.extend(file.parent().map(Path::to_owned));
             // The file may be a symlink, and an ancestor folder may be replaced as a whole.
             if let Ok(target) = file.canonicalize() {
-                let above = target.ancestors().filter(|path| path.starts_with(&root));
-                folders.extend(above.skip(1).chain(target.parent()).map(Path::to_owned));
+                let ancestors_in_root = target.ancestors().filter(|path| path.starts_with(&root));
+                folders.extend(
+                    ancestors_in_root
+                        .skip(1)
+                        .chain(target.parent())
+                        .map(Path::to_owned),
+                );
             }
         }
         let mut new = false;
@@ -119,26 +124,26 @@ impl Watch {
     /// Waits for a change, with debouncing. An incomplete watch can miss changes, so in that case
     /// this also returns after a polling delay.
     pub(super) async fn changed(&mut self) {
-        // Loads that run esbuild are slow, so scale the delay to keep polling cheap.
+        // Loads that run esbuild are slow. Wait three times as long as the last load took, up to five seconds, to keep polling cheap.
         let poll_delay = MIN_POLL_DELAY
-            .max(self.renewed.elapsed() * 3)
+            .max(self.load_started_at.elapsed() * 3)
             .min(MIN_POLL_DELAY * 10);
         tokio::select! {
             _ = self.events.recv() => {}
             () = tokio::time::sleep(poll_delay), if self.incomplete => return,
         }
-        let more = async {
+        let wait_until_quiet = async {
             while let Ok(Some(())) = tokio::time::timeout(DEBOUNCE, self.events.recv()).await {}
         };
-        let _ = tokio::time::timeout(MAX_DEBOUNCE, more).await;
+        let _ = tokio::time::timeout(MAX_DEBOUNCE, wait_until_quiet).await;
     }
 }
 
 fn watcher(send: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
     notify::recommended_watcher(move |event: notify::Result<Event>| {
-        // Reading a file also causes an event.
-        let reading = |kind: EventKind| matches!(kind, EventKind::Access(_));
-        if !event.is_ok_and(|event| reading(event.kind)) {
+        // Ignore access events. Loading reads the watched files, which would otherwise trigger another load.
+        let is_access = |kind: EventKind| matches!(kind, EventKind::Access(_));
+        if !event.is_ok_and(|event| is_access(event.kind)) {
             let _ = send.try_send(());
         }
     })

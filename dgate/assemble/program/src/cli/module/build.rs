@@ -69,7 +69,7 @@ impl Build {
     fn code(&self, module: &Module) -> Result<(String, Vec<PathBuf>), Vec<Problem>> {
         let external = |name: &str| {
             let mut names = self.external.iter();
-            names.any(|given| given.trim_start_matches("./") == name)
+            names.any(|external_name| external_name.trim_start_matches("./") == name)
         };
         if let Some(bundled) = Entry::for_module(&self.file, module).bundle(&external)? {
             self.check(Module::new(
@@ -130,9 +130,9 @@ impl Build {
         let lines = code.split('\n').zip(1..).map(entries);
         let name = self.file.file_name().unwrap_or_default().to_string_lossy();
         let map = comment(&name, std::iter::once(Vec::new()).chain(lines));
-        // `#!` is valid only in the first line.
-        let hidden = if code.starts_with("#!") { "//" } else { "" };
-        format!("{BUNDLE}\n{hidden}{}\n{map}", code.trim_end())
+        // A shebang is valid only on the first line, which the bundle marker now occupies, so comment it out.
+        let shebang_prefix = if code.starts_with("#!") { "//" } else { "" };
+        format!("{BUNDLE}\n{shebang_prefix}{}\n{map}", code.trim_end())
     }
 }
 

@@ -33,12 +33,12 @@ pub(super) fn declarations(folder: &Path, previous: Option<&str>) -> String {
     declarations += "}\n";
     if let Some(file) = find_env_declaration(&project) {
         eprintln!(
-            "kept the `Env` of {}: `WranglerEnv` has the types of the wrangler file",
+            "kept the `Env` of {}: use `WranglerEnv` for the types generated from the wrangler file",
             file.display()
         );
     } else if previous.is_some_and(|text| !text.contains(TYPED_ENV)) {
         eprintln!(
-            "kept `any` for the values in `Env`: for the types of the wrangler file, delete dgate.d.ts and run this again"
+            "kept `any` for the values in `Env`: to generate types from the wrangler file, delete dgate.d.ts and run this again"
         );
     } else {
         declarations += &format!("\n{TYPED_ENV}\n");

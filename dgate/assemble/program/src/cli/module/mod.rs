@@ -69,15 +69,15 @@ pub(super) enum Module {
 
 impl Module {
     pub(super) fn run(self, builder: &Builder) -> ExitCode {
-        let ran = match self {
+        let result = match self {
             Self::New(new) => new.run().map(|()| ExitCode::SUCCESS),
             Self::Types(types) => types.run().map(|()| ExitCode::SUCCESS),
             Self::Build(build) => build.run(),
             Self::Run(run) => runtime().and_then(|runtime| runtime.block_on(run.run())),
             Self::Test(test) => test.run(builder.only_plugins()),
         };
-        ran.unwrap_or_else(|what| {
-            print_error(&what, None);
+        result.unwrap_or_else(|message| {
+            print_error(&message, None);
             ExitCode::FAILURE
         })
     }
@@ -87,13 +87,13 @@ impl Module {
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let built = builder.enable_all().build();
-    built.map_err(|error| format!("start the runtime: {error}"))
+    built.map_err(|error| format!("failed to start the async runtime: {error}"))
 }
 
 /// Converts the result of a write to stdout, treating a broken pipe as success.
 fn ignore_broken_pipe<T: Default>(result: std::io::Result<T>) -> Result<T, String> {
     match result {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(T::default()),
-        result => result.map_err(|error| format!("write to stdout: {error}")),
+        result => result.map_err(|error| format!("failed to write to stdout: {error}")),
     }
 }

@@ -113,19 +113,19 @@ impl New {
 
     fn print_next_steps(&self, folder: &Path) {
         let name = &self.name;
-        let place = match &self.out {
+        let cd_hint = match &self.out {
             Some(folder) => format!(" after `cd {}`,", folder.display()),
             None => String::new(),
         };
         let mut configurations = CONFIGURATIONS.iter();
-        let serving = match configurations.find(|file| folder.join(file).is_file()) {
+        let usage_hint = match configurations.find(|file| folder.join(file).is_file()) {
             _ if self.template.is_some() => {
                 format!("the first lines of {name}.ts show how to use it")
             }
             Some(file) => format!("`dgate dev` serves it after you add {name}.ts to {file}"),
             None => format!("`dgate dev` serves it at /{name}"),
         };
-        eprintln!("hint:{place} `dgate module test` tests it, and {serving}");
+        eprintln!("hint:{cd_hint} `dgate module test` tests it, and {usage_hint}");
     }
 }
 
@@ -133,17 +133,20 @@ impl New {
 fn check_paths_are_free(folder: &Path, files: &[NewFile]) -> Result<(), String> {
     for file in files {
         let path = folder.join(&file.path);
-        let mut needed = vec![path.clone()];
+        let mut reserved_paths = vec![path.clone()];
         // `hello.js` beside `hello.ts` would be a second module with this name.
         let stem = file.path.strip_suffix(".ts");
         if stem.is_some_and(|stem| !stem.contains('.')) {
             let extensions = ModuleFile::ENTRIES.iter();
-            needed.extend(extensions.map(|extension| path.with_extension(extension)));
+            reserved_paths.extend(extensions.map(|extension| path.with_extension(extension)));
         }
-        if let Some(taken) = needed.iter().find(|path| path.symlink_metadata().is_ok()) {
+        if let Some(existing_path) = reserved_paths
+            .iter()
+            .find(|path| path.symlink_metadata().is_ok())
+        {
             return Err(format!(
                 "{} exists already, so nothing was written: choose another name, or another folder with --out",
-                taken.display()
+                existing_path.display()
             ));
         }
     }
@@ -181,5 +184,5 @@ fn write_types(folder: &Path) -> Result<(), String> {
 }
 
 fn write_error(path: &Path, error: &std::io::Error) -> String {
-    format!("write {}: {error}", path.display())
+    format!("failed to write {}: {error}", path.display())
 }

@@ -34,7 +34,7 @@ fn parse_env(text: &str) -> Result<EnvArgument, &'static str> {
         Some((name, value)) if !name.is_empty() => {
             Ok(EnvArgument::Variable(name.to_owned(), value.to_owned()))
         }
-        _ => Err("a value is written `NAME=VALUE`"),
+        _ => Err("expected `NAME=VALUE`"),
     }
 }
 
@@ -74,7 +74,7 @@ impl Options {
     /// Fails if Worker-only options are set but none of `paths` is inside a Worker project.
     pub(super) fn check_applies_to(&self, paths: &[PathBuf]) -> Result<(), String> {
         if self.needs_project() && !paths.iter().any(|path| find_project_root(path).is_some()) {
-            return Err("--with, and --env without `=`, need a project with a wrangler file: a value is written `NAME=VALUE`".to_owned());
+            return Err("--with, and --env without `=`, need a project with a wrangler file: expected `NAME=VALUE`".to_owned());
         }
         Ok(())
     }
@@ -281,9 +281,9 @@ impl Project {
         for field in fields.iter().chain(&["env"]) {
             match (worker.get(field), module.get_mut(field)) {
                 (Some(default), None) => module[field] = default.clone(),
-                (Some(Value::Object(defaults)), Some(Value::Object(own))) => {
+                (Some(Value::Object(defaults)), Some(Value::Object(overrides))) => {
                     for (name, value) in defaults {
-                        own.entry(name).or_insert_with(|| value.clone());
+                        overrides.entry(name).or_insert_with(|| value.clone());
                     }
                 }
                 _ => {}

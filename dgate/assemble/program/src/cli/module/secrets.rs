@@ -28,7 +28,7 @@ impl Options {
 }
 
 fn read(argument: &str) -> Result<(String, String), String> {
-    let usage = "write a secret as NAME=@FILE or NAME=env:VARIABLE";
+    let usage = "pass a secret as NAME=@FILE or NAME=env:VARIABLE";
     let Some((name, from)) = argument.split_once('=') else {
         return Err(format!("--secret: {usage}"));
     };

@@ -31,10 +31,10 @@ impl SourceFiles {
         if name.contains("node_modules/") {
             return None;
         }
-        let named = self.0.iter().find(|path| path.ends_with(name)).cloned();
-        let mut near = self.0.iter().map(|path| path.with_file_name(name));
-        named
-            .or_else(|| near.find(|path| path.is_file()))
+        let exact_match = self.0.iter().find(|path| path.ends_with(name)).cloned();
+        let mut sibling_paths = self.0.iter().map(|path| path.with_file_name(name));
+        exact_match
+            .or_else(|| sibling_paths.find(|path| path.is_file()))
             .or_else(|| self.with_other_extension(name))
     }
 
@@ -115,12 +115,12 @@ pub(in crate::cli) fn report(error: &StartError) -> String {
     };
     let mut text = Vec::new();
     for problem in problems {
-        let whole = ConfigError::Invalid {
+        let single_error = ConfigError::Invalid {
             file: file.clone(),
             problems: vec![problem.clone()],
         };
         // Escape the message, because a module that throws during loading controls it.
-        text.push(printable(&whole.to_string()));
+        text.push(printable(&single_error.to_string()));
         if let Some(path) = &problem.file
             && let Some(span) = problem.diagnostic.span
             && let Ok(line) = span.line.try_into()

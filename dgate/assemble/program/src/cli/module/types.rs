@@ -42,7 +42,8 @@ impl Types {
             let types = declarations(Path::new("."), None);
             return ignore_broken_pipe(std::io::stdout().write_all(types.as_bytes()));
         };
-        write(&folder).map_err(|(path, error)| format!("write {}: {error}", path.display()))
+        write(&folder)
+            .map_err(|(path, error)| format!("failed to write {}: {error}", path.display()))
     }
 }
 
@@ -62,9 +63,9 @@ pub(super) fn write_tsconfig(folder: &Path) -> Result<(), (PathBuf, std::io::Err
     match create_file(&settings, TSCONFIG) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             if text::read(&settings).is_ok_and(|text| text != TSCONFIG) {
-                let kept = settings.display();
+                let tsconfig_path = settings.display();
                 eprintln!(
-                    "kept {kept}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it, \
+                    "kept {tsconfig_path}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it, \
                      with `isolatedModules`, `experimentalDecorators` and `skipLibCheck` turned on"
                 );
             }

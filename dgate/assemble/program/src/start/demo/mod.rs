@@ -19,7 +19,7 @@ pub(crate) async fn echo() -> std::io::Result<SocketAddr> {
     let address = listener.local_addr()?;
     tokio::spawn(async move {
         if let Err(error) = axum::serve(listener, axum::Router::new().fallback(respond)).await {
-            tracing::error!(target: LOG_TARGET, %error, "the demo's echo upstream ended");
+            tracing::error!(target: LOG_TARGET, %error, "the demo's echo upstream failed");
         }
     });
     Ok(address)

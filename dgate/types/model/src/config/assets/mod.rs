@@ -109,7 +109,7 @@ fn fill(
     let patterns = optional_text(&ignore_file)?;
     if patterns.is_none() && root.join("_worker.js").exists() {
         return Err(format!(
-            "{} would be public: list `_worker.js` in {}, or create that file empty to publish it",
+            "{} would be public: list `_worker.js` in {}, or create an empty ignore file to publish it",
             root.join("_worker.js").display(),
             ignore_file.display()
         ));
@@ -274,7 +274,7 @@ impl Listing {
             return Ok(());
         }
         self.external_links.push(format!(
-            "the link {} leaves the folder of the assets, and publishes {} at {path}",
+            "the link {} points outside the assets folder and publishes {} at {path}",
             link.display(),
             target.display()
         ));

@@ -18,12 +18,14 @@ const MAX_ENTRIES: usize = 200_000;
 /// Fails if a directory is unreadable, contains a broken link, or contains no YAML files.
 pub fn expand_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathBuf>, ConfigError> {
     let is_folder = |path: &Path| path != Path::new("-") && path.is_dir();
-    let named = paths.iter().chain(except).filter(|path| !is_folder(path));
-    let mut seen: HashSet<_> = named.filter_map(|path| path.canonicalize().ok()).collect();
-    let mut all = Vec::new();
+    let explicit_files = paths.iter().chain(except).filter(|path| !is_folder(path));
+    let mut seen: HashSet<_> = explicit_files
+        .filter_map(|path| path.canonicalize().ok())
+        .collect();
+    let mut expanded_paths = Vec::new();
     for path in paths {
         if !is_folder(path) {
-            all.push(path.clone());
+            expanded_paths.push(path.clone());
             continue;
         }
         let found = files_in(path)?;
@@ -32,14 +34,14 @@ pub fn expand_folders(paths: &[PathBuf], except: &[PathBuf]) -> Result<Vec<PathB
                 "the folder has no .yaml or .yml file",
             )));
         }
-        let start = all.len();
+        let start = expanded_paths.len();
         let new = found
             .into_iter()
-            .filter(|(_, real)| seen.insert(real.clone()));
-        all.extend(new.map(|(file, _)| file));
-        all[start..].sort();
+            .filter(|(_, canonical)| seen.insert(canonical.clone()));
+        expanded_paths.extend(new.map(|(file, _)| file));
+        expanded_paths[start..].sort();
     }
-    Ok(all)
+    Ok(expanded_paths)
 }
 
 /// Returns each YAML file with its canonical path. Symbolic links come last, so that deduplication
@@ -49,12 +51,12 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
     let mut visited = HashSet::new();
     let mut count = 0;
     let mut pending = VecDeque::from([root.to_owned()]);
-    let real_root = root.canonicalize().map_err(read_error(root))?;
+    let canonical_root = root.canonicalize().map_err(read_error(root))?;
     while let Some(path) = pending.pop_front() {
         let is_yaml = Format::from_path(&path) == Some(Format::Yaml);
         // A broken link is an error, because skipping a linked directory would make `--owner`
         // delete its resources.
-        let real = path.canonicalize().map_err(|error| {
+        let canonical = path.canonicalize().map_err(|error| {
             if path.is_symlink() {
                 io::Error::other(format!(
                     "a broken link: restore its target, or remove it: {error}"
@@ -63,21 +65,21 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
                 error
             }
         });
-        let real = real.map_err(read_error(&path))?;
-        if !real.is_dir() {
-            if is_yaml && !real.is_file() {
+        let canonical = canonical.map_err(read_error(&path))?;
+        if !canonical.is_dir() {
+            if is_yaml && !canonical.is_file() {
                 return Err(read_error(&path)(io::Error::other(
                     "not a regular file: pass its path explicitly",
                 )));
             }
             if is_yaml {
-                files.push((path, real));
+                files.push((path, canonical));
             }
             continue;
         }
         // Following a link to an ancestor would include all of the root's siblings.
-        let is_parent = real != real_root && real_root.starts_with(&real);
-        if is_parent || !visited.insert(real) {
+        let is_parent = canonical != canonical_root && canonical_root.starts_with(&canonical);
+        if is_parent || !visited.insert(canonical) {
             continue;
         }
         let entries = fs::read_dir(&path).and_then(Iterator::collect::<io::Result<Vec<_>>>);

@@ -25,7 +25,7 @@ pub struct Mask {
     /// Each variable's value and its `${NAME}` expression, longest value first.
     values: Vec<(String, String)>,
     /// Maps expanded field values to their unexpanded form.
-    unexpanded: HashMap<String, String>,
+    templates_by_value: HashMap<String, String>,
 }
 
 impl Mask {
@@ -38,7 +38,7 @@ impl Mask {
             let kind = item.split('/').nth(1).and_then(kind_from_plural);
             if let Some(key) = kind.and_then(|kind| key_of(kind, tree.at(pointer)?, None)) {
                 let fields = mask.fields.entry((key.kind, key.path())).or_default();
-                fields.push((field.to_owned(), usage.written.clone()));
+                fields.push((field.to_owned(), usage.template.clone()));
             }
         }
         mask
@@ -59,7 +59,8 @@ impl Mask {
             for (name, value) in usage.values.iter().filter(|(_, value)| !value.is_empty()) {
                 values.insert(value, name);
                 if let Some(text) = usage.expanded.as_ref().filter(|text| !text.is_empty()) {
-                    self.unexpanded.insert(text.clone(), usage.written.clone());
+                    self.templates_by_value
+                        .insert(text.clone(), usage.template.clone());
                 }
             }
         }
@@ -85,35 +86,40 @@ impl Mask {
     /// Hides variable values in a message, which may quote them in truncated, escaped or partial
     /// form.
     pub fn text(&self, text: &str) -> String {
-        let hidden = self.hide_long_values(text);
+        let masked_text = self.hide_long_values(text);
+        // Messages quote values in backticks. Only the part before an ellipsis or an escape sequence is verbatim, so compare that prefix.
         let quoted_variable = |quoted: &'_ str| {
             let start = quoted.split(['…', '\\']).next().unwrap_or_default();
-            let is_cut = start.len() < quoted.len();
-            let is_part = |value: &str| {
+            let is_truncated = start.len() < quoted.len();
+            let matches_value = |value: &str| {
                 let head = &value[..value.floor_char_boundary(MIN_SUBSTRING_LEN)];
                 value == quoted
                     || start.len() >= MIN_SUBSTRING_LEN && value.contains(start)
-                    || is_cut && start.contains(head)
+                    || is_truncated && start.contains(head)
             };
-            let found = self.values.iter().find(|(value, _)| is_part(value));
+            let found = self.values.iter().find(|(value, _)| matches_value(value));
             found.map(|(_, name)| name.as_str())
         };
-        let parts = hidden.split('`').enumerate();
+        let parts = masked_text.split('`').enumerate();
         let parts = parts.map(|(at, part)| {
             let is_quoted = at % 2 == 1;
             if is_quoted && let Some(name) = quoted_variable(part) {
                 return name.to_owned();
             }
-            self.as_written(part)
+            self.to_template(part)
         });
         parts.collect::<Vec<_>>().join("`")
     }
 
     /// Returns the unexpanded form of a field value, or of each component of a resource key. This
     /// also hides short values.
-    fn as_written<'a>(&'a self, text: &'a str) -> String {
-        let step = |step: &'a str| self.unexpanded.get(step).map_or(step, String::as_str);
-        self.unexpanded
+    fn to_template<'a>(&'a self, text: &'a str) -> String {
+        let step = |step: &'a str| {
+            self.templates_by_value
+                .get(step)
+                .map_or(step, String::as_str)
+        };
+        self.templates_by_value
             .get(text)
             .cloned()
             .unwrap_or_else(|| text.split('/').map(step).collect::<Vec<_>>().join("/"))
@@ -129,7 +135,7 @@ impl Mask {
         })
     }
 
-    /// Hides values in a change with `before` and `after`.
+    /// Hides variable values in one diff entry, which contains the resource's old (`before`) and new (`after`) version.
     pub fn change(&self, change: &mut Json) {
         let Some(kind) = change["kind"].as_str().and_then(Kind::parse) else {
             return;
@@ -147,30 +153,33 @@ impl Mask {
             return;
         }
         let mut after = change["after"].take();
-        let mut old = OldValueMask {
+        let mut old_mask = OldValueMask {
             mask: self,
             fields: Vec::new(),
-            public: HashSet::new(),
+            literal_values: HashSet::new(),
         };
-        for (pointer, written) in fields {
+        for (pointer, template) in fields {
             let new = after.pointer_mut(pointer);
-            let new = new.map(|value| std::mem::replace(value, written.as_str().into()));
-            old.fields.push(MaskedField {
-                shape: shape(pointer),
-                written,
+            let new = new.map(|value| std::mem::replace(value, template.as_str().into()));
+            old_mask.fields.push(MaskedField {
+                field_path: field_path(pointer),
+                template,
                 new_value: new,
             });
         }
         // The gateway may normalize a value to a different path than the file uses.
-        let has_moved = old.fields.iter().any(|field| field.new_value.is_none());
+        let has_moved = old_mask
+            .fields
+            .iter()
+            .any(|field| field.new_value.is_none());
         each_scalar(&mut after, "", &mut |_, value| {
             if has_moved && let Json::String(text) = value {
                 *text = self.hide_long_values(text);
             }
-            old.public.insert(value.to_string());
+            old_mask.literal_values.insert(value.to_string());
         });
         each_scalar(&mut change["before"], "", &mut |pointer, value| {
-            old.hide(pointer, value)
+            old_mask.hide(pointer, value)
         });
         let names: &[&str] = match kind {
             Kind::Namespace => &["/name"],
@@ -196,9 +205,9 @@ impl Mask {
 /// A field with variables in the new version of a resource.
 struct MaskedField<'a> {
     /// The field's path without list indices.
-    shape: Vec<String>,
+    field_path: Vec<String>,
     /// The unexpanded value from the file.
-    written: &'a str,
+    template: &'a str,
     new_value: Option<Json>,
 }
 
@@ -207,26 +216,27 @@ struct OldValueMask<'a> {
     mask: &'a Mask,
     fields: Vec<MaskedField<'a>>,
     /// The JSON-encoded values that appear literally in the files.
-    public: HashSet<String>,
+    literal_values: HashSet<String>,
 }
 
 impl OldValueMask<'_> {
     fn hide(&self, pointer: &str, value: &mut Json) {
-        let here = shape(pointer);
+        let current_path = field_path(pointer);
         // An item may have moved in its list, or have changed between `URL` and `{url: URL}`.
         let related = || {
-            self.fields
-                .iter()
-                .filter(|field| field.shape.starts_with(&here) || here.starts_with(&field.shape))
+            self.fields.iter().filter(|field| {
+                field.field_path.starts_with(&current_path)
+                    || current_path.starts_with(&field.field_path)
+            })
         };
         if let Some(field) = related().find(|field| field.new_value.as_ref() == Some(value)) {
-            *value = field.written.into();
-        } else if self.public.contains(&value.to_string())
+            *value = field.template.into();
+        } else if self.literal_values.contains(&value.to_string())
             && (value.is_string() || related().next().is_none())
         {
             // The value appears literally in the files, so it is not secret.
-        } else if let Some(MaskedField { written, .. }) = related().next() {
-            *value = format!("{written} (old value)").into();
+        } else if let Some(MaskedField { template, .. }) = related().next() {
+            *value = format!("{template} (old value)").into();
         } else if let Json::String(text) = value {
             *text = self.mask.hide_long_values(text);
         }
@@ -234,7 +244,7 @@ impl OldValueMask<'_> {
 }
 
 /// Returns the segments of a pointer without list indices.
-fn shape(pointer: &str) -> Vec<String> {
+fn field_path(pointer: &str) -> Vec<String> {
     steps(pointer)
         .filter(|step| step.parse::<usize>().is_err())
         .collect()

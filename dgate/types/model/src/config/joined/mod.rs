@@ -169,7 +169,7 @@ impl JoinedBundle {
 
     /// Replaces pointers in a message (`first at /services/0`) with positions.
     fn pointers_to_positions(&self, detail: &str) -> String {
-        let place = |word: &str| {
+        let format_position = |word: &str| {
             let is_item = word.starts_with('/') && word.matches('/').count() == 2;
             if !is_item {
                 return None;
@@ -179,7 +179,7 @@ impl JoinedBundle {
             Some(format!("{}:{}", file.path.display(), span.known()?))
         };
         let words = detail.split(' ');
-        let words = words.map(|word| place(word).unwrap_or_else(|| word.to_owned()));
+        let words = words.map(|word| format_position(word).unwrap_or_else(|| word.to_owned()));
         words.collect::<Vec<_>>().join(" ")
     }
 }
@@ -187,7 +187,7 @@ impl JoinedBundle {
 /// Splits a leading `LINE:COL` position from a message, skipping an optional module name prefix.
 pub fn split_position(detail: &str) -> Option<(Span, &str)> {
     let rest = match detail.strip_prefix("module `") {
-        Some(named) => named.split_once("`: ")?.1,
+        Some(after_prefix) => after_prefix.split_once("`: ")?.1,
         None => detail,
     };
     let (line, rest) = rest.split_once(':')?;
@@ -205,8 +205,8 @@ fn key_span(tree: &Node, pointer: &str) -> Option<Span> {
 
 /// Splits a pointer into the resource's pointer and the remainder within that resource.
 fn split_item(pointer: &str) -> (&str, &str) {
-    let third = pointer.match_indices('/').nth(2);
-    pointer.split_at(third.map_or(pointer.len(), |(at, _)| at))
+    let third_slash = pointer.match_indices('/').nth(2);
+    pointer.split_at(third_slash.map_or(pointer.len(), |(at, _)| at))
 }
 
 /// The resources of one kind in a bundle.

@@ -44,7 +44,7 @@ pub struct BundleReader<'e> {
     patches: Patches,
     variables: SubstitutionReport,
     /// Errors in the top-level structure of a file.
-    outline_errors: Vec<Diagnostic>,
+    structure_errors: Vec<Diagnostic>,
     /// The files that could not be read or parsed.
     file_errors: Vec<ConfigError>,
     hides_variables: bool,
@@ -60,7 +60,7 @@ impl<'e> BundleReader<'e> {
             bundle_count: 0,
             patches: Patches::default(),
             variables: SubstitutionReport::default(),
-            outline_errors: Vec::new(),
+            structure_errors: Vec::new(),
             file_errors: Vec::new(),
             hides_variables: false,
         }
@@ -88,7 +88,7 @@ impl<'e> BundleReader<'e> {
         }
         let patch = |this: &mut Self, kind, item| {
             let added = this.patches.add(kind, item, this.env);
-            this.outline_errors.extend(added.err());
+            this.structure_errors.extend(added.err());
         };
         let trees = self.parse(path, bytes, |this, item| patch(this, Kind::Document, item));
         for tree in trees {
@@ -107,7 +107,7 @@ impl<'e> BundleReader<'e> {
             self.joined.has_get_output |= is_get_output(&tree);
             match into_bundle(tree, &mut self.variables.warnings) {
                 Ok(bundle) => self.bundle(bundle),
-                Err(error) => self.outline_errors.push(error),
+                Err(error) => self.structure_errors.push(error),
             }
         }
     }
@@ -150,7 +150,8 @@ impl<'e> BundleReader<'e> {
             self.joined.skipped_settings.extend(setting_names(&tree));
         }
         let entries = bundle_entries(tree).unwrap_or_else(|detail| {
-            self.outline_errors.push(Diagnostic::new("", span, detail));
+            self.structure_errors
+                .push(Diagnostic::new("", span, detail));
             Vec::new()
         });
         let mut lists = Vec::new();
@@ -170,7 +171,7 @@ impl<'e> BundleReader<'e> {
     /// Reports a field that is not a list of resources.
     fn reject_field(&mut self, key: Key, node: Node) {
         let errors = read_bundle(&Node::new(Value::Map(vec![(key, node)]))).err();
-        self.outline_errors.extend(errors.into_iter().flatten());
+        self.structure_errors.extend(errors.into_iter().flatten());
     }
 
     fn bundle(&mut self, tree: Node) {
@@ -196,6 +197,7 @@ impl<'e> BundleReader<'e> {
                 joined_items.extend(items);
                 continue;
             }
+            // Several bundles may declare the same namespace, as long as at most one of them sets more than its name. Keep that declaration. Real duplicates stay in the list, so that validation reports them.
             for item in items {
                 let Some(key) = key_of(Kind::Namespace, &item, Some(self.env)) else {
                     joined_items.push(item);
@@ -211,8 +213,8 @@ impl<'e> BundleReader<'e> {
                 }
                 namespace.last_bundle = self.bundle_count;
                 match joined_items.get_mut(namespace.index) {
-                    Some(_) if is_only_name(&item) => {}
-                    Some(known) if is_only_name(known) => *known = item,
+                    Some(_) if has_only_name(&item) => {}
+                    Some(known) if has_only_name(known) => *known = item,
                     // The validation reports a duplicate with both positions.
                     _ => joined_items.push(item),
                 }
@@ -245,17 +247,18 @@ impl<'e> BundleReader<'e> {
             }
         }
         let mut joined = self.joined;
-        let mut found = self.variables;
+        let mut substitution = self.variables;
         joined.bundle.value = Value::Map(self.lists);
-        self.env.substitute_at(&mut joined.bundle, "", &mut found);
+        self.env
+            .substitute_at(&mut joined.bundle, "", &mut substitution);
         joined.variables.in_plugins = numbers::convert(
             &mut joined.bundle,
-            found.whole_value_pointers(),
+            substitution.whole_value_pointers(),
             &Json::Null,
         );
-        let mut errors = found.errors;
-        joined.variables.warnings = found.warnings;
-        joined.uses = found.uses;
+        let mut errors = substitution.errors;
+        joined.variables.warnings = substitution.warnings;
+        joined.uses = substitution.uses;
         if unset == OnUnsetVariable::Omit {
             joined.omit_unset(&mut errors);
         }
@@ -266,11 +269,11 @@ impl<'e> BundleReader<'e> {
         let (files, read_errors) = files::inline(&mut joined.bundle, &folder);
         joined.files = files;
         add_new_errors(&mut errors, read_errors);
-        // An invalid file is not sent, so all its errors are reported here.
-        if errors.is_empty() && !self.outline_errors.is_empty() {
+        // A file with structural errors is never sent to the gateway for validation, so validate its resources here to report all errors together.
+        if errors.is_empty() && !self.structure_errors.is_empty() {
             errors = read_bundle(&joined.bundle).err().unwrap_or_default();
         }
-        if self.file_errors.is_empty() && self.outline_errors.is_empty() {
+        if self.file_errors.is_empty() && self.structure_errors.is_empty() {
             let keys = |kind| {
                 let joined_items = resources_of_kind(&joined.bundle, kind).iter();
                 joined_items
@@ -279,7 +282,7 @@ impl<'e> BundleReader<'e> {
             };
             errors.extend(self.patches.unused(keys));
         }
-        errors.extend(self.outline_errors);
+        errors.extend(self.structure_errors);
         if !errors.is_empty() {
             let problems = errors.iter().map(|error| joined.problem(error));
             let mut error = ConfigError::from_problems(None, problems.collect());
@@ -303,7 +306,7 @@ fn list(span: Span, items: Vec<Node>) -> Node {
     Node { span, value }
 }
 
-fn is_only_name(item: &Node) -> bool {
+fn has_only_name(item: &Node) -> bool {
     let adds_nothing = |(key, node): &(Key, Node)| key.text == "name" || node.value == Value::Null;
     matches!(&item.value, Value::Map(entries) if entries.iter().all(adds_nothing))
 }
@@ -343,28 +346,29 @@ fn setting_names(tree: &Node) -> Vec<String> {
 
 /// Returns the top-level fields of a bundle, or of a configuration file's `resources`.
 fn bundle_entries(tree: Node) -> Result<Vec<(Key, Node)>, &'static str> {
-    const NO_MAP: &str = "a bundle is a map of lists, with keys such as `routes` and `services`";
+    const EXPECTED_MAP: &str =
+        "a bundle is a map of lists, with keys such as `routes` and `services`";
     let is_config = is_configuration(&tree);
     match tree.value {
         Value::Null => Ok(Vec::new()),
         Value::Map(entries) if is_config => {
-            let found = entries.into_iter().find(|(key, _)| key.text == "resources");
-            match found.map(|(_, resources)| resources.value) {
+            let entry = entries.into_iter().find(|(key, _)| key.text == "resources");
+            match entry.map(|(_, resources)| resources.value) {
                 Some(Value::Map(entries)) => Ok(entries),
                 None | Some(Value::Null) => Err("this configuration declares no `resources`"),
-                Some(_) => Err(NO_MAP),
+                Some(_) => Err(EXPECTED_MAP),
             }
         }
         Value::Map(entries) => Ok(entries),
         Value::List(_) => Err(
             "a bundle is a map of lists, with keys such as `routes` and `services`; `dgate put KIND -f FILE` takes the output of `dgate list`",
         ),
-        _ => Err(NO_MAP),
+        _ => Err(EXPECTED_MAP),
     }
 }
 
 /// The YAML documents of a file, without the items of `documents`. `None` for a syntax error.
-fn outlines(path: &Path, bytes: &[u8]) -> Option<Vec<Node>> {
+fn parse_without_documents(path: &Path, bytes: &[u8]) -> Option<Vec<Node>> {
     parse_with(path, bytes, |text: &str, format| {
         parse_all(text, format, &mut drop)
     })
@@ -377,12 +381,12 @@ fn exports_in(path: &Path, bytes: &[u8]) -> MarkedBundles {
     if !export_mark::may_contain_marker(bytes) {
         return MarkedBundles::default();
     }
-    MarkedBundles::new(&outlines(path, bytes).unwrap_or_default())
+    MarkedBundles::new(&parse_without_documents(path, bytes).unwrap_or_default())
 }
 
 /// Returns whether a file parses and one of its YAML documents satisfies `test`.
 fn any_document(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
-    outlines(path, bytes).is_some_and(|trees| trees.iter().any(test))
+    parse_without_documents(path, bytes).is_some_and(|trees| trees.iter().any(test))
 }
 
 fn is_settings(tree: &Node) -> bool {
@@ -392,7 +396,7 @@ fn is_settings(tree: &Node) -> bool {
 /// Returns whether a file is a bundle as opposed to a configuration file. Files with syntax errors
 /// count as bundles, because only a [`BundleReader`] can report an error in a later YAML document.
 pub fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
-    outlines(path, bytes).is_none_or(|trees| {
+    parse_without_documents(path, bytes).is_none_or(|trees| {
         trees
             .iter()
             .any(|tree| looks_like_bundle(tree) || is_get_output(tree))

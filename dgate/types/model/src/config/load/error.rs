@@ -64,15 +64,15 @@ impl ConfigError {
 impl ConfigError {
     /// Creates an error from diagnostics found after loading. Re-reads the file to resolve their
     /// pointers to positions.
-    pub fn with_positions(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
+    pub fn with_positions(file: Option<&Path>, diagnostics: Vec<Diagnostic>) -> Self {
         // A pipe has already been read, and reading it again would block forever.
-        let again = file.filter(|file| file.is_file());
-        let tree = again.and_then(|file| read(file).ok());
+        let regular_file = file.filter(|file| file.is_file());
+        let tree = regular_file.and_then(|file| read(file).ok());
         let with_positions = |d: Diagnostic| match &tree {
             Some(tree) => tree.diagnose(&d.pointer, d.detail),
             None => d,
         };
-        Self::invalid(file, found.into_iter().map(with_positions).collect())
+        Self::invalid(file, diagnostics.into_iter().map(with_positions).collect())
     }
 
     /// One error that was found after loading.
@@ -93,8 +93,8 @@ impl ConfigError {
     /// Errors in a file and the files that it refers to.
     pub fn from_problems(file: Option<&Path>, mut problems: Vec<Problem>) -> Self {
         problems.sort_by(|a, b| {
-            let place = |p: &Problem| p.diagnostic.span;
-            a.file.cmp(&b.file).then(place(a).cmp(&place(b)))
+            let span_of = |p: &Problem| p.diagnostic.span;
+            a.file.cmp(&b.file).then(span_of(a).cmp(&span_of(b)))
         });
         Self::Invalid {
             file: file.map(Path::to_owned),

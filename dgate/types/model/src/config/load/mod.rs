@@ -8,7 +8,7 @@
 //!
 //! match load(None, &Environment::of_process(), Path::new("")) {
 //!     Ok(loaded) => println!("serving on {:?}", loaded.config.proxy.listen),
-//! // One line per error, as `file:line:col: message`.
+//!     // One line per error, as `file:line:col: message`.
 //!     Err(error) => eprintln!("{error}"),
 //! }
 //! ```
@@ -34,10 +34,10 @@ mod error;
 pub use error::{ConfigError, KeyFileError, Problem};
 
 /// The file names to look for in the working directory, in order.
-const NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
+const DEFAULT_FILE_NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
 
 /// The system-wide path that OS packages use.
-const SYSTEM: &str = "/etc/dgate/dgate.yaml";
+const SYSTEM_CONFIG_PATH: &str = "/etc/dgate/dgate.yaml";
 
 /// The error message for a bundle that was passed as a configuration file.
 pub const BUNDLE_FILE: &str = "this file is a bundle, not a configuration file: to serve it, indent its text below the two lines \
@@ -150,15 +150,15 @@ pub fn find(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Option<Pa
     if let Some(path) = selected {
         return Some(cwd.join(path));
     }
-    let local = NAMES.iter().map(|name| cwd.join(name));
-    let mut candidates = local.chain([PathBuf::from(SYSTEM)]);
+    let local = DEFAULT_FILE_NAMES.iter().map(|name| cwd.join(name));
+    let mut candidates = local.chain([PathBuf::from(SYSTEM_CONFIG_PATH)]);
     // A file that exists but is not accessible must be reported as an error and not skipped.
     candidates.find(|path| path.try_exists().unwrap_or(true))
 }
 
 /// Returns whether [`load`] discovers a file with this name automatically.
 pub fn has_default_name(path: &Path) -> bool {
-    NAMES.iter().any(|name| path.ends_with(name))
+    DEFAULT_FILE_NAMES.iter().any(|name| path.ends_with(name))
 }
 
 /// Loads a configuration file, with overrides from the environment.
@@ -358,28 +358,28 @@ fn load_tree(
         substitutions.extend(set.map(|name| (usage.pointer.clone(), name.clone())));
     }
     let from_files = found.uses.into_iter().filter(|item| env.reads_file(item));
-    let mut hidden: BTreeSet<_> = from_files.map(|item| item.pointer).collect();
+    let mut secret_pointers: BTreeSet<_> = from_files.map(|item| item.pointer).collect();
     let mut input_errors = found.errors;
     let mut warnings = found.warnings;
     drop_empty_sections(&mut tree);
-    let mut all = Vec::new();
+    let mut env_overrides = Vec::new();
     if overridable && matches!(tree.value, Value::Map(_)) {
-        all = overrides::overrides(env);
+        env_overrides = overrides::overrides(env);
     }
-    let (applied, override_errors) = overrides::apply(&mut tree, all, env);
-    let secret = applied.iter().filter(|item| item.is_secret(&tree));
+    let (applied, override_errors) = overrides::apply(&mut tree, env_overrides, env);
+    let secret_overrides = applied.iter().filter(|item| item.is_secret(&tree));
     // A string here is probably the Redis URL, which contains a password.
     if tree
         .at("/counters")
         .is_some_and(|node| node.as_str().is_some())
     {
-        hidden.insert("/counters".to_owned());
+        secret_pointers.insert("/counters".to_owned());
     }
-    hidden.extend(secret.map(|item| item.pointer()));
-    let named = applied
+    secret_pointers.extend(secret_overrides.map(|item| item.pointer()));
+    let override_sources = applied
         .iter()
         .map(|item| (item.pointer(), item.name.to_owned()));
-    let overrides: Vec<_> = named.collect();
+    let overrides: Vec<_> = override_sources.collect();
 
     let mut files = Files::new();
     let mut read_errors = Vec::new();
@@ -399,7 +399,7 @@ fn load_tree(
     let result = Config::from_node(&tree);
     // An unset variable is not an error if an override has replaced its field. Errors about the
     // text `${VAR}` itself are consequences of the unset variable.
-    let is_replaced = |at: &str| overrides.iter().any(|(above, _)| is_below(at, above));
+    let is_replaced = |at: &str| overrides.iter().any(|(ancestor, _)| is_below(at, ancestor));
     input_errors.retain(|error| !is_replaced(&error.pointer));
     add_new_errors(&mut input_errors, override_errors);
     let read_errors = read_errors.into_iter().map(|d| d.below("/resources"));
@@ -416,7 +416,7 @@ fn load_tree(
                     explicit: origins::without_resources(&tree),
                     overrides,
                     substitutions,
-                    from_secret_files: hidden,
+                    from_secret_files: secret_pointers,
                     ..Origins::default()
                 },
                 ..config
@@ -440,7 +440,7 @@ fn load_tree(
                     .iter()
                     .any(|known| known.pointer == error.pointer)
             });
-            redact(&mut errors, &tree, &hidden);
+            redact(&mut errors, &tree, &secret_pointers);
             errors.extend(input_errors);
             errors.sort_by_key(|error| error.span);
             let problem = |diagnostic| Problem {
@@ -476,10 +476,10 @@ fn explain_misplaced_resources(errors: &mut [Diagnostic]) {
     }
 }
 
-/// Whether `pointer` equals `above` or is below it.
-pub(super) fn is_below(pointer: &str, above: &str) -> bool {
+/// Whether `pointer` equals `ancestor` or is below it.
+pub(super) fn is_below(pointer: &str, ancestor: &str) -> bool {
     pointer
-        .strip_prefix(above)
+        .strip_prefix(ancestor)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 
 const MAX_FILES: usize = 20_000;
 const MAX_REFERENCE_CHAIN: usize = 32;
-/// The levels whose references are replaced: `paths`, a path item and an operation.
+/// The number of levels at which a `$ref` is replaced with its target: `paths`, a path item and an operation.
 const INLINED_LEVELS: usize = 3;
 
 /// The result of [`embed_references`].
@@ -33,7 +33,7 @@ pub fn embed_references(path: &Path, root: &mut Node) -> Result<Embedded, String
         folder: path.parent().unwrap_or(Path::new("")),
         main,
         files: BTreeMap::new(),
-        groups: BTreeSet::new(),
+        embedded_keys: BTreeSet::new(),
         pending: Vec::new(),
         unresolved: Vec::new(),
         copied_bytes: 0,
@@ -120,14 +120,16 @@ struct Bundler<'a> {
     folder: &'a Path,
     main: &'a Path,
     files: BTreeMap<PathBuf, Result<Node, String>>,
-    groups: BTreeSet<String>,
+    /// The `x-bundled` keys of the targets that have already been copied.
+    embedded_keys: BTreeSet<String>,
+    /// Copied targets whose own references have not been processed yet.
     pending: Vec<(Target, Node)>,
     unresolved: Vec<(Span, String)>,
     copied_bytes: usize,
 }
 
 impl Bundler<'_> {
-    /// `node` is the value of `key` in `file`.
+    /// Resolves the references in `node`, which is the value of `key` in `file`. References in the next `inlined_levels` levels are inlined, and deeper ones are redirected to `x-bundled`.
     fn visit(&mut self, node: &mut Node, file: &Path, key: &str, inlined_levels: usize) {
         let inlined = if inlined_levels > 0 {
             self.inline(node, file)
@@ -154,7 +156,9 @@ impl Bundler<'_> {
     }
 
     fn visit_children(&mut self, node: &mut Node, file: &Path, key: &str, inlined_levels: usize) {
-        let holds_names = matches!(key, "properties" | "schemas" | "parameters" | "examples");
+        // `example`, `const` and similar keywords contain literal data, in which `$ref` has no meaning. In the following maps, however, those words are just user-defined names.
+        let has_user_defined_keys =
+            matches!(key, "properties" | "schemas" | "parameters" | "examples");
         match &mut node.value {
             Value::List(items) => items
                 .iter_mut()
@@ -162,7 +166,7 @@ impl Bundler<'_> {
             Value::Map(entries) => {
                 for (name, child) in entries {
                     match name.text.as_str() {
-                        "example" | "value" | "const" | "enum" if !holds_names => {}
+                        "example" | "value" | "const" | "enum" if !has_user_defined_keys => {}
                         "mapping" if key == "discriminator" => self.redirect_mapping(child, file),
                         name => self.visit(child, file, name, inlined_levels.saturating_sub(1)),
                     }
@@ -210,21 +214,21 @@ impl Bundler<'_> {
 
     /// Rewrites a reference so that it points into the main document.
     fn redirect(&mut self, reference: &mut Node, file: &Path) -> Result<(), String> {
-        let Some(written) = reference.as_str() else {
+        let Some(original_ref) = reference.as_str() else {
             return Ok(());
         };
         let span = reference.span;
-        match Target::parse(written, file).and_then(|target| self.embed(target, span)) {
+        match Target::parse(original_ref, file).and_then(|target| self.embed(target, span)) {
             Ok(local) => {
                 reference.value = Value::String(local);
                 Ok(())
             }
             Err(cause) => {
                 self.unresolved
-                    .push((span, format!("`$ref` {written:?} {cause}")));
-                // In the main document, the fragment alone could name something else.
-                if written.starts_with('#') {
-                    reference.value = Value::String(format!("{}{written}", file.display()));
+                    .push((span, format!("`$ref` {original_ref:?} {cause}")));
+                // Prefix the file name. Otherwise, after embedding, the bare fragment could resolve to an unrelated part of the main document.
+                if original_ref.starts_with('#') {
+                    reference.value = Value::String(format!("{}{original_ref}", file.display()));
                 }
                 Err(cause)
             }
@@ -236,9 +240,9 @@ impl Bundler<'_> {
             return Ok(format!("#{}", target.fragment));
         }
         let [group, name] = target.keys();
-        if !self.groups.contains(&group) {
+        if !self.embedded_keys.contains(&group) {
             let node = self.copy(&target, span)?;
-            self.groups.insert(group.clone());
+            self.embedded_keys.insert(group.clone());
             self.pending.push((target, node));
         }
         Ok(format!("#/x-bundled/{group}/{name}"))
@@ -251,7 +255,7 @@ impl Bundler<'_> {
         }
         let path = self.folder.join(&target.file);
         let tree = self.files.entry(target.file.clone()).or_insert_with(|| {
-            // A pipe would block.
+            // Accept only regular files, because reading a named pipe could block forever.
             if !path.is_file() {
                 return Err("names a file that does not exist".to_owned());
             }
@@ -263,9 +267,9 @@ impl Bundler<'_> {
             .at(&pointer)
             .filter(|_| pointer.is_empty() || pointer.starts_with('/'));
         let mut node = found
-            .ok_or("names a part that its file does not contain")?
+            .ok_or("points to a fragment that its file does not contain")?
             .clone();
-        // Almost any file is a YAML string, including a private key.
+        // Almost any text file parses as one YAML string. Reject those, so that a `$ref` cannot embed a file such as a private key in a published document.
         if pointer.is_empty() && node.as_str().is_some() {
             return Err("names a file that contains no YAML or JSON map".to_owned());
         }

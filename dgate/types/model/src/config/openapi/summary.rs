@@ -47,12 +47,13 @@ fn summary(document: &Json) -> Option<Json> {
             let mut seen = BTreeSet::new();
             while let Some(reference) = pending.pop() {
                 if seen.insert(reference) {
-                    let (own, further) = &*targets.entry(reference).or_insert_with(|| {
-                        let target = lookup(reference).unwrap_or(&Json::Null);
-                        (digest(&target.to_string()), references(target))
-                    });
-                    text.push_str(own);
-                    pending.extend_from_slice(further);
+                    let (target_digest, nested_references) =
+                        &*targets.entry(reference).or_insert_with(|| {
+                            let target = lookup(reference).unwrap_or(&Json::Null);
+                            (digest(&target.to_string()), references(target))
+                        });
+                    text.push_str(target_digest);
+                    pending.extend_from_slice(nested_references);
                 }
             }
             summary.insert(

@@ -21,14 +21,14 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
     let origins = &config.origins;
     let defaults = to_json(&Config::default());
     let mut revealed = to_json(config);
-    let mut shown = revealed.clone();
-    masks::hide(&mut shown["proxy"], plugins);
-    replace_secrets(&mut shown, "", &|_| MASK.into());
+    let mut redacted = revealed.clone();
+    masks::hide(&mut redacted["proxy"], plugins);
+    replace_secrets(&mut redacted, "", &|_| MASK.into());
     replace_secrets(&mut revealed, "", &|pointer| {
         value_at(&origins.explicit, pointer)
     });
     let mut pointers = Vec::new();
-    collect_pointers(&shown, String::new(), &mut pointers);
+    collect_pointers(&redacted, String::new(), &mut pointers);
     for secret in &origins.from_secret_files {
         // A variable can provide a whole section, or part of one setting.
         let mut affected: Vec<_> = pointers
@@ -40,7 +40,7 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
         }
         for pointer in affected {
             if origins.explicit.pointer(pointer).is_some()
-                && let Some(value) = shown.pointer_mut(pointer)
+                && let Some(value) = redacted.pointer_mut(pointer)
             {
                 *value = MASK.into();
             }
@@ -50,10 +50,10 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
     let mut settings = Vec::new();
     for pointer in &pointers {
         let revealed = value_at(&revealed, pointer);
-        let variables = variables_of(origins, pointer);
+        let variables = source_variables(origins, pointer);
         let is_default = match defaults.pointer(pointer) {
             Some(default) => *default == revealed,
-            // The setting is in an optional section.
+            // The setting is in an optional section, so `Config::default()` has no value to compare with. Assume a default unless the configuration was built in code, which records no explicit settings.
             None => !origins.explicit.is_null(),
         };
         let source = if !variables.is_empty() {
@@ -73,7 +73,7 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
         };
         settings.push(Setting {
             name: pointer[1..].replace('/', "."),
-            value: value_at(&shown, pointer),
+            value: value_at(&redacted, pointer),
             source,
             variables,
             revealed,
@@ -141,7 +141,7 @@ fn collect_pointers(json: &Json, pointer: String, pointers: &mut Vec<String>) {
 }
 
 /// The environment variables that provide all or part of a setting.
-fn variables_of(origins: &Origins, pointer: &str) -> Vec<String> {
+fn source_variables(origins: &Origins, pointer: &str) -> Vec<String> {
     let mut names = Vec::new();
     if origins.explicit.pointer(pointer).is_none() {
         return names;

@@ -97,7 +97,7 @@ pub struct ServerSettings {
     pub pending_restart: Vec<String>,
     /// The sections that this process does not take from its configuration.
     #[serde(skip)]
-    unused: Vec<&'static str>,
+    excluded_sections: Vec<&'static str>,
     #[serde(skip)]
     origins: Origins,
 }
@@ -163,7 +163,7 @@ impl ServerSettings {
     /// reloads.
     pub fn exclude(&mut self, section: &'static str) {
         self.items.retain(|item| !is_within(&item.name, section));
-        self.unused.push(section);
+        self.excluded_sections.push(section);
     }
 
     pub fn get(&self, name: &str) -> Option<&Setting> {
@@ -213,7 +213,7 @@ impl ServerSettings {
         let names: BTreeSet<&str> = all.map(|item| item.name.as_str()).collect();
         names
             .into_iter()
-            .filter(|name| !self.is_unused(name))
+            .filter(|name| !self.is_excluded(name))
             .map(|name| Difference {
                 name,
                 before: self.get(name),
@@ -223,8 +223,10 @@ impl ServerSettings {
             .collect()
     }
 
-    fn is_unused(&self, name: &str) -> bool {
-        self.unused.iter().any(|section| is_within(name, section))
+    fn is_excluded(&self, name: &str) -> bool {
+        self.excluded_sections
+            .iter()
+            .any(|section| is_within(name, section))
     }
 
     /// If a reload cannot apply this setting, returns the setting or section that needs the
@@ -258,7 +260,7 @@ impl ServerSettings {
         };
         loaded
             .items
-            .retain(|item| !is_pending(item) && !self.is_unused(&item.name));
+            .retain(|item| !is_pending(item) && !self.is_excluded(&item.name));
         loaded
             .items
             .extend(self.items.iter().filter(|item| is_pending(item)).cloned());
@@ -266,7 +268,7 @@ impl ServerSettings {
         Self {
             flags: self.flags.clone(),
             pending_restart: pending.into_iter().map(str::to_owned).collect(),
-            unused: self.unused.clone(),
+            excluded_sections: self.excluded_sections.clone(),
             ..loaded
         }
     }

@@ -39,9 +39,9 @@ impl<'s> Branch<'s> {
 
     /// Returns the branch's only field apart from the `shared` ones, provided that it is required.
     fn sole_field(&self, shared: &[&str]) -> Option<&'s str> {
-        let mut own = self.names().filter(|name| !shared.contains(name));
-        let name = own.next()?;
-        if own.next().is_some() {
+        let mut unique_fields = self.names().filter(|name| !shared.contains(name));
+        let name = unique_fields.next()?;
+        if unique_fields.next().is_some() {
             return None;
         }
         match self.required() {
@@ -114,7 +114,7 @@ impl<'s> Validator<'s> {
         at: Position<'_>,
         errors: &mut Vec<Diagnostic>,
     ) {
-        // `{ type: basic, … }`: a field with a fixed value in every branch.
+        // An internally tagged enum, as in `{ type: basic, … }`: one field has a fixed value in every branch.
         let tag = candidates[0]
             .names()
             .find(|name| candidates.iter().all(|b| b.tag(name).is_some()));
@@ -122,37 +122,37 @@ impl<'s> Validator<'s> {
             self.tagged_choice(node, tag, candidates, at, errors);
             return;
         }
-        // `{ basic: … }`: the name of the field selects the branch. Shared fields do not matter.
+        // An externally tagged enum, as in `{ basic: … }`: the field's name selects the branch. Fields common to all branches are ignored.
         let shared = shared_fields(&candidates);
         let fields = candidates.iter().map(|branch| branch.sole_field(&shared));
         let fields: Option<Vec<&str>> = fields.collect();
         if let Some(fields) = fields {
-            let listed = quoted(fields.iter().copied());
+            let quoted_names = quoted(fields.iter().copied());
             let known = [&fields[..], &shared[..]].concat();
             let unknown = entries
                 .iter()
                 .filter(|(key, _)| !known.contains(&key.text.as_str()));
-            let before = errors.len();
+            let initial_error_count = errors.len();
             errors.extend(unknown.map(|(key, _)| unknown_field(key, known.clone(), at.pointer)));
-            let given: Vec<_> = entries
+            let variant_entries: Vec<_> = entries
                 .iter()
                 .filter(|(key, _)| fields.contains(&key.text.as_str()))
                 .collect();
-            if given.is_empty() && errors.len() == before {
-                let detail = format!("needs one of the fields {listed}");
+            if variant_entries.is_empty() && errors.len() == initial_error_count {
+                let detail = format!("needs one of the fields {quoted_names}");
                 errors.push(at.error(node.span, detail));
             }
-            for (key, _) in given.iter().skip(1) {
-                let detail = format!("only one of the fields {listed} may be given");
+            for (key, _) in variant_entries.iter().skip(1) {
+                let detail = format!("only one of the fields {quoted_names} may be given");
                 errors.push(Diagnostic::new(
                     join(at.pointer, &key.text),
                     key.span,
                     detail,
                 ));
             }
-            if errors.len() == before {
+            if errors.len() == initial_error_count {
                 candidates.retain(|b| {
-                    given
+                    variant_entries
                         .iter()
                         .any(|(key, _)| b.sole_field(&shared) == Some(&key.text))
                 });
@@ -161,15 +161,19 @@ impl<'s> Validator<'s> {
             return;
         }
         // Otherwise, choose the branch that declares the most of the given fields.
-        let present = |branch: &Branch<'s>| {
+        let count_known_fields = |branch: &Branch<'s>| {
             let known = branch.object("properties");
             entries
                 .iter()
                 .filter(|(key, _)| known.is_some_and(|k| k.contains_key(&key.text)))
                 .count()
         };
-        let max_present = candidates.iter().map(present).max().unwrap_or_default();
-        candidates.retain(|branch| present(branch) == max_present);
+        let max_known_fields = candidates
+            .iter()
+            .map(count_known_fields)
+            .max()
+            .unwrap_or_default();
+        candidates.retain(|branch| count_known_fields(branch) == max_known_fields);
         errors.extend(fewest_errors(candidates));
     }
 
@@ -201,6 +205,7 @@ impl<'s> Validator<'s> {
         errors.extend(fewest_errors(candidates));
     }
 
+    /// Reports a string that matches no branch. It is treated as a misspelt enum value if it resembles one, or if no branch accepts free text. `others` are the branches for non-string types.
     fn string_choice(
         &self,
         node: &Node,
@@ -210,30 +215,30 @@ impl<'s> Validator<'s> {
         at: Position<'_>,
         errors: &mut Vec<Diagnostic>,
     ) {
-        let mut words = Vec::new();
+        let mut enum_values = Vec::new();
         let (free_text, _): (Vec<_>, Vec<_>) = candidates
             .into_iter()
-            .partition(|b| !self.collect_literals(b.schema, 0, &mut words));
-        let suggestion = nearest(text, words.iter().filter_map(|word| word.as_str()));
-        if !words.is_empty() && (suggestion.is_some() || free_text.is_empty()) {
+            .partition(|b| !self.collect_literals(b.schema, 0, &mut enum_values));
+        let suggestion = nearest(text, enum_values.iter().filter_map(|word| word.as_str()));
+        if !enum_values.is_empty() && (suggestion.is_some() || free_text.is_empty()) {
             let only_null = others
                 .iter()
                 .all(|b| b.schema.get("type") == Some(&"null".into()));
             let detail = if suggestion.is_some() || only_null {
-                unknown_value(node, &words, at.secret)
+                unknown_value(node, &enum_values, at.secret)
             } else {
                 let schemas: Vec<&Json> = others.iter().map(|b| b.schema).collect();
                 let any = serde_json::json!({ "anyOf": schemas });
-                let all = serde_json::json!({ "anyOf": [any, { "enum": words }] });
+                let all = serde_json::json!({ "anyOf": [any, { "enum": enum_values }] });
                 mismatch(self, node, &all, at.secret)
             };
             errors.push(at.error(node.span, detail));
             return;
         }
-        let listed = quoted(words.iter().filter_map(|word| word.as_str()));
+        let quoted_names = quoted(enum_values.iter().filter_map(|word| word.as_str()));
         errors.extend(fewest_errors(free_text).into_iter().map(|mut error| {
-            if !listed.is_empty() && error.pointer == at.pointer {
-                error.detail += &format!(", or {listed}");
+            if !quoted_names.is_empty() && error.pointer == at.pointer {
+                error.detail += &format!(", or {quoted_names}");
             }
             error
         }));
@@ -266,12 +271,17 @@ impl<'s> Validator<'s> {
 
     /// Collects the literals that a branch accepts. Returns `false` if it also accepts other
     /// strings.
-    fn collect_literals(&self, schema: &'s Json, depth: usize, words: &mut Vec<&'s Json>) -> bool {
+    fn collect_literals(
+        &self,
+        schema: &'s Json,
+        depth: usize,
+        enum_values: &mut Vec<&'s Json>,
+    ) -> bool {
         let Some(rules) = rules_within_limit(schema, depth) else {
             return false;
         };
         if let Some(literals) = literals(rules) {
-            words.extend(literals);
+            enum_values.extend(literals);
             return true;
         }
         let composed = ["$ref", "anyOf", "oneOf"]
@@ -282,13 +292,13 @@ impl<'s> Validator<'s> {
         }
         let mut only_literals = true;
         for part in self.parts(rules) {
-            let takes_text = match part.get("type") {
+            let accepts_strings = match part.get("type") {
                 Some(Json::Array(types)) => types.iter().any(|name| name == "string"),
                 Some(name) => name == "string",
                 None => true,
             };
-            if takes_text {
-                only_literals &= self.collect_literals(part, depth + 1, words);
+            if accepts_strings {
+                only_literals &= self.collect_literals(part, depth + 1, enum_values);
             }
         }
         only_literals

@@ -5,7 +5,7 @@ use serde_json::{Map, Value as Json};
 
 use super::super::tree::{Node, Value};
 use super::keywords::has_type;
-use super::{MAX_REFS, Validator, is_valid, listed};
+use super::{MAX_REFS, Validator, array_keyword, is_valid};
 
 /// Removes optional fields that are null, unless their schema allows null. Free-form data is
 /// unchanged, because it has no declared fields.
@@ -43,7 +43,9 @@ pub(crate) fn needs_coercion(root: &Json, path: &[String], text: &Node, value: &
         .into_iter()
         .filter_map(|subschema| subschema.get("type"));
     types.any(|types| has_type(value, types))
-        && !schemas.iter().any(|one| is_valid(text, one, root))
+        && !schemas
+            .iter()
+            .any(|candidate| is_valid(text, candidate, root))
 }
 
 type Subschema<'s> = &'s Map<String, Json>;
@@ -94,8 +96,11 @@ impl<'s> Validator<'s> {
     /// Returns whether null in this field means that it is omitted. Required fields are excluded,
     /// because a type error is more informative there.
     fn null_means_omitted(&self, subschemas: &[Subschema<'s>], name: &str) -> bool {
-        let is_required =
-            |subschema: &Subschema<'s>| listed(subschema, "required").iter().any(|one| one == name);
+        let is_required = |subschema: &Subschema<'s>| {
+            array_keyword(subschema, "required")
+                .iter()
+                .any(|candidate| candidate == name)
+        };
         let mut maps = subschemas
             .iter()
             .filter(|subschema| subschema.contains_key("properties"));
@@ -125,7 +130,7 @@ fn field_schemas<'s>(subschemas: &[Subschema<'s>], name: &str) -> Vec<&'s Json> 
 /// Returns the schemas for the item at `index` from each of a list's subschemas.
 fn item_schemas<'s>(subschemas: &[Subschema<'s>], index: usize) -> Vec<&'s Json> {
     let schema_in = |subschema: &Subschema<'s>| {
-        listed(subschema, "prefixItems")
+        array_keyword(subschema, "prefixItems")
             .get(index)
             .or(subschema.get("items"))
     };

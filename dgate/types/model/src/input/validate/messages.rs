@@ -16,7 +16,7 @@ use super::super::address::{
     parse_name_server, parse_network, socket_path,
 };
 use super::super::tree::{Node, Value};
-use super::{Validator, listed, type_names};
+use super::{Validator, array_keyword, type_names};
 
 /// Maximum number of names in a message.
 const MAX_NAMES: usize = 12;
@@ -59,7 +59,7 @@ pub(crate) fn parse_time(text: &str) -> Result<OffsetDateTime, &'static str> {
 
 /// Describes a value. Secret values are only described by their type.
 pub(super) fn describe(node: &Node, secret: bool) -> String {
-    let short = |text: &str| match text.char_indices().nth(MAX_SHOWN) {
+    let truncate = |text: &str| match text.char_indices().nth(MAX_SHOWN) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     };
@@ -71,7 +71,7 @@ pub(super) fn describe(node: &Node, secret: bool) -> String {
         Value::Int(_) | Value::UInt(_) | Value::Float(_) => format!("`{}`", node.to_json()),
         Value::String(_) if secret => "a string".into(),
         Value::String(text) if text.is_empty() => "an empty string".into(),
-        Value::String(text) => format!("the string `{}`", short(text)),
+        Value::String(text) => format!("the string `{}`", truncate(text)),
         Value::List(_) => "a list".into(),
         Value::Map(_) => "a map".into(),
     }
@@ -179,7 +179,7 @@ pub(super) fn mismatch(
     }
     let secret = secret || may_contain_secrets(validator, schema, &mut HashSet::new());
     let mut found = describe(node, secret);
-    // Incomplete JSON, for example from a badly copied variable. The error is at its end.
+    // A string that starts like JSON is probably a truncated variable, so report its syntax error instead of its value.
     if let Value::String(text) = &node.value
         && text.trim_start().starts_with(['{', '['])
         && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text)
@@ -209,12 +209,12 @@ fn may_contain_secrets<'s>(
     let object = |name| rules.get(name).and_then(Json::as_object);
     let fields = object("properties").into_iter().flat_map(Map::values);
     let rest = ["items", "additionalProperties"].map(|name| rules.get(name));
-    let is_free_map = rules.get("type") == Some(&"object".into())
+    let is_free_form_map = rules.get("type") == Some(&"object".into())
         && object("properties").is_none()
         && !rules
             .get("additionalProperties")
             .is_some_and(Json::is_object);
-    is_free_map
+    is_free_form_map
         || fields
             .chain(rest.into_iter().flatten())
             .chain(validator.parts(rules))
@@ -249,7 +249,7 @@ fn collect_expectations(
     };
     let format = rules.get("format").and_then(Json::as_str);
     *expects_duration |= format == Some(DURATION_FORMAT);
-    let in_words = rules
+    let custom_description = rules
         .get("x-expect")
         .and_then(Json::as_str)
         .or(match format {
@@ -261,7 +261,7 @@ fn collect_expectations(
             Some(NETWORK_FORMAT) => Some("a network such as `10.0.0.0/8`"),
             _ => None,
         });
-    if let Some(description) = in_words {
+    if let Some(description) = custom_description {
         return add(description.to_owned());
     }
     if let Some(literals) = literals(rules) {
@@ -283,7 +283,7 @@ fn collect_expectations(
     }
     if types.is_empty() {
         let target = validator.referenced(rules.get("$ref"));
-        let lists = ["anyOf", "oneOf", "allOf"].map(|keyword| listed(rules, keyword));
+        let lists = ["anyOf", "oneOf", "allOf"].map(|keyword| array_keyword(rules, keyword));
         for part in target.into_iter().chain(lists.into_iter().flatten()) {
             collect_expectations(validator, part, depth + 1, expected, expects_duration);
         }

@@ -334,7 +334,7 @@ impl<'s> Validator<'s> {
             Value::Null | Value::Bool(_) => {}
         }
 
-        for schema in listed(rules, "allOf") {
+        for schema in array_keyword(rules, "allOf") {
             self.check_node(node, schema, at, errors);
         }
         for keyword in ["anyOf", "oneOf"] {
@@ -370,7 +370,7 @@ impl<'s> Validator<'s> {
         at: Position<'_>,
         errors: &mut Vec<Diagnostic>,
     ) {
-        let prefix = listed(rules, "prefixItems");
+        let prefix = array_keyword(rules, "prefixItems");
         for (i, item) in items.iter().enumerate() {
             if let Some(schema) = prefix.get(i).or_else(|| rules.get("items")) {
                 self.check_node(
@@ -447,7 +447,7 @@ impl<'s> Validator<'s> {
                 _ => {}
             }
         }
-        for name in listed(rules, "required") {
+        for name in array_keyword(rules, "required") {
             if let Some(name) = name.as_str().filter(|name| node.get(name).is_none()) {
                 let detail = format!("missing field `{name}`");
                 errors.push(Diagnostic::new(join(at.pointer, name), node.span, detail));
@@ -485,7 +485,7 @@ impl<'s> Validator<'s> {
     /// The other schemas that apply to the same value.
     fn parts(&self, rules: &'s Map<String, Json>) -> impl Iterator<Item = &'s Json> + use<'s> {
         let target = self.referenced(rules.get("$ref"));
-        let lists = ["allOf", "anyOf", "oneOf"].map(|keyword| listed(rules, keyword));
+        let lists = ["allOf", "anyOf", "oneOf"].map(|keyword| array_keyword(rules, keyword));
         target.into_iter().chain(lists.into_iter().flatten())
     }
 
@@ -537,7 +537,7 @@ fn rules_within_limit(schema: &Json, depth: usize) -> Option<&Map<String, Json>>
 }
 
 /// The items of a keyword whose value is a list.
-fn listed<'s>(rules: &'s Map<String, Json>, keyword: &str) -> &'s [Json] {
+fn array_keyword<'s>(rules: &'s Map<String, Json>, keyword: &str) -> &'s [Json] {
     let list = rules.get(keyword).and_then(Json::as_array);
     list.map_or(&[], Vec::as_slice)
 }

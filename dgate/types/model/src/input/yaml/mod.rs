@@ -66,6 +66,7 @@ struct TreeBuilder<'s> {
 /// An open list or map.
 struct OpenCollection {
     node: Node,
+    /// The parser's anchor ID, or 0 if the collection has no anchor.
     anchor: usize,
     /// Whether the list's items are streamed to the sink.
     is_streamed: bool,
@@ -141,7 +142,7 @@ impl TreeBuilder<'_> {
             return Err(too_deep(span));
         }
         self.reject_as_key(span)?;
-        // Anchored values cannot be streamed, because an alias needs the whole value.
+        // Only `documents` and `resources.documents`, at most two levels deep, are streamed. Anchored values are not, because an alias needs the whole value.
         let is_streamed = self.sink.is_some()
             && self.open.len() <= 2
             && anchor == 0
@@ -325,12 +326,12 @@ impl TreeBuilder<'_> {
             return;
         };
         for source in sources {
-            let Value::Map(more) = source.value else {
+            let Value::Map(merged_entries) = source.value else {
                 let detail = "the value of a merge key `<<` must be a map or a list of maps";
                 self.errors.push(Diagnostic::new("", source.span, detail));
                 continue;
             };
-            for (key, node) in more {
+            for (key, node) in merged_entries {
                 if !into.seen.contains_key(&key.text) {
                     into.seen.insert(key.text.clone(), key.span);
                     entries.push((key, node));
@@ -433,13 +434,13 @@ fn number(text: &str) -> Option<Value> {
         Some((mantissa, exponent)) => (mantissa, Some(exponent)),
         None => (unsigned, None),
     };
-    let (whole, decimals) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let (integer_part, decimals) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let exponent = exponent.is_none_or(|e| {
         let e = e.strip_prefix(['-', '+']).unwrap_or(e);
         !e.is_empty() && digits(e)
     });
-    let float = digits(whole) && digits(decimals) && exponent;
-    if !float || (whole.is_empty() && decimals.is_empty()) {
+    let float = digits(integer_part) && digits(decimals) && exponent;
+    if !float || (integer_part.is_empty() && decimals.is_empty()) {
         return None;
     }
     text.parse().ok().map(Value::Float)

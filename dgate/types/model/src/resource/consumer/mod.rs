@@ -69,7 +69,7 @@ impl<'de> Deserialize<'de> for Consumer {
         /// The JSON representation of a consumer, in which each credential includes its timestamps.
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Written {
+        struct ConsumerJson {
             #[serde(default = "default_namespace")]
             namespace: String,
             name: String,
@@ -86,20 +86,20 @@ impl<'de> Deserialize<'de> for Consumer {
             #[serde(default)]
             tags: Vec<String>,
         }
-        let written = Written::deserialize(input)?;
+        let fields = ConsumerJson::deserialize(input)?;
         let mut consumer = Self {
-            namespace: written.namespace,
-            name: written.name,
+            namespace: fields.namespace,
+            name: fields.name,
             credentials: None,
             times: Box::default(),
-            groups: written.groups,
-            routes: written.routes,
-            disabled: written.disabled,
-            metadata: written.metadata,
-            tags: written.tags,
+            groups: fields.groups,
+            routes: fields.routes,
+            disabled: fields.disabled,
+            metadata: fields.metadata,
+            tags: fields.tags,
             declared: Declared::default(),
         };
-        if let Some(entries) = written.credentials {
+        if let Some(entries) = fields.credentials {
             consumer.set_entries(entries);
         }
         Ok(consumer)

@@ -11,9 +11,7 @@ type Digest<'a> = &'a dyn Fn(&str) -> String;
 // Internal API, used by `dgate-control`.
 #[doc(hidden)]
 impl Consumer {
-    /// Identifies a removed credential without revealing it. API keys are identified by the key.
-    /// Other credentials are identified by their user name or id, so that earlier secrets with the
-    /// same name are removed too.
+    /// Returns a digest that identifies a revoked credential without revealing it. For an API key, the digest covers the key. For other credentials, it covers only the username or ID, so a rollback cannot restore that user's earlier passwords either.
     pub fn revocation(&self, credential: &Credential, digest: Digest<'_>) -> String {
         let namespace = &self.namespace;
         let consumer = &self.name;
@@ -22,7 +20,7 @@ impl Consumer {
             Credential::Key(key) => key,
             _ => &id.text,
         };
-        // Unambiguous, because the first parts cannot contain line breaks.
+        // The newline separators are unambiguous, because only the last component can contain a newline.
         digest(&format!(
             "revoked\n{namespace}/{consumer}\n{}\n{name}",
             id.kind

@@ -70,7 +70,7 @@ pub fn fill(
             None => {
                 replace(&mut filled, pointer, field.if_missing.as_ref());
                 missing.push(report(
-                    "is hidden, and there is no stored value to keep: set it, best as `${secret:NAME}`",
+                    "is hidden, and there is no stored value to keep: set it, preferably as `${secret:NAME}`",
                 ));
             }
         }

@@ -32,17 +32,17 @@ pub fn marked_fields(schema: &Json, config: &Json) -> Vec<MarkedField> {
 
 /// Treats every scalar below `pointer` as sensitive, for a configuration whose schema is unknown.
 pub fn all_fields(value: &Json, pointer: &str) -> Vec<MarkedField> {
-    let below = |name: &str, inner: &Json| all_fields(inner, &join(pointer, name));
+    let child_fields = |name: &str, inner: &Json| all_fields(inner, &join(pointer, name));
     match value {
         Json::Null => Vec::new(),
         Json::Array(items) => items
             .iter()
             .enumerate()
-            .flat_map(|(at, item)| below(&at.to_string(), item))
+            .flat_map(|(at, item)| child_fields(&at.to_string(), item))
             .collect(),
         Json::Object(fields) => fields
             .iter()
-            .flat_map(|(name, field)| below(name, field))
+            .flat_map(|(name, field)| child_fields(name, field))
             .collect(),
         _ => vec![MarkedField {
             pointer: pointer.to_owned(),
@@ -63,7 +63,7 @@ impl<'s> FieldCollector<'s> {
         if schemas.is_empty() || value.is_null() {
             return;
         }
-        let mark = schemas
+        let write_only_schema = schemas
             .iter()
             .copied()
             .find(|schema| schema["writeOnly"] == true);
@@ -72,21 +72,31 @@ impl<'s> FieldCollector<'s> {
                 for (at, item) in items.iter().enumerate() {
                     let inner = schemas.iter().filter_map(|schema| item_schema(schema, at));
                     let pointer = join(&pointer, &at.to_string());
-                    self.visit(inner.chain(mark).collect(), item, pointer, false);
+                    self.visit(
+                        inner.chain(write_only_schema).collect(),
+                        item,
+                        pointer,
+                        false,
+                    );
                 }
             }
             // The root must remain an object, so its fields are masked individually.
-            Json::Object(fields) if mark.is_none() || pointer.is_empty() => {
+            Json::Object(fields) if write_only_schema.is_none() || pointer.is_empty() => {
                 for (name, field) in fields {
                     let inner = schemas
                         .iter()
                         .flat_map(|schema| field_schemas(schema, name));
                     let is_required = schemas.iter().any(|schema| requires(schema, name));
                     let pointer = join(&pointer, name);
-                    self.visit(inner.chain(mark).collect(), field, pointer, is_required);
+                    self.visit(
+                        inner.chain(write_only_schema).collect(),
+                        field,
+                        pointer,
+                        is_required,
+                    );
                 }
             }
-            _ if mark.is_some() => self.found.push(MarkedField {
+            _ if write_only_schema.is_some() => self.found.push(MarkedField {
                 pointer,
                 is_required,
                 if_missing: schemas

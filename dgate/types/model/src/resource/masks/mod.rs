@@ -126,17 +126,18 @@ fn masked(value: &Json) -> Json {
 
 /// Masks the literal parts of a string, keeping `${secret:NAME}` references.
 fn masked_text(text: &str) -> String {
-    let mut shown = String::new();
+    let mut output = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once(REFERENCE_START)
         && let Some((name, after)) = after.split_once('}')
     {
-        shown.extend([masked_part(before), REFERENCE_START, name, "}"]);
+        output.extend([masked_part(before), REFERENCE_START, name, "}"]);
         rest = after;
     }
-    shown + masked_part(rest)
+    output + masked_part(rest)
 }
 
+/// Masks the literal text around secret references, except for separators and authentication schemes, as in `Bearer ${secret:token}`.
 fn masked_part(part: &str) -> &str {
     match part.trim() {
         "" | ":" | "Basic" | "Bearer" => part,

@@ -1,6 +1,8 @@
 //! Rollouts (canary releases), in which a change serves a share of the traffic before it is
 //! committed.
 //!
+//! The *candidate* is the configuration with the change applied, and the *live* version is the one without it. The *guard* compares their request statistics, and pauses or rolls back a candidate that performs worse.
+//!
 //! Rollouts are part of the [`State`](super::State), but do not affect its hash or revisions.
 
 mod notify;
@@ -110,8 +112,8 @@ impl Rollout {
 
     /// The step that assigns the traffic: the current one, or the one before a `hold`.
     pub fn serving_step(&self) -> Step {
-        let reached = self.settings.steps.iter().take(self.step + 1);
-        let last = reached.rev().find(|step| **step != Step::Hold);
+        let steps_so_far = self.settings.steps.iter().take(self.step + 1);
+        let last = steps_so_far.rev().find(|step| **step != Step::Hold);
         last.copied().unwrap_or(Step::Share(Percent(0)))
     }
 
@@ -154,12 +156,13 @@ impl Rollout {
         })
     }
 
-    /// Returns the first resource of this rollout that an `apply` of the `named` resources would
+    /// Returns the first resource of this rollout that an `apply` of the `applied_keys` resources would
     /// affect. With `prune`, an `apply` affects whole namespaces.
-    pub fn first_affected_key(&self, named: &BTreeSet<Key>, prune: bool) -> Option<Key> {
+    pub fn first_affected_key(&self, applied_keys: &BTreeSet<Key>, prune: bool) -> Option<Key> {
         let namespace = &self.settings.namespace;
-        let is_pruned = prune && named.iter().any(|key| key.namespace == *namespace);
-        self.keys().find(|key| is_pruned || named.contains(key))
+        let is_pruned = prune && applied_keys.iter().any(|key| key.namespace == *namespace);
+        self.keys()
+            .find(|key| is_pruned || applied_keys.contains(key))
     }
 
     /// Serializes the rollout for the Admin API. Stored final statistics take precedence over the

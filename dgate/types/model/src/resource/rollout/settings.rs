@@ -95,6 +95,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             namespace: "default".to_owned(),
+            // 1%, 10% and 50%. `Percent` counts hundredths of a percent.
             steps: [100, 1000, 5000].map(|n| Step::Share(Percent(n))).into(),
             interval: Duration::from_secs(300),
             deadline: None,
@@ -144,7 +145,8 @@ impl Settings {
                     error(&pointer, &text);
                 }
                 (Step::Shadow, Some(before)) if before > Percent(0) => {
-                    let text = format!("`shadow` follows {before}: put it before the shares");
+                    let text =
+                        format!("`shadow` follows {before}: put it before the percentage steps");
                     error(&pointer, &text);
                 }
                 _ => {}

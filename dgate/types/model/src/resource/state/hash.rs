@@ -71,6 +71,7 @@ impl Block {
     fn append(hashed: &mut Vec<Self>, first: Arc<Key>, text: Arc<[u8]>) {
         let previous = hashed.last().and_then(|block| block.hash.as_deref());
         let mut hash = previous.map_or_else(Sha256::new, Sha256::clone);
+        // The hashed input is a JSON array, so the first block's leading comma becomes `[`.
         hash.update(if previous.is_some() { b"," } else { b"[" });
         hash.update(&text[1..]);
         hashed.push(Self {

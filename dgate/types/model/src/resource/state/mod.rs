@@ -106,12 +106,12 @@ impl Stored {
             plugins: Vec::new(),
             declared: Default::default(),
         };
-        let never = OffsetDateTime::UNIX_EPOCH;
+        let epoch = OffsetDateTime::UNIX_EPOCH;
         Self {
             spec: Spec::Namespace(namespace),
             revision: 0,
-            created_at: never,
-            updated_at: never,
+            created_at: epoch,
+            updated_at: epoch,
             file: None,
             owner: None,
             updated_by: None,
@@ -213,14 +213,14 @@ impl State {
     /// unchanged.
     pub fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
-        let known = self.resources.get(&key).filter(|s| s.revision > 0);
-        if known.is_some_and(|known| known.spec == spec) {
+        let existing = self.resources.get(&key).filter(|s| s.revision > 0);
+        if existing.is_some_and(|existing| existing.spec == spec) {
             return false;
         }
-        let created_at = known.map_or(now, |known| known.created_at);
+        let created_at = existing.map_or(now, |existing| existing.created_at);
         let mut stored = self.new_stored(spec, self.revision + 1, created_at, now);
-        stored.file = known.and_then(|known| known.file.clone());
-        stored.owner = known.and_then(|known| known.owner.clone());
+        stored.file = existing.and_then(|existing| existing.file.clone());
+        stored.owner = existing.and_then(|existing| existing.owner.clone());
         self.insert_stored(Arc::new(stored));
         true
     }
@@ -316,7 +316,7 @@ impl State {
         self.keys.current().derive(purpose)
     }
 
-    /// A short digest that identifies a resource with its content.
+    /// Returns a short digest (20 hex digits) of a resource's key and content.
     pub fn version(&self, spec: &Spec) -> String {
         let mut digest = self.digest(&self.canonical(spec));
         digest.truncate(20);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// Number of hex digits in [`Owner::declared`].
-const DIGITS: usize = 32;
+const DIGEST_HEX_LEN: usize = 32;
 
 /// A deployment pipeline that owns a resource or document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,8 +67,8 @@ impl Ownership {
     pub fn declared(&self, kind: Kind) -> Option<&str> {
         match self {
             Self::Nobody => None,
-            Self::File(digest) if kind == Kind::Document => digest.fields.get(..DIGITS),
-            Self::File(digest) => digest.sensitive.as_ref()?.get(..DIGITS),
+            Self::File(digest) if kind == Kind::Document => digest.fields.get(..DIGEST_HEX_LEN),
+            Self::File(digest) => digest.sensitive.as_ref()?.get(..DIGEST_HEX_LEN),
             Self::Pipeline(owner) => owner.declared.as_deref(),
         }
     }
@@ -152,8 +152,8 @@ impl State {
         let text = value.to_string();
         let mut digests = self.keys.all().map(|key| key.digest(&text));
         match last {
-            Some(last) if digests.any(|digest| digest[..DIGITS] == *last) => last.into(),
-            _ => self.digest(&text)[..DIGITS].into(),
+            Some(last) if digests.any(|digest| digest[..DIGEST_HEX_LEN] == *last) => last.into(),
+            _ => self.digest(&text)[..DIGEST_HEX_LEN].into(),
         }
     }
 

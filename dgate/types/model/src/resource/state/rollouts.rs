@@ -142,7 +142,7 @@ fn resolve_secret(state: &State, namespace: &str, text: &str) -> Result<String, 
     };
     match secret.data.as_deref().unwrap_or_default().trim() {
         data if secret_name(data).is_some() => Err(format!(
-            "secret `{name}` names another secret: store the value itself"
+            "secret `{name}` refers to another secret: store the value itself"
         )),
         data => Ok(data.to_owned()),
     }
