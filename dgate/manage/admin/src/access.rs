@@ -57,8 +57,7 @@ pub(super) fn check_source(
     req: Request,
 ) -> Result<Request, ApiError> {
     let policy = shared.policy.load();
-    // Load balancers may have any address, and public endpoints return nothing about the
-    // configuration.
+    // Public endpoints (the health probes) skip the allowlist, because load balancers may connect from any address and the probes reveal no configuration.
     if access != Access::Public {
         require_allowed_peer(&policy.config, peer)?;
     }
@@ -68,8 +67,8 @@ pub(super) fn check_source(
         require_known_host(headers, public)?;
         // `X-Forwarded-Host` and `Sec-Fetch-Site` cannot vouch for an origin here: a page can reach
         // a local proxy by DNS rebinding.
-        let is_foreign = !has_origin_among(headers, &[header::HOST], public);
-        if is_foreign || is_cross_site(headers, public) {
+        let is_cross_origin = !has_origin_among(headers, &[header::HOST], public);
+        if is_cross_origin || is_cross_site(headers, public) {
             return Err(cross_origin(
                 "without admin.auth, the Admin API rejects requests from web pages other than its dashboard: the \
                  Origin of the request differs from its Host. Behind a proxy, set admin.public_url",

@@ -69,12 +69,12 @@ pub(super) fn redacted(
             applied
                 .warnings
                 .retain(|warning| caller.can_read(&warning.key));
-            for opening in &applied.openings {
-                let other = opening.other_namespace();
+            for finding in &applied.openings {
+                let other = finding.other_namespace();
                 if other.is_some_and(|namespace| !caller.can_read_namespace(namespace)) {
                     applied
                         .warnings
-                        .retain(|warning| *warning != opening.warning);
+                        .retain(|warning| *warning != finding.warning);
                 }
             }
             for warning in &mut applied.warnings {

@@ -241,7 +241,8 @@ fn format_of(media: &str) -> Format {
 /// Parses the body according to its `Content-Type`.
 fn parse_body(headers: &HeaderMap, bytes: &[u8]) -> ApiResult<Node> {
     let text = dgate_model::config::text::decode(bytes);
-    let text = text.map_err(|error| ApiError::malformed(format!("the body: {error}")))?;
+    let text =
+        text.map_err(|error| ApiError::malformed(format!("cannot decode the body: {error}")))?;
     let media = media_type(headers);
     let format = format_of(media);
     parse(&text, format).map_err(|errors| {
@@ -256,7 +257,7 @@ fn parse_body(headers: &HeaderMap, bytes: &[u8]) -> ApiResult<Node> {
         let mut detail = all.join("; ");
         let declares_json = media.contains("json");
         if format == Format::Json && !declares_json && !text.trim_start().starts_with(['{', '[']) {
-            detail += "; YAML is read with `Content-Type: application/yaml`";
+            detail += "; to send YAML, set `Content-Type: application/yaml`";
         }
         ApiError::malformed(detail)
     })

@@ -90,8 +90,8 @@ pub(super) fn pem(gateway: &Gateway, item: &CertificateStatus) -> Option<String>
         return gateway.acme()?.chain(&item.name);
     }
     let snapshot = gateway.control().snapshot().load();
-    let mut own = snapshot.own_certificates();
-    let (_, served) = own.find(|(domain, _)| {
+    let mut domain_certificates = snapshot.own_certificates();
+    let (_, served) = domain_certificates.find(|(domain, _)| {
         domain.namespace == item.namespace && item.domain.as_ref() == Some(&domain.name)
     })?;
     // Re-encode the chain, because the domain's `cert` field may also contain the private key.

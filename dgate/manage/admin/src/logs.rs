@@ -58,7 +58,7 @@ fn parse_since(text: &str) -> Result<SystemTime, String> {
     }
     let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) else {
         return Err(format!(
-            "since: `{text}` is invalid: write a duration such as `10m`, or a time with its zone such as `2026-01-31T12:00:00Z`"
+            "since: `{text}` is invalid: expected a duration such as `10m`, or an RFC 3339 timestamp such as `2026-01-31T12:00:00Z`"
         ));
     };
     let time = SystemTime::from(time);

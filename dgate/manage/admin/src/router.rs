@@ -243,7 +243,7 @@ async fn call_handler(
 ) -> Result<Response, ApiError> {
     catch_up_if_consistent(shared, flags.consistent).await?;
     let is_write = rules.access == Access::Write && rules.needs_state && !flags.dry_run;
-    let mut response = if is_write && !rules.is_node_local && !is_decided_by_log(&req) {
+    let mut response = if is_write && !rules.is_node_local && !is_blind_document_write(&req) {
         write_on_current_state(shared, rules, handler, req).await?
     } else {
         handler(shared.clone(), req, rules).await?
@@ -258,7 +258,7 @@ async fn call_handler(
 }
 
 /// Whether a write never reads local state, so that catching up would only add a round trip.
-fn is_decided_by_log(req: &Request) -> bool {
+fn is_blind_document_write(req: &Request) -> bool {
     let api_path = req.uri().path().strip_prefix(API).unwrap_or_default();
     api_path.split('/').nth(1).and_then(Kind::parse) == Some(Kind::Document)
         && req.method() != http::Method::PATCH
@@ -279,7 +279,7 @@ async fn write_on_current_state(
     };
     match caught_up {
         Ok(()) => handler(shared.clone(), req, rules).await,
-        // The handler fails immediately and may have a more specific error, such as `storage_full`.
+        // The node is detached from its cluster, so the handler fails immediately. Prefer its server error, which may be more specific (such as `storage_full`), but not a client error, which may be based on outdated state.
         Err(detached @ Rejection::Detached(_)) => {
             let response = handler(shared.clone(), req, rules).await.into_response();
             if response.status().is_client_error() {
@@ -329,6 +329,6 @@ fn early_rejection(
 fn missing_state_error(shared: &Shared) -> Option<ApiError> {
     let cluster = shared.status.cluster().filter(|c| !c.has_state())?;
     let reason = cluster.why_not_ready().unwrap_or_default();
-    let detail = format!("this node has no state yet, so ask another node: {reason}");
+    let detail = format!("this node has no state yet, so use another node: {reason}");
     Some(ApiError::unavailable("no_quorum", detail))
 }

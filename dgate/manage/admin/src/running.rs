@@ -83,7 +83,7 @@ impl Running {
         let policy = Policy::new(config, Some(&self.policy.load()), source)?;
         if policy.auth.is_none() && !self.address.ip().to_canonical().is_loopback() {
             let detail = format!(
-                "the Admin API listens on {} until a restart: other addresses than loopback need authentication",
+                "the Admin API listens on {} until a restart: non-loopback addresses require authentication",
                 self.address
             );
             return Err(ConfigError::at(source, "/admin/auth", detail).into());

@@ -31,7 +31,7 @@ const WHOLE_NAMESPACE_FLAGS: [&str; 3] = ["bypass_document_validation", "prune",
 /// Resolves the alias for one request.
 pub(super) struct SiteAlias {
     state: Arc<State>,
-    /// See [`site::is_undecided`].
+    /// Whether a real `app` namespace exists that has not yet been used to refer to the site. The alias then applies only to requests that concern the site, and other resources are stored in `app` itself.
     is_undecided: bool,
     content: BodyKind,
 }
@@ -81,7 +81,7 @@ impl SiteAlias {
     ) {
         let is_bundle = endpoint == APPLY.name;
         if is_bundle || endpoint == START_ROLLOUT.name || endpoint == APPLY_WITH_ROLLOUTS.name {
-            if !has_whole_namespaces(&head.uri) {
+            if !replaces_namespaces(&head.uri) {
                 self.content = if is_bundle {
                     BodyKind::Bundle
                 } else {
@@ -105,7 +105,7 @@ impl SiteAlias {
         let is_delete = endpoint == DELETE_RESOURCE.name;
         let is_conditional = head.headers.contains_key(header::IF_MATCH);
         let may_create = is_put && !is_conditional;
-        let means_default = match kind {
+        let resolves_to_default = match kind {
             // A new namespace without plugins is really created as `app`. Deletion never targets
             // `default`, which contains more than the site.
             Some(Kind::Namespace) if may_create => {
@@ -120,7 +120,7 @@ impl SiteAlias {
             Some(kind) => site::is_site(kind, name),
             None => false,
         };
-        if !means_default {
+        if !resolves_to_default {
             return;
         }
         if let Some(kind) = kind
@@ -233,7 +233,7 @@ impl SiteAlias {
     }
 }
 
-fn has_whole_namespaces(uri: &Uri) -> bool {
+fn replaces_namespaces(uri: &Uri) -> bool {
     query::parameters(uri.query().unwrap_or_default()).any(|parameter| {
         WHOLE_NAMESPACE_FLAGS.contains(&&*parameter.name())
             && parse_flag(&parameter.value()).is_ok_and(|is_set| is_set)

@@ -130,7 +130,7 @@ impl Caller {
                 "the token is valid, but none of its claims matches admin.auth.grants".to_owned(),
             )),
             None => Err(ApiError::forbidden(format!(
-                "`{}` has the role `viewer`, which only reads and makes dry runs: writes need `editor` (admin.auth)",
+                "`{}` has the role `viewer`, which allows only reads and dry runs: writes need `editor` (admin.auth)",
                 self.name
             ))),
         }
@@ -169,7 +169,7 @@ impl Caller {
             Ok(())
         } else {
             Err(ApiError::forbidden(format!(
-                "{target} concerns all namespaces, and `{}` is limited to some (admin.auth)",
+                "{target} requires access to all namespaces, which `{}` does not have (admin.auth)",
                 self.name
             )))
         }

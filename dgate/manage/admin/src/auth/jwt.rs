@@ -77,7 +77,7 @@ impl JwtAuth {
         let claims = claims.map_err(|error| match error {
             Refused::Rejected(reason) => Denied::Unauthenticated(reason.text()),
             Refused::Unavailable => {
-                Denied::Unavailable("the keys behind admin.auth.jwks_url cannot be fetched")
+                Denied::Unavailable("cannot fetch the keys from admin.auth.jwks_url")
             }
         })?;
         // The issuer decides who may use the Admin API, so a token without a name is valid too.

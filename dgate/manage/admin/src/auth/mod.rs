@@ -134,7 +134,7 @@ impl Auth {
                     Self::Jwt(_) => (
                         "jwt",
                         r#"Bearer realm="DGate Admin API""#,
-                        "the token is missing, or not valid now (Authorization: Bearer)",
+                        "the token is missing, invalid or expired (Authorization: Bearer)",
                     ),
                 };
                 let error = ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", detail);

@@ -15,13 +15,13 @@ pub(super) fn first_exposing_module<'a>(
     state: &'a State,
 ) -> Option<Key> {
     let key = |module: &Module| Key::new(Kind::Module, &*module.namespace, &*module.name);
-    let is_stored = |new: &Module| {
+    let is_unchanged = |new: &Module| {
         state.get(&key(new)).is_some_and(|stored| {
             matches!(&stored.spec, Spec::Module(old) if old.source == new.source && old.env == new.env)
         })
     };
     let mut changed: BTreeMap<&str, Vec<&Module>> = BTreeMap::new();
-    for module in modules.filter(|module| !is_stored(module)) {
+    for module in modules.filter(|module| !is_unchanged(module)) {
         changed.entry(&module.namespace).or_default().push(module);
     }
     changed.into_iter().find_map(|(namespace, changed)| {
@@ -32,17 +32,19 @@ pub(super) fn first_exposing_module<'a>(
         let names: BTreeSet<_> = changed.iter().map(|module| &module.name).collect();
         let stored = state.of_kind(Kind::Module);
         let stored = stored.filter_map(|(_, stored)| in_namespace(&stored.spec));
-        let mut all: Vec<_> = stored
+        let mut namespace_modules: Vec<_> = stored
             .filter(|module| !names.contains(&module.name))
             .collect();
-        all.extend(&changed);
+        namespace_modules.extend(&changed);
         // Rollout candidates are recompiled on top of the change.
         let candidates = state
             .active_rollouts()
             .flat_map(|rollout| rollout.candidate.0.iter());
-        all.extend(candidates.filter_map(in_namespace));
-        let exposed =
-            with_access_to_secrets(&all, configured_with_secrets(namespace, input, state));
+        namespace_modules.extend(candidates.filter_map(in_namespace));
+        let exposed = with_access_to_secrets(
+            &namespace_modules,
+            configured_with_secrets(namespace, input, state),
+        );
         let found = changed
             .iter()
             .find(|module| exposed.contains(&*module.name))?;
@@ -79,9 +81,12 @@ fn configured_with_secrets<'a>(
 
 /// Returns the modules that receive a secret, and all modules connected to them by imports in
 /// either direction.
-fn with_access_to_secrets<'a>(all: &[&'a Module], configured: Vec<&'a str>) -> BTreeSet<&'a str> {
+fn with_access_to_secrets<'a>(
+    namespace_modules: &[&'a Module],
+    configured: Vec<&'a str>,
+) -> BTreeSet<&'a str> {
     let is_secret = |value: &EnvValue| value.secret().is_some();
-    let with_secret = all
+    let with_secret = namespace_modules
         .iter()
         .filter(|module| module.env.values().any(is_secret));
     let mut pending: Vec<&'a str> = with_secret.map(|module| module.name.as_str()).collect();
@@ -89,9 +94,12 @@ fn with_access_to_secrets<'a>(all: &[&'a Module], configured: Vec<&'a str>) -> B
     if pending.is_empty() {
         return BTreeSet::new();
     }
-    let names: BTreeSet<&'a str> = all.iter().map(|module| module.name.as_str()).collect();
+    let names: BTreeSet<&'a str> = namespace_modules
+        .iter()
+        .map(|module| module.name.as_str())
+        .collect();
     let mut neighbours: BTreeMap<&'a str, Vec<&'a str>> = BTreeMap::new();
-    for &module in all {
+    for &module in namespace_modules {
         for import in imports(module) {
             // An import may have an extension, such as `.ts`.
             let stem = import.rsplit_once('.').map(|(stem, _)| stem);

@@ -28,6 +28,7 @@ fn check_counters(node: &Components) -> Option<Condition> {
     )
 }
 
+/// Reports a warning when 75% of the quota accounts are in use, and an error at the limit.
 fn check_quota_accounts(node: &Components) -> Option<Condition> {
     let quota = node.gateway.control().quota();
     let metering = quota.metering();
@@ -83,7 +84,7 @@ fn check_data_loss(node: &Components) -> Option<Condition> {
     )
 }
 
-/// Only a notice, because hosted servers often use replicas instead of an append-only file.
+/// Warns that Redis has no persistence. This is only a notice, because hosted servers often use replicas instead of an append-only file.
 fn check_persistence(node: &Components) -> Option<Condition> {
     let quota = node.gateway.control().quota();
     let durability = quota.metering().remote.get()?.durability();

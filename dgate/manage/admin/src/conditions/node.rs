@@ -30,7 +30,7 @@ fn check_proxy(Components { status, .. }: &Components) -> Option<Condition> {
     if !status.awaiting_config.load(Relaxed) {
         return None;
     }
-    let summary = "the proxy waits for a valid configuration";
+    let summary = "the proxy is waiting for a valid configuration";
     problem(
         Severity::Error,
         "proxy",
@@ -52,7 +52,7 @@ fn check_configuration(node: &Components) -> Option<Condition> {
         );
     }
     let cause = node.status.reload.lock().clone()?;
-    let summary = "the configuration was refused";
+    let summary = "the configuration was rejected";
     problem(
         Severity::Error,
         "configuration",
@@ -80,7 +80,7 @@ fn check_backups(node: &Components) -> Option<Condition> {
         Severity::Warning,
         "backups",
         "backup_failed",
-        "the scheduled backup fails",
+        "the scheduled backup is failing",
         Some(cause),
     )
 }
@@ -96,7 +96,7 @@ fn check_telemetry(node: &Components) -> Option<Condition> {
         signals.push(signal.name());
         lines.push(format!("{} to {cause}", signal.name()));
     }
-    let summary = format!("the export of telemetry fails ({})", signals.join(", "));
+    let summary = format!("telemetry export is failing ({})", signals.join(", "));
     problem(
         Severity::Warning,
         "telemetry",

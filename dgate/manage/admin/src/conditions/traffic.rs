@@ -17,11 +17,11 @@ const MIN_REQUESTS_FOR_WARNING: u64 = 5;
 /// would mask a failing route in the total.
 pub(super) fn check_errors(node: &Components, caller: &Caller) -> Option<Condition> {
     let report = node.status.history().ok()?.report(caller);
-    let broken = &report.broken;
-    let worst = broken.items.first()?;
+    let unhealthy_routes = &report.unhealthy_routes;
+    let worst = unhealthy_routes.items.first()?;
     let route = format!("{}/{}", worst.namespace, worst.route);
     let stats = &worst.figures;
-    let summary = match format_count(broken.omitted, "other", "others") {
+    let summary = match format_count(unhealthy_routes.omitted, "other", "others") {
         None => format!("route {route} has errors"),
         Some(others) => format!("route {route} and {others} have errors"),
     };
@@ -68,7 +68,7 @@ pub(super) fn check_hanging(node: &Components, caller: &Caller) -> Option<Condit
     )
 }
 
-/// A long request timeout shows that a service is expected to be slow.
+/// Whether the delay is normal for the service, judging by its explicit request timeout: either the timeout is disabled, or less than a sixth of it has elapsed.
 fn is_expected_delay(load: &EndpointLoad, state: &State) -> bool {
     let key = Key::new(Kind::Service, &*load.names[0], &*load.names[1]);
     let Some(Spec::Service(service)) = state.get(&key).map(|stored| &stored.spec) else {
@@ -82,7 +82,7 @@ fn is_expected_delay(load: &EndpointLoad, state: &State) -> bool {
         .is_none_or(|timeout| load.silent_for < timeout.get() / 6)
 }
 
-/// Ignores manually paused rollouts, which have no recorded reason.
+/// Reports automatically paused rollouts. A manual pause records no reason and is ignored.
 pub(super) fn check_rollouts(node: &Components, caller: &Caller) -> Option<Condition> {
     let state = node.gateway.control().state();
     let mut reasons = Vec::new();

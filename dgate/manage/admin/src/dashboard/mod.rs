@@ -77,7 +77,7 @@ pub(super) async fn file(path: &str, headers: &HeaderMap) -> ApiResult {
         Some(asset_path) => (asset_name(asset_path), "max-age=31536000, immutable"),
     };
     let Some(index) = FILES.iter().position(|file| Some(file.0) == name) else {
-        let detail = "the dashboard of this release has no such file: open its page at `/` again";
+        let detail = "dashboard file not found in this release: reload the page at `/`";
         // Do not cache the 404, because another node may serve the file during a rolling upgrade.
         let uncached = [(header::CACHE_CONTROL, "no-store")];
         return Ok((uncached, ApiError::not_found(detail)).into_response());

@@ -71,7 +71,7 @@ fn parse_cursor(cursor: &str) -> ApiResult<Key> {
         ["route", namespace, name] => Ok(Key::new(Kind::Route, namespace, name)),
         ["stream", namespace, name] => Ok(Key::new(Kind::Stream, namespace, name)),
         _ => Err(ApiError::malformed(
-            "invalid cursor: use `next` of the previous page",
+            "invalid cursor: use the `next` value from the previous page",
         )),
     }
 }

@@ -136,7 +136,7 @@ fn validate_query(query: &ApplyQuery) -> Result<(), String> {
     } else if has_owner && query.prune {
         "owner cannot be combined with prune: remove prune, because owner already deletes resources that are missing from the bundle"
     } else if query.bypass_document_validation && query.part == Some(Part::Changes) {
-        "part=changes cannot be combined with bypass_document_validation, which is for backups: remove that"
+        "part=changes cannot be combined with bypass_document_validation, which is only for backups"
     } else if !has_owner && (query.take || query.part.is_some()) {
         "take and part need an owner: add owner=NAME"
     } else {

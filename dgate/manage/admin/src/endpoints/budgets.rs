@@ -1,6 +1,8 @@
 //! `GET /api/v1/budgets`: lists each client's remaining balance in the `rate-limit` plugin's
 //! budgets.
 //!
+//! A budget is one configured limit. It has an account for each holder that it counts separately, such as a consumer, route or IP address.
+//!
 //! Accounts are paginated by name, and balances are fetched only for the selected page. Most unused
 //! accounts are then omitted, so a page can contain fewer items than the limit.
 
@@ -26,7 +28,7 @@ pub(super) async fn list(call: Call<BudgetQuery>) -> ApiResult {
     let query = call.query;
     let after = match &query.cursor {
         Some(cursor) => parse_cursor(cursor).ok_or_else(|| {
-            ApiError::malformed("invalid cursor: use `next` of the previous page")
+            ApiError::malformed("invalid cursor: use the `next` value from the previous page")
         })?,
         None => Position::default(),
     };
@@ -100,14 +102,14 @@ impl AccountEntry {
     /// Creates an entry, taking the holder's name from the account if it belongs to a consumer or
     /// route.
     fn new(budget: &Arc<ListedBudget>, account: BudgetAccount, is_always_listed: bool) -> Self {
-        let named = match &account {
+        let holder_key = match &account {
             BudgetAccount::Consumer(namespace, consumer) => {
                 Some((namespace.clone(), consumer.name.clone()))
             }
             BudgetAccount::Route(namespace, name) => Some((namespace.clone(), name.to_string())),
             _ => None,
         };
-        let (namespace, name) = named.unzip();
+        let (namespace, name) = holder_key.unzip();
         let mut holder = BudgetHolder::new(budget.terms.by, namespace, name);
         if let BudgetAccount::Consumer(_, consumer) = &account {
             holder.source = Some(consumer.source.clone());
@@ -138,9 +140,9 @@ impl AccountEntry {
     /// sources, but window-based budgets distinguish only modules.
     fn source(&self) -> Option<String> {
         let source = self.holder.source.as_ref()?;
-        let is_separate =
+        let is_part_of_key =
             self.budget.view.period().is_some() || matches!(source, IdentitySource::Module(_));
-        is_separate.then(|| source.to_string())
+        is_part_of_key.then(|| source.to_string())
     }
 
     fn cursor(&self) -> String {
@@ -196,9 +198,9 @@ impl AccountFilter {
         let mut rows = Vec::new();
         for (key, budget) in self.budgets().split_off(last_budget) {
             let accounts = self.accounts(&budget).into_iter();
-            let later =
+            let after_cursor =
                 accounts.filter(|(account, _)| key != *last_budget || account > last_account);
-            rows.extend(later.map(|(_, row)| row).take(limit - rows.len()));
+            rows.extend(after_cursor.map(|(_, row)| row).take(limit - rows.len()));
             if rows.len() == limit {
                 break;
             }

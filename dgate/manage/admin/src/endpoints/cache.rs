@@ -29,7 +29,7 @@ async fn purge(call: Call<PurgeQuery>, key: Key) -> ApiResult {
         return Err(Rejection::NotFound(key).into());
     }
     let handler = control.snapshot().load().admin_handler("cache");
-    let handler = handler.ok_or_else(|| ApiError::not_found("no route has the plugin `cache`"))?;
+    let handler = handler.ok_or_else(|| ApiError::not_found("no route uses the plugin `cache`"))?;
     let namespace = call.parameter("namespace");
     let route = (key.kind == Kind::Route).then_some(&key.name);
     let purge = serde_json::json!({"namespace": namespace, "route": route, "path": call.query.path, "tag": call.query.tag});

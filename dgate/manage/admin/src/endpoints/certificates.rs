@@ -51,7 +51,7 @@ pub(super) async fn local_root(call: Call) -> ApiResult<dgate_api::messages::Loc
     let acme = call.shared.gateway.acme();
     let pem = acme.and_then(|acme| acme.local_root()).ok_or_else(|| {
         ApiError::not_found(
-            "there is no local authority: it appears when `proxy.tls.acme` makes or renews a certificate for a name such as `localhost`",
+            "no local certificate authority exists: it is created when `proxy.tls.acme` issues or renews a certificate for a name such as `localhost`",
         )
     })?;
     Ok(dgate_api::messages::LocalRoot { pem })
@@ -71,7 +71,7 @@ pub(super) async fn renew(call: Call) -> ApiResult {
     };
     let Some(acme) = acme else {
         let detail = format!(
-            "`{}` has the `cert` of its domain: replace it there, or remove it",
+            "`{}` uses a manually configured certificate: replace or remove the domain's `cert`",
             item.name
         );
         return Err(ApiError::conflict("conflict", detail));

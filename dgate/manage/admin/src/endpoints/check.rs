@@ -36,7 +36,8 @@ pub(super) async fn check(call: Call<CheckQuery>) -> ApiResult<Checked> {
     run_blocking(move || {
         let _permit = permit;
         let text = text::decode(&bytes);
-        let text = text.map_err(|error| ApiError::malformed(format!("the body: {error}")))?;
+        let text =
+            text.map_err(|error| ApiError::malformed(format!("cannot decode the body: {error}")))?;
         let node = match parse(&text, format) {
             Ok(node) => node,
             Err(errors) => return Ok(invalid(&errors)),
@@ -65,10 +66,10 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
     caller.reject_secret_access([&spec], &control.state())?;
     let resource = spec.to_json();
     let schemas = control.plugin_schemas();
-    let own_sensitive = spec.sensitive().map(|(pointer, _)| pointer.to_owned());
+    let sensitive_field = spec.sensitive().map(|(pointer, _)| pointer.to_owned());
     let mut checked = Checked {
         key: Some(key.path()),
-        sensitive: own_sensitive.or_else(|| masks::first_hidden(&resource, &schemas)),
+        sensitive: sensitive_field.or_else(|| masks::first_hidden(&resource, &schemas)),
         resource: Some(masks::hidden(resource, &schemas)),
         ..Checked::default()
     };
@@ -95,9 +96,11 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
     let apply = || dgate_js::quietly(apply);
     match redacted(caller, apply()) {
         Ok(applied) => {
-            let warnings = applied.warnings.iter().map(|one| Finding {
-                code: applied.access_finding_for(one).map(|opening| opening.code),
-                ..warning(one, &key)
+            let warnings = applied.warnings.iter().map(|entry| Finding {
+                code: applied
+                    .access_finding_for(entry)
+                    .map(|access_finding| access_finding.code),
+                ..warning(entry, &key)
             });
             checked.warnings = warnings.collect();
         }

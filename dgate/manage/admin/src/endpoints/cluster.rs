@@ -10,7 +10,7 @@ use dgate_cluster::{MembershipChange, MembershipError};
 
 fn no_cluster() -> ApiError {
     ApiError::not_found(
-        "this gateway is not part of a cluster: `cluster` in the configuration file starts one",
+        "this gateway is not part of a cluster: set `cluster` in the configuration file to enable clustering",
     )
 }
 

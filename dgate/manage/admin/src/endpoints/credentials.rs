@@ -112,11 +112,11 @@ fn find_credential(
     id: &str,
     kind: Option<&str>,
 ) -> Result<Credential, ApiError> {
-    let named = |candidate: &CredentialId| {
+    let matches_id = |candidate: &CredentialId| {
         candidate.text == id && kind.is_none_or(|kind| kind == candidate.kind)
     };
     let all = consumer.credentials.iter().flatten();
-    let mut found = all.filter(|credential| named(&credential.id()));
+    let mut found = all.filter(|credential| matches_id(&credential.id()));
     let Some(first) = found.next() else {
         let Consumer {
             namespace, name, ..

@@ -26,13 +26,15 @@ pub(super) fn read(tree: &Node, part: Option<Part>, bundle: &Bundle) -> ApiResul
 /// Parses the list at `pointer`, rejecting any key that is also in `bundle`.
 pub(super) fn read_list(list: &Node, pointer: &str, bundle: &Bundle) -> ApiResult<Vec<Key>> {
     let deletions: Vec<Deletion> = typed_at(list, pointer).map_err(ApiError::invalid)?;
-    let written: BTreeSet<Key> = bundle.iter().map(|(spec, _)| spec.key()).collect();
+    let bundle_keys: BTreeSet<Key> = bundle.iter().map(|(spec, _)| spec.key()).collect();
     let mut keys = Vec::new();
     let mut errors = Vec::new();
     for (index, deletion) in deletions.iter().enumerate() {
         let detail = match parse_key(deletion) {
-            Ok(key) if written.contains(&key) => {
-                format!("{key} is also in the bundle: write it, or delete it")
+            Ok(key) if bundle_keys.contains(&key) => {
+                format!(
+                    "{key} is also in the bundle: a resource cannot be both written and deleted"
+                )
             }
             Ok(key) => {
                 keys.push(key);
@@ -59,14 +61,14 @@ fn parse_key(Deletion { kind, key }: &Deletion) -> Result<Key, String> {
         ));
     };
     let names: Vec<_> = key.split('/').collect();
-    let is_complete = !names.contains(&"") && !key.contains(char::is_control);
+    let has_valid_segments = !names.contains(&"") && !key.contains(char::is_control);
     match (kind, names.as_slice()) {
         (Kind::Document, _) => {
             Err("this list cannot delete documents: use `DELETE /api/v1/document/…`".to_owned())
         }
-        (Kind::Namespace, [name]) if is_complete => Ok(Key::namespace(name)),
+        (Kind::Namespace, [name]) if has_valid_segments => Ok(Key::namespace(name)),
         (Kind::Namespace, _) => Err("the key of a namespace is its name".to_owned()),
-        (_, [namespace, name]) if is_complete => Ok(Key::new(kind, *namespace, *name)),
+        (_, [namespace, name]) if has_valid_segments => Ok(Key::new(kind, *namespace, *name)),
         _ => Err(format!("the key of a {kind} is NAMESPACE/NAME")),
     }
 }

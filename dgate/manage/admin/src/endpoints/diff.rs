@@ -38,7 +38,12 @@ pub(super) async fn get(call: Call<DiffQuery>) -> ApiResult<RolloutDiff> {
     let ignore = call.query.ignore.unwrap_or_default();
     let ignored: Vec<_> = ignore.split(',').filter_map(IgnoreRule::new).collect();
     let routes = diff.routes.iter();
-    let skipped = SKIPS.map(|why| (why.to_owned(), diff.skipped.get(why).copied().unwrap_or(0)));
+    let skipped = SKIPS.map(|reason| {
+        (
+            reason.to_owned(),
+            diff.skipped.get(reason).copied().unwrap_or(0),
+        )
+    });
     Ok(RolloutDiff {
         id,
         namespace: rollout.settings.namespace.clone(),
@@ -109,7 +114,7 @@ impl<'a> IgnoreRule<'a> {
     }
 
     fn covers(&self, path: &str) -> bool {
-        let matches = |(wanted, key): (&&str, &&str)| *wanted == "*" || wanted == key;
+        let matches = |(pattern, key): (&&str, &&str)| *pattern == "*" || pattern == key;
         let path = keys(path);
         let mut parts = path.windows(self.keys.len());
         parts.any(|part| self.keys.iter().zip(part).all(matches))

@@ -108,7 +108,7 @@ impl Url {
         let host_end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (host, target) = rest.split_at(host_end);
         if host.contains('@') {
-            return Err("the URL has credentials: put them into the header `authorization`");
+            return Err("the URL contains credentials: use the `authorization` header instead");
         }
         if !host.is_ascii() {
             return Err("the host is not ASCII: use punycode (`xn--…`), as clients do");
@@ -116,7 +116,7 @@ impl Url {
         let default_port = if is_https { 443 } else { 80 };
         let (name, port) = split_port(host, default_port);
         if name.is_empty() {
-            return Err("the URL has no host: write it as http://example.com/path, or as /path");
+            return Err("the URL has no host: expected http://example.com/path or /path");
         }
         let target = encode_target(target);
         Ok(Self {
@@ -177,14 +177,18 @@ fn parse_client_ip(text: Option<&str>) -> ApiResult<IpAddr> {
         return Ok(IpAddr::V4(Ipv4Addr::LOCALHOST));
     };
     text.trim().parse().map_err(|_| {
-        let detail = "invalid address: write it without a port, such as 203.0.113.7 or 2001:db8::1";
+        let detail = "invalid address: expected an IP address without a port, such as 203.0.113.7 or 2001:db8::1";
         ApiError::invalid_at("/client_ip", detail)
     })
 }
 
 fn parse_method(text: &str) -> ApiResult<Method> {
-    let invalid =
-        |_| ApiError::invalid_at("/method", "invalid method: write one such as GET or POST");
+    let invalid = |_| {
+        ApiError::invalid_at(
+            "/method",
+            "invalid method: expected an HTTP method such as GET or POST",
+        )
+    };
     Method::from_bytes(text.to_ascii_uppercase().as_bytes()).map_err(invalid)
 }
 
@@ -197,7 +201,7 @@ fn parse_headers(body: &Explain) -> ApiResult<HeaderMap> {
             let value = HeaderValue::from_bytes(value.trim_matches([' ', '\t']).as_bytes());
             let value = value.map_err(|_| invalid("the value has a control character"))?;
             if headers.len() == MAX_HEADERS || headers.try_append(&name, value).is_err() {
-                let detail = format!("a request has at most {MAX_HEADERS} headers");
+                let detail = format!("a request can have at most {MAX_HEADERS} headers");
                 return Err(ApiError::invalid_at("/headers", detail));
             }
         }

@@ -19,11 +19,11 @@ pub(super) async fn get(call: Call<InFlightQuery>) -> ApiResult<ServiceInFlight>
     let Some(Spec::Service(service)) = state.get(&key).map(|stored| &stored.spec) else {
         return Err(ApiError::not_found(format!("{key} does not exist")));
     };
-    let own = Some(control.service_load(namespace, name));
+    let local_load = Some(control.service_load(namespace, name));
     #[cfg(feature = "cluster")]
     if let Some(cluster) = shared.status.cluster() {
         let mut loads = cluster.service_load_of_others(namespace, name).await;
-        loads.push((cluster.identity().0, own));
+        loads.push((cluster.identity().0, local_load));
         loads.sort_by_key(|(id, _)| *id);
         let nodes = loads
             .into_iter()
@@ -31,7 +31,7 @@ pub(super) async fn get(call: Call<InFlightQuery>) -> ApiResult<ServiceInFlight>
             .collect();
         return Ok(ServiceInFlight { nodes });
     }
-    let nodes = vec![describe(None, own, service)];
+    let nodes = vec![describe(None, local_load, service)];
     Ok(ServiceInFlight { nodes })
 }
 

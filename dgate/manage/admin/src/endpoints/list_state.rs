@@ -25,7 +25,7 @@ pub(super) fn collect(
 ) -> ApiResult<ListState> {
     let history = shared.status.history()?;
     history.catch_up();
-    let mut listed = ListState::default();
+    let mut list_state = ListState::default();
     let mut services = BTreeSet::new();
     for item in items {
         let Some((namespace, name)) = item.key.split_once('/') else {
@@ -39,31 +39,31 @@ pub(super) fn collect(
                 let names = route.to.iter().filter_map(|to| to.strip_prefix("service "));
                 services.extend(names.map(|service| (namespace, service)));
                 if route.hosts.is_empty() {
-                    let hosts = listed.namespace_hosts.entry(namespace.to_owned());
+                    let hosts = list_state.namespace_hosts.entry(namespace.to_owned());
                     hosts.or_insert_with(|| namespace_hosts(state, namespace));
                 }
                 if let Some(stats) = history.route_stats(&[namespace.into(), name.into()]) {
-                    listed.traffic.insert(item.key.clone(), stats);
+                    list_state.traffic.insert(item.key.clone(), stats);
                 }
             }
             _ => {}
         }
     }
     if !services.is_empty() {
-        add_services(&mut listed, state, &services);
+        add_services(&mut list_state, state, &services);
     }
     #[cfg(feature = "tls")]
     {
-        let names = certificate_names(&listed, state, items);
+        let names = certificate_names(&list_state, state, items);
         if !names.is_empty() {
-            listed.certificates = crate::certificates::certificate_statuses(&shared.gateway);
-            listed.certificates.retain(|entry| {
+            list_state.certificates = crate::certificates::certificate_statuses(&shared.gateway);
+            list_state.certificates.retain(|entry| {
                 names.contains(&entry.name) && caller.can_read_namespace(&entry.namespace)
             });
         }
-        listed.has_default_certificate = shared.gateway.default_certificate().is_some();
+        list_state.has_default_certificate = shared.gateway.default_certificate().is_some();
     }
-    Ok(listed)
+    Ok(list_state)
 }
 
 /// Returns the host patterns routed to a namespace, up to `MAX_NAMESPACE_HOSTS`.
@@ -81,7 +81,7 @@ fn namespace_hosts(state: &State, namespace: &str) -> Vec<String> {
 }
 
 /// Adds the services with these namespaces and names, and the state of their endpoints.
-fn add_services(listed: &mut ListState, state: &State, services: &BTreeSet<(&str, &str)>) {
+fn add_services(list_state: &mut ListState, state: &State, services: &BTreeSet<(&str, &str)>) {
     for &(namespace, name) in services {
         let key = Key::new(Kind::Service, namespace, name);
         // The service may exist only in a rollout.
@@ -97,29 +97,29 @@ fn add_services(listed: &mut ListState, state: &State, services: &BTreeSet<(&str
                 .collect(),
             has_active_checks: checks.is_some_and(|checks| checks.active.is_some()),
         };
-        listed.services.insert(key.path(), service);
+        list_state.services.insert(key.path(), service);
     }
     let is_listed = |namespace: &str, service: &str| services.contains(&(namespace, service));
     let mut states = watched();
     states.retain(|([namespace, service, _], _)| is_listed(namespace, service));
-    listed.open_circuits = open_circuits(&states);
-    listed.endpoints_down = endpoints_down(&states);
-    listed
+    list_state.open_circuits = open_circuits(&states);
+    list_state.endpoints_down = endpoints_down(&states);
+    list_state
         .endpoints_down
         .retain(|entry| is_listed(&entry.namespace, &entry.service));
     let mut counts = tallies(Subject::Endpoint);
     counts.retain(|([namespace, service, _], _)| is_listed(namespace, service));
-    listed.endpoints = endpoint_rows(counts, &states.into_iter().collect());
+    list_state.endpoints = endpoint_rows(counts, &states.into_iter().collect());
 }
 
 /// Returns the items' lowercase hostnames and the wildcard names that would cover them.
 #[cfg(feature = "tls")]
 fn certificate_names(
-    listed: &ListState,
+    list_state: &ListState,
     state: &State,
     items: &[ResourceSummary],
 ) -> BTreeSet<String> {
-    let mut hosts: Vec<_> = listed.namespace_hosts.values().flatten().collect();
+    let mut hosts: Vec<_> = list_state.namespace_hosts.values().flatten().collect();
     for item in items {
         if let Some(route) = &item.access {
             hosts.extend(&route.hosts);

@@ -17,7 +17,8 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
     let Call { shared, query, .. } = call;
     let state = shared.gateway.control().state();
     let limit = page_size(query.limit);
-    let invalid_cursor = || ApiError::malformed("invalid cursor: use `next` of the previous page");
+    let invalid_cursor =
+        || ApiError::malformed("invalid cursor: use the `next` value from the previous page");
     let after = match query.cursor.as_deref() {
         None => None,
         Some(path) => Some(match (kind, path.split_once('/')) {
@@ -133,7 +134,7 @@ async fn documents(
     limit: usize,
 ) -> ApiResult {
     if query.collection.is_some() && query.namespace.is_none() {
-        let detail = "collection also needs namespace";
+        let detail = "the `collection` parameter requires `namespace`";
         return Err(ApiError::malformed(detail));
     }
     let control = shared.gateway.control().clone();

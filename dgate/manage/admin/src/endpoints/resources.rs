@@ -92,7 +92,7 @@ impl StoredItem {
     }
 
     /// The resource after a write.
-    fn written(applied: &Applied, key: &Key) -> Option<Self> {
+    fn after_write(applied: &Applied, key: &Key) -> Option<Self> {
         match key.kind {
             Kind::Document => applied.document.clone().map(Self::Document),
             _ => applied.state.get(key).cloned().map(Self::Resource),
@@ -108,7 +108,7 @@ impl StoredItem {
         }
     }
 
-    fn declared(&self) -> Value {
+    fn spec_json(&self) -> Value {
         match self {
             Self::Resource(stored) => stored.spec.to_json(),
             Self::Document(document) => Spec::Document(Box::new(document.document())).to_json(),
@@ -128,14 +128,14 @@ impl StoredItem {
 
 pub(super) async fn get(call: Call) -> ApiResult {
     let key = key(&call.path)?;
-    let found = StoredItem::in_state(&call.shared, &key, &call.control().state())?;
-    let found = found.ok_or_else(|| not_found_error(&key))?;
+    let item = StoredItem::in_state(&call.shared, &key, &call.control().state())?;
+    let item = item.ok_or_else(|| not_found_error(&key))?;
     let tags = EntityTags::new(&call.control());
-    let response = if tags.matches_if_none_match(found.tag(), &call.head.headers) {
-        let etag = [(header::ETAG, tags.header(found.tag()))];
+    let response = if tags.matches_if_none_match(item.tag(), &call.head.headers) {
+        let etag = [(header::ETAG, tags.header(item.tag()))];
         (StatusCode::NOT_MODIFIED, etag).into_response()
     } else {
-        found.to_response(StatusCode::OK, &Applied::default(), &call.control())
+        item.to_response(StatusCode::OK, &Applied::default(), &call.control())
     };
     // ETags can repeat after a document or the storage is recreated, so caches must not use them
     // for revalidation.
@@ -153,13 +153,13 @@ pub(super) fn precondition_options(
         None => {}
         Some(IfMatch::Any) => options.if_exists = true,
         Some(IfMatch::OneOf(tags)) => {
-            let found = StoredItem::in_state(shared, key, &shared.gateway.control().committed())?;
-            let current = found.map(|found| found.tag());
-            // The current tag must still be valid when the change is committed.
+            let item = StoredItem::in_state(shared, key, &shared.gateway.control().committed())?;
+            let current = item.map(|item| item.tag());
+            // The commit accepts one expected tag and checks it again atomically, so pick the listed tag that currently matches, if any.
             let expected = current.filter(|current| tags.contains(current));
             let expected = expected.or(tags.first().copied()).ok_or_else(|| {
                 ApiError::precondition(format!(
-                    "If-Match contains no ETag of this gateway, or one from before its restart: read {key} again"
+                    "the ETag in If-Match was not issued by this gateway, or predates its restart: read {key} again"
                 ))
             });
             options.if_match = Some(expected?);
@@ -183,8 +183,8 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
         let detail = "expires_at is in the past: delete the document instead";
         return Err(ApiError::invalid_at("/expires_at", detail));
     }
-    // A patch always changes an existing resource.
-    let patched = options.if_match.is_some();
+    // A write with an expected revision, which includes every patch, cannot create a resource.
+    let must_exist = options.if_match.is_some();
     let change = ChangeSet {
         message: call.message(call.query.message.as_deref())?,
         ..ChangeSet::put(spec)
@@ -194,16 +194,16 @@ async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) 
     if dry_run {
         return Ok(dry_run_response(&applied));
     }
-    let created = !patched && applied.changes.iter().any(|c| c.op == "create");
+    let created = !must_exist && applied.changes.iter().any(|c| c.op == "create");
     // The response contains the resource as written by this request, even if others have changed it
     // since. The `ETag` must belong to the resource that the client sees.
-    let found = StoredItem::written(&applied, &key).ok_or_else(|| not_found_error(&key))?;
+    let item = StoredItem::after_write(&applied, &key).ok_or_else(|| not_found_error(&key))?;
     let status = if created {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    Ok(found.to_response(status, &applied, &call.control()))
+    Ok(item.to_response(status, &applied, &call.control()))
 }
 
 pub(super) async fn put(call: Call<WriteQuery>) -> ApiResult {
@@ -229,8 +229,8 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
     let mut attempts = 1;
     loop {
         // Use the committed state, because the published state lags until the disk sync completes.
-        let found = StoredItem::in_state(shared, &key, &shared.gateway.control().committed())?;
-        let found = found.ok_or_else(|| {
+        let item = StoredItem::in_state(shared, &key, &shared.gateway.control().committed())?;
+        let item = item.ok_or_else(|| {
             let detail = format!("{key} does not exist");
             if options.if_exists || options.if_match.is_some() {
                 ApiError::precondition(detail)
@@ -238,14 +238,14 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> ApiResult {
                 ApiError::not_found(detail)
             }
         })?;
-        let mut merged = found.declared();
+        let mut merged = item.spec_json();
         merge(&mut merged, patch.clone());
         let spec = Spec::read_at(&key, &Node::from_json(&merged)).map_err(ApiError::invalid)?;
         let mut options = options.clone();
         // The resource must not change between the merge and the write. Without `If-Match`, the
         // merge is repeated.
         let if_match = options.if_match;
-        options.if_match = if_match.or(Some(found.tag()));
+        options.if_match = if_match.or(Some(item.tag()));
         match write(&call, key.clone(), spec, options).await {
             Err(error)
                 if if_match.is_none()

@@ -1,4 +1,6 @@
 //! The additional steps that `POST /api/v1/apply` performs when the bundle is a backup.
+//!
+//! Besides resources, a backup contains the gateway's identity: its secret keys, and each resource's owner and author. It may also contain a site: the domain, route and service that `dgate serve --domain` creates.
 
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};
@@ -88,7 +90,7 @@ impl Restore {
             .any(|(spec, _)| !matches!(spec, Spec::Document(_)));
         let has_certificates = bundle.iter().any(|(spec, _)| is_sealed_record(&spec.key()));
         let mut restore = Self::default();
-        let mut keeps_own_keys = false;
+        let mut keeps_current_keys = false;
         if has_resources || has_certificates {
             if let Some(log) = ledger.log() {
                 // This node may have missed a certificate renewal. The error is ignored, because
@@ -97,13 +99,13 @@ impl Restore {
             }
             let state = ledger.committed();
             let key = identity.as_ref().map(|identity| identity.keys.current());
-            let is_own_backup = key == Some(state.keys().current());
-            keeps_own_keys =
-                !is_own_backup && is_in_use(&state, has_own_writes(ledger), identity.as_ref());
+            let is_from_this_gateway = key == Some(state.keys().current());
+            keeps_current_keys = !is_from_this_gateway
+                && is_in_use(&state, has_own_writes(ledger), identity.as_ref());
             #[cfg(feature = "run")]
             {
                 use dgate_acme::RestoreTarget;
-                let target = match (is_own_backup, keeps_own_keys) {
+                let target = match (is_from_this_gateway, keeps_current_keys) {
                     (true, _) => RestoreTarget::Same,
                     (false, true) => RestoreTarget::InUse,
                     (false, false) => RestoreTarget::New,
@@ -117,8 +119,8 @@ impl Restore {
         if let Some(identity) = identity {
             restore.accept_identity(ledger, identity, is_admin);
         }
-        if keeps_own_keys && restore.identity.is_some() {
-            let detail = "not restored, because this gateway is in use and keeps its own: logins and sticky cookies of the \
+        if keeps_current_keys && restore.identity.is_some() {
+            let detail = "not restored, because this gateway is in use and keeps its own key: login sessions and sticky cookies from the \
                  backed-up gateway are not valid here";
             restore.warn("key", detail);
         }
@@ -132,9 +134,9 @@ impl Restore {
         // Anyone who sets the key can forge login sessions in every namespace.
         if !is_admin || !all_members_support(Entry::RESTORE) {
             let reason = if is_admin {
-                "a node has an earlier release: to get the owners, upgrade all nodes and restore the backup again"
+                "a node runs an earlier release: to recover the owners, upgrade all nodes and restore the backup again"
             } else {
-                "that needs the role `admin`: to get the owners, restore the backup as an admin"
+                "that needs the role `admin`: to recover the owners, restore the backup as an admin"
             };
             self.warn(
                 "key and owners",
@@ -146,7 +148,7 @@ impl Restore {
             identity.make_basic();
             self.warn(
                 "authors and rollouts",
-                "not restored, because a node has an earlier release",
+                "not restored, because a node runs an earlier release",
             );
         }
         self.identity = Some(identity);
@@ -166,28 +168,28 @@ impl Restore {
 /// backup's site. An earlier release stored the site in the `app` namespace, and two domains cannot
 /// share a host.
 pub(super) fn conflicting_site_resources(state: &State, bundle: &Bundle) -> Vec<Key> {
-    let restored = |key: Key| {
+    let find_in_backup = |key: Key| {
         let mut specs = bundle.iter().map(|(spec, _)| spec);
         specs.find(|spec| spec.key() == key)
     };
-    let Some(Spec::Domain(own_domain)) = site::in_default(state, Kind::Domain) else {
+    let Some(Spec::Domain(current_domain)) = site::in_default(state, Kind::Domain) else {
         return Vec::new();
     };
-    let Some(Spec::Domain(domain)) = restored(Key::new(Kind::Domain, site::NAME, site::NAME))
+    let Some(Spec::Domain(domain)) = find_in_backup(Key::new(Kind::Domain, site::NAME, site::NAME))
     else {
         return Vec::new();
     };
     if !domain
         .patterns
         .iter()
-        .any(|pattern| own_domain.patterns.contains(pattern))
+        .any(|pattern| current_domain.patterns.contains(pattern))
     {
         return Vec::new();
     }
     // Deleting only the domain would leave the old route serving its hosts without the restored
     // route's authentication.
     let mut keys = site::removable(state);
-    keys.retain(|key| restored(key.clone()).is_none());
+    keys.retain(|key| find_in_backup(key.clone()).is_none());
     keys
 }
 

@@ -125,8 +125,8 @@ fn applied_message(applied: &dgate_control::Applied) -> Applied {
         reverts: Vec::new(),
     });
     let warnings = applied.warnings.iter().map(|warning| {
-        let opening = applied.access_finding_for(warning);
-        opening.map_or_else(|| ChangeWarning::from(warning), ChangeWarning::from)
+        let finding = applied.access_finding_for(warning);
+        finding.map_or_else(|| ChangeWarning::from(warning), ChangeWarning::from)
     });
     Applied {
         settings: None,

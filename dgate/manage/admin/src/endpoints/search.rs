@@ -33,7 +33,9 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
     let after = query.cursor.as_deref().map(|cursor| {
         let parts = cursor.split_once('/');
         let key = parts.and_then(|(kind, path)| parse_key(Kind::parse(kind)?, path));
-        key.ok_or_else(|| ApiError::malformed("invalid cursor: use `next` of the previous page"))
+        key.ok_or_else(|| {
+            ApiError::malformed("invalid cursor: use the `next` value from the previous page")
+        })
     });
     let after = after.transpose()?;
     let limit = page_size(query.limit);
@@ -44,16 +46,19 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
     }
     let caller = caller();
     let work = move || -> ApiResult<SearchResults> {
-        let wanted = SearchTerms::parse(&text);
+        let terms = SearchTerms::parse(&text);
         let mut items = Vec::new();
         let mut counts = BTreeMap::new();
         let mut has_more = false;
         for (key, stored) in state.all() {
-            let elsewhere = query
+            let is_other_namespace = query
                 .namespace
                 .as_ref()
                 .is_some_and(|name| *name != key.namespace);
-            if elsewhere || !caller.can_read(key) || !wanted.matches(key, &stored.spec, &state) {
+            if is_other_namespace
+                || !caller.can_read(key)
+                || !terms.matches(key, &stored.spec, &state)
+            {
                 continue;
             }
             *counts.entry(key.kind.singular()).or_default() += 1;
@@ -71,13 +76,13 @@ pub(super) async fn search(call: Call<SearchQuery>) -> ApiResult<SearchResults> 
             }
         }
         let last = if has_more { items.last() } else { None };
-        let listed = if query.state {
+        let runtime_state = if query.state {
             Some(list_state::collect(&shared, &state, &caller, &items)?)
         } else {
             None
         };
         Ok(SearchResults {
-            state: listed,
+            state: runtime_state,
             next: last.map(|last| format!("{}/{}", last.kind, last.key)),
             items,
             counts,
@@ -99,8 +104,8 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
     caller.require_visible(&key)?;
     let work = move || -> ApiResult<References> {
         let stored = state.get(&key).ok_or_else(|| not_found_error(&key))?;
-        let needed = references_among(&stored.spec, |used| state.get(used).is_some());
-        let uses = needed
+        let dependencies = references_among(&stored.spec, |used| state.get(used).is_some());
+        let uses = dependencies
             .iter()
             .filter_map(|key| Some(summary(key, state.get(key)?)));
         let mut referrers = state.all().filter(|(other, stored)| {
@@ -111,13 +116,12 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
         let used_by: Vec<_> = first.map(|(key, stored)| summary(key, stored)).collect();
         let access = visible_item(&snapshot, &caller, &key);
         let mut side_doors = Vec::new();
-        // Skip public routes, because `around` can also name a module, and a public route often
-        // shares its module's name.
-        let is_open = |item: &AccessItem| ["everyone", "code"].contains(&item.access.as_str());
-        if key.kind == Kind::Route && !access.as_ref().is_some_and(is_open) {
+        // Skip public routes, which have no authentication to bypass. A finding names the bypassed route or module without its kind, so it could wrongly match a public route named after its module.
+        let is_public = |item: &AccessItem| ["everyone", "code"].contains(&item.access.as_str());
+        if key.kind == Kind::Route && !access.as_ref().is_some_and(is_public) {
             let bypasses = visible_bypasses(&snapshot, &caller);
-            let around = bypasses.filter(|bypass| bypasses_route(bypass, &key));
-            side_doors.extend(around.take(MAX_REFERRERS).map(ChangeWarning::from));
+            let route_bypasses = bypasses.filter(|bypass| bypasses_route(bypass, &key));
+            side_doors.extend(route_bypasses.take(MAX_REFERRERS).map(ChangeWarning::from));
         }
         Ok(References {
             access,
@@ -159,7 +163,7 @@ impl<'a> SearchTerms<'a> {
     }
 
     fn matches(&self, key: &Key, spec: &Spec, state: &State) -> bool {
-        let has_tag = |wanted: &&str| spec.tags().iter().any(|tag| tag == wanted);
+        let has_tag = |search_term: &&str| spec.tags().iter().any(|tag| tag == search_term);
         if !self.tags.iter().all(has_tag) {
             return false;
         }

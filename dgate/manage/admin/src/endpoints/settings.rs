@@ -36,11 +36,11 @@ pub(super) async fn reload(call: Call) -> ApiResult {
     match outcome.await {
         Ok(ReloadOutcome::Applied(pending_restart)) => {
             let after = call.shared.gateway.control().snapshot().load_full();
-            let openings =
+            let findings =
                 run_blocking(move || Ok::<_, ApiError>(after.openings_since(&before).all)).await?;
-            let warnings: Vec<_> = openings
+            let warnings: Vec<_> = findings
                 .into_iter()
-                .map(|opening| opening.warning)
+                .map(|finding| finding.warning)
                 .collect();
             let body = json_response(&Reloaded { pending_restart });
             Ok((warning_headers(&warnings), body).into_response())

@@ -47,6 +47,7 @@ impl Position {
 struct Total {
     used: f64,
     limit: f64,
+    /// The timestamp of the newest row, which supplies `limit`.
     at: u64,
 }
 
@@ -59,7 +60,7 @@ pub(super) async fn list(call: Call<UsageQuery>) -> ApiResult {
     };
     let after = match &query.cursor {
         Some(cursor) => Position::from_cursor(cursor).ok_or_else(|| {
-            ApiError::malformed("invalid cursor: use `next` of the previous page")
+            ApiError::malformed("invalid cursor: use the `next` value from the previous page")
         })?,
         None => Position::default(),
     };

@@ -30,7 +30,7 @@ pub(super) fn warning_headers(warnings: &[Warning]) -> HeaderMap {
     let omitted = warnings.len() - texts.len();
     if omitted > 0 {
         texts.push(format!(
-            "this response has no room for {omitted} of the warnings: `dgate access` shows who has access now"
+            "omitted {omitted} of the warnings because of the header size limit: `dgate access` shows who has access now"
         ));
     }
     let mut headers = HeaderMap::new();

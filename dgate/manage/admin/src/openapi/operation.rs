@@ -78,7 +78,7 @@ impl OperationDescriber {
             parameters.push(header("X-DGate-Message", description));
         }
         let responses = self.responses(operation, kind, &path, has_etag);
-        let mut described = json!({
+        let mut operation_json = json!({
             "operationId": with_kind(&operation.name.to_lowercase()),
             "summary": with_kind(operation.summary),
             "tags": [tag(&path)],
@@ -86,14 +86,14 @@ impl OperationDescriber {
             "responses": responses,
         });
         if operation.rules.has_body {
-            let body = &mut described["requestBody"];
+            let body = &mut operation_json["requestBody"];
             body["required"] = (!is_increment).into();
             add_content(body, operation.body, kind, &mut self.requests);
         }
         if access == Access::Public {
-            described["security"] = json!([]);
+            operation_json["security"] = json!([]);
         }
-        (path, described)
+        (path, operation_json)
     }
 
     fn responses(
@@ -172,39 +172,45 @@ fn tag(path: &str) -> &'static str {
 /// Adds content to a request body or response. If JSON is supported, other formats appear only in
 /// the description, because client generators would warn about them or type every result as "object
 /// or string".
-fn add_content(to: &mut Value, content: Content, kind: Option<Kind>, types: &mut SchemaGenerator) {
-    let mention = |to: &mut Value, media: &str| {
-        let description = to["description"]
+fn add_content(
+    target: &mut Value,
+    content: Content,
+    kind: Option<Kind>,
+    types: &mut SchemaGenerator,
+) {
+    let mention = |target: &mut Value, media: &str| {
+        let description = target["description"]
             .as_str()
             .map(|description| format!("{description}. "));
-        to["description"] = format!("{}Also as `{media}`.", description.unwrap_or_default()).into();
+        target["description"] =
+            format!("{}Also as `{media}`.", description.unwrap_or_default()).into();
     };
     match content {
         Content::Empty => {}
-        Content::Json(shape) => to["content"][JSON]["schema"] = schema(shape, kind, types),
+        Content::Json(shape) => target["content"][JSON]["schema"] = schema(shape, kind, types),
         Content::JsonOrYaml(shape) => {
-            to["content"][JSON]["schema"] = schema(shape, kind, types);
-            mention(to, "application/yaml");
+            target["content"][JSON]["schema"] = schema(shape, kind, types);
+            mention(target, "application/yaml");
         }
         Content::Events(shape) => {
             // OpenAPI has `itemSchema` only from version 3.2.
-            to["content"]["text/event-stream"] =
+            target["content"]["text/event-stream"] =
                 json!({"schema": {"type": "string"}, "x-itemSchema": schema(shape, kind, types)});
         }
         Content::MergePatch => {
-            to["content"][JSON]["schema"] = reference("MergePatch");
-            mention(to, "application/merge-patch+json");
+            target["content"][JSON]["schema"] = reference("MergePatch");
+            mention(target, "application/merge-patch+json");
         }
-        Content::Other(media) if to["content"].get(JSON).is_some() => mention(to, media),
+        Content::Other(media) if target["content"].get(JSON).is_some() => mention(target, media),
         Content::Other(media) => {
-            to["content"][media]["schema"] = if media.starts_with("text/") {
+            target["content"][media]["schema"] = if media.starts_with("text/") {
                 json!({"type": "string"})
             } else {
                 json!({"type": "string", "format": "binary"})
             };
         }
     }
-    if let Some(schema) = to.pointer_mut("/content/application~1json/schema") {
+    if let Some(schema) = target.pointer_mut("/content/application~1json/schema") {
         portable::schema(schema);
     }
 }
@@ -294,10 +300,11 @@ fn query_parameters(operation: &Operation, kind: Option<Kind>) -> Vec<Value> {
         let description = schema.remove("description");
         schema.remove("default");
         // An optional query parameter can be absent, but never null.
-        if let Some([Value::Object(own), _]) = field["anyOf"].as_array().map(Vec::as_slice)
+        if let Some([Value::Object(non_null_schema), _]) =
+            field["anyOf"].as_array().map(Vec::as_slice)
             && field["anyOf"][1]["type"] == "null"
         {
-            schema.clone_from(own);
+            schema.clone_from(non_null_schema);
         }
         if let Some(first) = field["type"].get(0) {
             schema.insert("type".to_owned(), first.clone());

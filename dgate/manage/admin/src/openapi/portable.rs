@@ -10,12 +10,12 @@ use serde_json::{Map, Value, json};
 
 /// Rewrites all components.
 pub(super) fn components(mut all: Map<String, Value>) -> Map<String, Value> {
-    let mut named = Map::new();
+    let mut extracted_components = Map::new();
     for (name, component) in &mut all {
         schema(component);
-        extract_alternatives(name, component, &mut named);
+        extract_alternatives(name, component, &mut extracted_components);
     }
-    all.extend(named);
+    all.extend(extracted_components);
     all
 }
 
@@ -37,16 +37,16 @@ fn describe_default(rules: &mut Map<String, Value>) {
     let is_empty = |value: &Value| [json!(null), json!(""), json!([]), json!({})].contains(value);
     match rules.remove("default") {
         Some(value) if is_empty(&value) => {}
-        Some(Value::String(text)) => describe(rules, &format!("Default: `{text}`.")),
-        Some(value) => describe(rules, &format!("Default: `{value}`.")),
+        Some(Value::String(text)) => append_description(rules, &format!("Default: `{text}`.")),
+        Some(value) => append_description(rules, &format!("Default: `{value}`.")),
         None => {}
     }
 }
 
-fn describe(rules: &mut Map<String, Value>, more: &str) {
+fn append_description(rules: &mut Map<String, Value>, paragraph: &str) {
     let description = match rules.get("description").and_then(Value::as_str) {
-        Some(description) => format!("{description}\n\n{more}"),
-        None => more.to_owned(),
+        Some(description) => format!("{description}\n\n{paragraph}"),
+        None => paragraph.to_owned(),
     };
     rules.insert("description".to_owned(), description.into());
 }
@@ -93,7 +93,7 @@ fn join_constants(rules: &mut Map<String, Value>) {
     rules.insert("type".to_owned(), "string".into());
     rules.insert("enum".to_owned(), values.into());
     if !lines.is_empty() {
-        describe(rules, &lines.join("\n"));
+        append_description(rules, &lines.join("\n"));
     }
 }
 
@@ -102,30 +102,34 @@ fn split_short_form(rules: &mut Map<String, Value>) {
     if types(rules) != ["object", "string"] {
         return;
     }
-    let mut long = std::mem::take(rules);
-    rules.extend(long.remove_entry("description"));
-    long.insert("type".to_owned(), "object".into());
-    rules.insert("anyOf".to_owned(), json!([{"type": "string"}, long]));
+    let mut object_form = std::mem::take(rules);
+    rules.extend(object_form.remove_entry("description"));
+    object_form.insert("type".to_owned(), "object".into());
+    rules.insert("anyOf".to_owned(), json!([{"type": "string"}, object_form]));
 }
 
 /// Extracts each inline object in a component's `anyOf` into a named component. Generators would
 /// otherwise number the objects, and openapi-python-client fails if they contain nested objects.
-fn extract_alternatives(name: &str, component: &mut Value, named: &mut Map<String, Value>) {
+fn extract_alternatives(
+    name: &str,
+    component: &mut Value,
+    extracted_components: &mut Map<String, Value>,
+) {
     let choices = component.get_mut("anyOf").and_then(Value::as_array_mut);
     let objects = choices.into_iter().flatten();
     let objects: Vec<_> = objects
         .filter(|choice| choice["type"] == "object")
         .collect();
-    let is_alone = objects.len() == 1;
+    let is_only_object = objects.len() == 1;
     for (index, object) in objects.into_iter().enumerate() {
         let mut component_name = match object["required"][0].as_str() {
-            Some(field) if !is_alone => format!("{name}With{}", type_name(field)),
+            Some(field) if !is_only_object => format!("{name}With{}", type_name(field)),
             _ => format!("{name}Fields"),
         };
-        if named.contains_key(&component_name) {
+        if extracted_components.contains_key(&component_name) {
             component_name = format!("{component_name}{}", index + 1);
         }
         let object = std::mem::replace(object, reference(&component_name));
-        named.insert(component_name, object);
+        extracted_components.insert(component_name, object);
     }
 }

@@ -38,9 +38,9 @@ pub(super) fn schemas(mut messages: Map<String, Value>, plugins: &Registry) -> M
         all.insert(&name, schema);
         lists.insert(kind.plural().to_owned(), list_of(&name));
     }
-    let words =
+    let bundle_description =
         "Resources by kind. Each needs its `name`, and a document its `collection` and `id`.";
-    let bundle = json!({"type": "object", "description": words, "properties": lists});
+    let bundle = json!({"type": "object", "description": bundle_description, "properties": lists});
     all.insert("Bundle", bundle);
     let new = all.hoist("NewCredential", &Consumer::new_credential_schema());
     all.insert("NewCredential", new);

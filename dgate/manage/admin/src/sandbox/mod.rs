@@ -99,8 +99,10 @@ pub(super) fn run(control: &Control, task: TestRun) -> ApiResult<Tried> {
         let compiled = modules
             .get(&module.name)
             .ok_or_else(|| ApiError::internal("the module was not compiled".to_owned()))?;
-        let listed = route.as_ref().map(|route| &route.placement);
-        let placement = task.options.resolve(&state, &module, &compiled, listed)?;
+        let route_placement = route.as_ref().map(|route| &route.placement);
+        let placement = task
+            .options
+            .resolve(&state, &module, &compiled, route_placement)?;
         report.mode = placement.mode();
         let parts = stack::StackParts {
             compiled,

@@ -33,7 +33,7 @@ impl Placement {
 }
 
 impl ModeOptions {
-    /// Determines the placement for the test run. `listed` is the module's placement on the
+    /// Determines the placement for the test run. `route_placement` is the module's placement on the
     /// matching route.
     ///
     /// # Errors
@@ -43,19 +43,24 @@ impl ModeOptions {
         state: &State,
         spec: &Module,
         module: &JsModule,
-        listed: Option<&Placement>,
+        route_placement: Option<&Placement>,
     ) -> ApiResult<Placement> {
-        let is_plugin = match (self.mode, listed) {
+        let is_plugin = match (self.mode, route_placement) {
             (Some(mode), _) => mode == TrialMode::Plugin,
-            (None, Some(listed)) => return Ok(listed.clone()),
+            (None, Some(route_placement)) => return Ok(route_placement.clone()),
             (None, None) => {
                 module.is_plugin_by_default() && !is_in_modules_of_any_route(state, spec)
             }
         };
-        let configs = match (self.config, listed) {
+        let configs = match (self.config, route_placement) {
             _ if !is_plugin => Vec::new(),
-            (None, Some(listed)) if !listed.configs.is_empty() => listed.configs.clone(),
-            (config, _) => vec![validated(module, &config.unwrap_or_else(|| json!({})))?],
+            (None, Some(route_placement)) if !route_placement.configs.is_empty() => {
+                route_placement.configs.clone()
+            }
+            (config, _) => vec![validate_config(
+                module,
+                &config.unwrap_or_else(|| json!({})),
+            )?],
         };
         Ok(Placement {
             configs,
@@ -72,7 +77,7 @@ fn is_in_modules_of_any_route(state: &State, module: &Module) -> bool {
     })
 }
 
-fn validated(module: &JsModule, config: &Json) -> ApiResult<Json> {
+fn validate_config(module: &JsModule, config: &Json) -> ApiResult<Json> {
     let schema = module
         .plugin_schema()
         .map_err(|detail| ApiError::invalid_at("/module/source", detail))?;

@@ -76,8 +76,8 @@ impl MatchedRoute {
             .map(|usage| usage.config.clone())
             .collect();
         let is_in_modules = spec.modules.contains(&module.name);
-        let is_listed = is_in_modules || !configs.is_empty();
-        if spec.namespace != module.namespace || !is_listed {
+        let uses_module = is_in_modules || !configs.is_empty();
+        if spec.namespace != module.namespace || !uses_module {
             return None;
         }
         Some(Self {
@@ -183,14 +183,14 @@ impl StackParts<'_> {
         let path = spec.upstream_path.as_deref();
         let path = path.and_then(|text| UpstreamPathLayer::new(text).ok());
         let secrets = |name: &str| self.secrets.text(&self.module.namespace, name);
-        let mut listed = module_hooks(spec, &route.compiled.order, self.modules, &secrets);
+        let mut route_hooks = module_hooks(spec, &route.compiled.order, self.modules, &secrets);
         if !self.placement.is_in_modules {
-            listed.retain(|hooks| hooks.name() != self.module.name);
+            route_hooks.retain(|hooks| hooks.name() != self.module.name);
         } else if !route.placement.is_in_modules {
-            listed.insert(0, self.compiled.clone());
+            route_hooks.insert(0, self.compiled.clone());
         }
         let mut modules = self.plugin_entries()?;
-        modules.extend(listed);
+        modules.extend(route_hooks);
         Ok(stack::without_plugins(&modules, path.as_ref(), upstream))
     }
 
@@ -237,18 +237,18 @@ impl StackParts<'_> {
         let Some(Spec::Service(service)) = stored.map(|stored| &stored.spec) else {
             return Ok(None);
         };
-        let connects = self.record.network;
+        let uses_network = self.record.network;
         let mut builder = upstream::client_builder(service);
-        if connects && let Some(tls) = tls_with_secrets(service, state) {
+        if uses_network && let Some(tls) = tls_with_secrets(service, state) {
             builder = builder.tls(tls);
         }
-        let client = self.upstream(builder, connects)?;
+        let client = self.upstream(builder, uses_network)?;
         let prefixes = &route.compiled.info.internals.prefixes;
         Ok(Some(upstream::for_route(&client, spec, prefixes)))
     }
 
-    fn upstream(&self, builder: UpstreamBuilder, connects: bool) -> ApiResult<Upstream> {
-        let builder = if connects {
+    fn upstream(&self, builder: UpstreamBuilder, uses_network: bool) -> ApiResult<Upstream> {
+        let builder = if uses_network {
             builder.resolver(self.resolvers.clone())
         } else {
             builder.resolver(Arc::new(StubResolver))
@@ -257,11 +257,11 @@ impl StackParts<'_> {
         let attempts = layer_fn(move |inner: Pipeline| {
             Pipeline::of(AttemptRecorder {
                 record: record.clone(),
-                inner: connects.then_some(inner),
+                inner: uses_network.then_some(inner),
             })
         });
         let built = builder.layer(attempts).build();
-        built.map_err(|error| ApiError::invalid_at("", format!("the service: {error}")))
+        built.map_err(|error| ApiError::invalid_at("", format!("invalid service: {error}")))
     }
 }
 

@@ -41,7 +41,7 @@ type Route = [Arc<str>; 2];
 pub(crate) struct Report {
     pub(crate) stats: RecentFigures,
     /// The worst route above the error threshold. Other such routes are counted as omitted.
-    pub(crate) broken: Shortened<RouteFigures>,
+    pub(crate) unhealthy_routes: Shortened<RouteFigures>,
 }
 
 pub(super) struct Window {
@@ -252,8 +252,11 @@ impl Window {
             failing: list(MAX_LISTED_ROUTES, |sum| sum.errors),
             tokens: None,
         };
-        let broken = list(1, |sum| if sum.is_problem() { sum.errors } else { 0 });
-        Report { stats, broken }
+        let unhealthy_routes = list(1, |sum| if sum.is_problem() { sum.errors } else { 0 });
+        Report {
+            stats,
+            unhealthy_routes,
+        }
     }
 }
 
@@ -429,11 +432,14 @@ mod tests {
         for step in 1..=200 {
             let now = start + STEP * step;
             window.end_step(now, OffsetDateTime::UNIX_EPOCH);
-            let Report { stats, broken } = window.report(now);
+            let Report {
+                stats,
+                unhealthy_routes,
+            } = window.report(now);
             let errors = if step < 60 { 10 } else { 0 };
             assert_eq!(stats.total.errors, errors);
             assert_eq!(stats.total.upstream_errors, Some(errors));
-            assert_eq!(broken.items.len(), usize::from(step < 60));
+            assert_eq!(unhealthy_routes.items.len(), usize::from(step < 60));
             assert!(stats.total.seconds <= 300.0);
             let first = stats.history[0].per_second.server_error;
             assert_eq!(first, if step <= 180 { 2.0 } else { 0.0 });

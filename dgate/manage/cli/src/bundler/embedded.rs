@@ -33,21 +33,24 @@ impl Embedded {
     /// Each replacement is a single line, so the source map stays valid. Returns the new code and
     /// the files used.
     pub(super) fn embed_in(&self, code: &str, root: &Path) -> io::Result<(String, Vec<PathBuf>)> {
-        let mut changed = String::with_capacity(code.len());
-        let mut used = Vec::new();
+        let mut output = String::with_capacity(code.len());
+        let mut used_files = Vec::new();
         for line in code.split_inclusive('\n') {
-            let Some((name, file, content)) = self.import_in(line, root) else {
-                changed.push_str(line);
+            let Some((name, file, content)) = self.parse_import(line, root) else {
+                output.push_str(line);
                 continue;
             };
-            changed.push_str(&format!("var {name} = {};\n", expression(&file, content)?));
-            used.push(file);
+            output.push_str(&format!(
+                "var {name} = {};\n",
+                contents_expression(&file, content)?
+            ));
+            used_files.push(file);
         }
-        Ok((changed, used))
+        Ok((output, used_files))
     }
 
     /// Parses `import NAME from "PATH";` if the path refers to an embedded file.
-    fn import_in<'a>(&self, line: &'a str, root: &Path) -> Option<(&'a str, PathBuf, Content)> {
+    fn parse_import<'a>(&self, line: &'a str, root: &Path) -> Option<(&'a str, PathBuf, Content)> {
         let statement = line.strip_prefix("import ")?.strip_suffix(";\n")?;
         let (name, quoted) = statement.split_once(" from ")?;
         let name = name
@@ -61,7 +64,7 @@ impl Embedded {
     }
 }
 
-fn expression(file: &Path, content: Content) -> io::Result<String> {
+fn contents_expression(file: &Path, content: Content) -> io::Result<String> {
     let bytes = std::fs::read(file)?;
     Ok(match content {
         Content::Text => Value::from(String::from_utf8_lossy(&bytes)).to_string(),

@@ -129,7 +129,7 @@ impl Esbuild {
             arguments.extend(["", "node:"].map(|prefix| format!("--external:{prefix}{name}")));
         }
         for name in modules {
-            // A relative path would also match the same text in other folders and in packages.
+            // Use an absolute path, because `--external:./NAME` would also match imports of `./NAME` in other folders and in packages.
             let path = root.join(name);
             let external = |end| format!("--external:{}{end}", path.display());
             arguments.extend(["", ".ts", ".js"].map(external));
@@ -142,7 +142,7 @@ impl Esbuild {
             arguments.push(format!("--tsconfig-raw={TSCONFIG}"));
         }
         let name = entry.file.file_name().unwrap_or_default().to_string_lossy();
-        let stdin = (!is_plain_file(entry)).then(|| entry.source.to_owned());
+        let stdin = (!can_esbuild_read_file(entry)).then(|| entry.source.to_owned());
         if stdin.is_some() {
             let loader = match (extension(entry.file), entry.language) {
                 (loader @ ("tsx" | "jsx"), _) => loader,
@@ -190,10 +190,10 @@ impl Esbuild {
         let map = comment("data:,", code.lines().map(|_| vec![[0; 3]]));
         let code = format!("{code}{map}");
         let folder = self.temp_dir.join(REPLACEMENTS_FOLDER).join(import);
-        let written = std::fs::create_dir_all(&folder)
+        let write_result = std::fs::create_dir_all(&folder)
             .and_then(|()| std::fs::write(folder.join("package.json"), "{}"))
             .and_then(|()| std::fs::write(folder.join("index.js"), code));
-        written.map_err(|error| self.failed(error))
+        write_result.map_err(|error| self.run_error(error))
     }
 
     /// If `input` is inside the temporary folder, returns that folder's path as esbuild spells it.
@@ -211,15 +211,15 @@ impl Esbuild {
             &format!("--outfile={}", out.display()),
             &format!("--metafile={}", meta.display()),
         ])?;
-        let json = std::fs::read(meta).map_err(|error| self.failed(error))?;
-        serde_json::from_slice(&json).map_err(|error| self.failed(error))
+        let json = std::fs::read(meta).map_err(|error| self.run_error(error))?;
+        serde_json::from_slice(&json).map_err(|error| self.run_error(error))
     }
 
     /// Runs esbuild to obtain the bundle with an inline source map.
     pub(super) fn code(&self, graph: &Graph) -> Result<String, Vec<EsbuildError>> {
         self.run(&["--sourcemap=inline", "--sources-content=false"])?;
         let code = std::fs::read_to_string(self.temp_dir.join("stdout"));
-        let code = code.map_err(|error| self.failed(error))?;
+        let code = code.map_err(|error| self.run_error(error))?;
         // Input paths appear in comments and function names, so replace the random path to keep the
         // output reproducible.
         Ok(
@@ -240,7 +240,7 @@ impl Esbuild {
             &banner,
         ];
         self.run_with(&arguments, Some(code))?;
-        std::fs::read_to_string(self.temp_dir.join("stdout")).map_err(|error| self.failed(error))
+        std::fs::read_to_string(self.temp_dir.join("stdout")).map_err(|error| self.run_error(error))
     }
 
     /// Bundles the entry.
@@ -252,21 +252,21 @@ impl Esbuild {
 
     fn run_with(&self, arguments: &[&str], stdin: Option<&str>) -> Result<(), Vec<EsbuildError>> {
         let status = self
-            .wait_for(arguments, stdin)
-            .map_err(|error| self.failed(error))?;
+            .spawn_and_wait(arguments, stdin)
+            .map_err(|error| self.run_error(error))?;
         if status.success() {
             return Ok(());
         }
         let stderr = std::fs::read(self.temp_dir.join("stderr")).unwrap_or_default();
         let stderr = String::from_utf8_lossy(&stderr);
-        let mut found = messages(&stderr);
+        let mut found = parse_errors(&stderr);
         if found.is_empty() {
             let lines = stderr
                 .lines()
                 .map(str::trim)
                 .filter(|line| !line.is_empty());
             let start: Vec<_> = lines.take(8).collect();
-            return Err(self.failed(format!("{status}: {}", start.join(" "))));
+            return Err(self.run_error(format!("{status}: {}", start.join(" "))));
         }
         for message in &mut found {
             message.position = message
@@ -278,7 +278,7 @@ impl Esbuild {
 
     /// Runs esbuild and waits for it to exit. Output is redirected to files, because a full pipe
     /// would block the process.
-    fn wait_for(&self, arguments: &[&str], stdin: Option<&str>) -> io::Result<ExitStatus> {
+    fn spawn_and_wait(&self, arguments: &[&str], stdin: Option<&str>) -> io::Result<ExitStatus> {
         let stdin = match stdin {
             Some(source) => {
                 std::fs::write(self.temp_dir.join("stdin"), source)?;
@@ -306,7 +306,7 @@ impl Esbuild {
         }
         kill_process_group(Pid::from_child(&child), Signal::KILL)?;
         child.wait()?;
-        Err(io::Error::other(format!("no result after {TIMEOUT:?}")))
+        Err(io::Error::other(format!("timed out after {TIMEOUT:?}")))
     }
 
     /// Converts esbuild's byte-based column to a character-based column.
@@ -322,7 +322,7 @@ impl Esbuild {
         )
     }
 
-    fn failed(&self, cause: impl std::fmt::Display) -> Vec<EsbuildError> {
+    fn run_error(&self, cause: impl std::fmt::Display) -> Vec<EsbuildError> {
         vec![EsbuildError {
             text: format!("{} failed: {cause}", self.program.display()),
             ..EsbuildError::default()
@@ -338,18 +338,18 @@ impl Drop for Esbuild {
 
 /// Whether esbuild can read the entry directly from its file. It cannot read pipes or UTF-16, and
 /// would resolve a symlink's imports in the wrong folder.
-fn is_plain_file(entry: &Entry<'_>) -> bool {
+fn can_esbuild_read_file(entry: &Entry<'_>) -> bool {
     let is_source = ModuleFile::ENTRIES.contains(&extension(entry.file));
     let is_file = entry.file.symlink_metadata().is_ok_and(|m| m.is_file());
     let is_utf8 = || std::fs::read_to_string(entry.file).is_ok_and(|text| !text.contains('\0'));
-    let is_same =
+    let matches_source =
         || dgate_model::config::text::read(entry.file).is_ok_and(|text| text == entry.source);
-    is_source && is_file && is_utf8() && is_same()
+    is_source && is_file && is_utf8() && matches_source()
 }
 
 /// Reads the errors in esbuild's output. Each has a line with `[ERROR]`, an empty line, and then
 /// its position if it has one.
-fn messages(stderr: &str) -> Vec<EsbuildError> {
+fn parse_errors(stderr: &str) -> Vec<EsbuildError> {
     let lines: Vec<_> = stderr.lines().collect();
     let parse_position = |line: &&str| {
         let line = line.strip_prefix("    ")?.strip_suffix(':')?;
@@ -394,7 +394,7 @@ mod tests {
     fn reads_errors_with_and_without_a_position() {
         let stderr = "✘ [ERROR] Could not resolve \"fs\"\n\n    a b/c:d.ts:2:0:\n      2 │ \" [ERROR] \"\n\n\
             ✘ [ERROR] Invalid target\n\n2 errors\n";
-        let found = messages(stderr);
+        let found = parse_errors(stderr);
         assert_eq!(found.len(), 2);
         assert_eq!(found[0].node_module(), Some("fs"));
         assert_eq!(found[0].file, "a b/c:d.ts");

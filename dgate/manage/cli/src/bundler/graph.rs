@@ -77,13 +77,13 @@ impl Graph {
 
     /// File and specifier of each `import` statement that runs when the bundle is loaded.
     pub(super) fn static_imports(&self) -> BTreeSet<(&str, &str)> {
-        let used = self.input_sizes().filter(|(_, bytes)| *bytes > 0);
-        let used: BTreeSet<_> = used.map(|(file, _)| file).collect();
+        let used_files = self.input_sizes().filter(|(_, bytes)| *bytes > 0);
+        let used_files: BTreeSet<_> = used_files.map(|(file, _)| file).collect();
         let mut found = BTreeSet::new();
-        let mut seen = BTreeSet::new();
-        let mut waiting = Vec::from_iter(self.entry());
-        while let Some(file) = waiting.pop() {
-            if !seen.insert(file) {
+        let mut visited = BTreeSet::new();
+        let mut stack = Vec::from_iter(self.entry());
+        while let Some(file) = stack.pop() {
+            if !visited.insert(file) {
                 continue;
             }
             let Some(input) = self.inputs.get(file) else {
@@ -93,8 +93,8 @@ impl Graph {
                 if import.kind != "import-statement" {
                     continue;
                 }
-                waiting.push(&import.path);
-                if used.contains(file) {
+                stack.push(&import.path);
+                if used_files.contains(file) {
                     found.insert((file, import.original.as_deref().unwrap_or(&import.path)));
                 }
             }
@@ -131,14 +131,14 @@ impl Graph {
 
 /// The package that contains a file.
 pub(super) fn package(file: &str) -> Option<&str> {
-    let (_, within) = file.rsplit_once("node_modules/")?;
-    let mut ends = within.match_indices('/');
-    if within.starts_with('@') {
+    let (_, package_path) = file.rsplit_once("node_modules/")?;
+    let mut ends = package_path.match_indices('/');
+    if package_path.starts_with('@') {
         // The first slash ends the scope.
         ends.next();
     }
     let (end, _) = ends.next()?;
-    Some(&within[..end])
+    Some(&package_path[..end])
 }
 
 #[cfg(test)]

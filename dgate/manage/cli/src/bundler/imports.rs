@@ -56,21 +56,21 @@ impl BundleReason {
         let dynamic = dynamic.filter_map(|i| Some((i.specifier?, i.position, false)));
         for (specifier, position, is_static) in static_imports.chain(dynamic) {
             let name = specifier.strip_prefix("./");
-            let bundled = match name.filter(|name| !name.contains('/')) {
+            let must_bundle = match name.filter(|name| !name.contains('/')) {
                 Some(name) => {
                     // If no file exists, the import is either a stored module or a typo for which
                     // the engine suggests a correction.
-                    let stays_import = !is_file(entry.folder(), name)
+                    let stays_external = !is_file(entry.folder(), name)
                         || is_module(stem(name))
                         || name != stem(name) && is_module(name);
-                    if stays_import {
+                    if stays_external {
                         reason.external.insert(stem(name).to_owned());
                     }
-                    !stays_import
+                    !stays_external
                 }
-                None => is_bundled(entry.folder(), &specifier, is_static),
+                None => requires_bundling(entry.folder(), &specifier, is_static),
             };
-            if bundled && reason.import.is_none() {
+            if must_bundle && reason.import.is_none() {
                 reason.import = Some((specifier, position));
             }
         }
@@ -115,7 +115,7 @@ impl BundleReason {
 }
 
 /// Whether an import other than `./NAME` needs a bundle.
-fn is_bundled(folder: &Path, specifier: &str, is_static: bool) -> bool {
+fn requires_bundling(folder: &Path, specifier: &str, is_static: bool) -> bool {
     if specifier.starts_with(['.', '/']) {
         // Leave an unresolvable `import()` to throw at runtime, because the module may catch the
         // error.
@@ -131,13 +131,13 @@ fn is_bundled(folder: &Path, specifier: &str, is_static: bool) -> bool {
 
 fn is_installed(folder: &Path, package: &str) -> bool {
     let root = std::fs::canonicalize(Path::new(".").join(folder));
-    let has = |folder: &Path| folder.join("node_modules").join(package).exists();
-    root.is_ok_and(|root| root.ancestors().any(has))
+    let contains_package = |folder: &Path| folder.join("node_modules").join(package).exists();
+    root.is_ok_and(|root| root.ancestors().any(contains_package))
 }
 
 /// Whether a relative import resolves to a file.
 fn is_file(folder: &Path, path: &str) -> bool {
-    let found = |extension: &&str| {
+    let exists_with_extension = |extension: &&str| {
         let file = format!("{}.{extension}", stem(path));
         let index = format!("{path}/index.{extension}");
         folder.join(file).is_file() || folder.join(index).is_file()
@@ -146,7 +146,7 @@ fn is_file(folder: &Path, path: &str) -> bool {
         || ModuleFile::ENTRIES
             .iter()
             .chain(&EXTRA_EXTENSIONS)
-            .any(found)
+            .any(exists_with_extension)
 }
 
 /// Strips a `.ts` or `.js` suffix to get the module name.

@@ -29,22 +29,22 @@ const END: &str = "\n  }\n});\n";
 
 /// Splits each large wrapper in the bundle into a chain of smaller wrappers.
 pub(super) fn split_large_wrappers(code: &str) -> String {
-    let mut divided = String::with_capacity(code.len());
+    let mut output = String::with_capacity(code.len());
     let mut parts = 0;
     let mut rest = code;
     while let Some((before, wrapper)) = rest.split_once(START) {
         let (head, body) = wrapper.split_at(wrapper.find('\n').unwrap_or(wrapper.len()));
-        divided.extend([before, START, head]);
+        output.extend([before, START, head]);
         rest = body;
         while let Some(end) = end_of_part(rest) {
             parts += 1;
             let next = format!("__dgate_part{parts}");
-            divided.push_str(&rest[..end]);
-            divided += &format!(" return {next}(); }} }}); var {next} = __esm({{{head}");
+            output.push_str(&rest[..end]);
+            output += &format!(" return {next}(); }} }}); var {next} = __esm({{{head}");
             rest = &rest[end..];
         }
     }
-    divided + rest
+    output + rest
 }
 
 /// Returns the offset at which to split a wrapper's body, or `None` if no split is needed.
@@ -52,17 +52,17 @@ pub(super) fn split_large_wrappers(code: &str) -> String {
 /// A template literal may contain text that looks like the end of a statement or wrapper, so each
 /// candidate is verified by parsing.
 fn end_of_part(body: &str) -> Option<usize> {
-    let are_statements = |end| transpile("part", &body[..end], Language::JavaScript).is_ok();
+    let parses_up_to = |end| transpile("part", &body[..end], Language::JavaScript).is_ok();
     let mut wrapper_ends = body.match_indices(END).map(|(at, _)| at).peekable();
     let mut min_size = PART_BYTES;
     loop {
         let boundary = statement_boundary(body, min_size)?;
         while let Some(end) = wrapper_ends.next_if(|end| *end < boundary) {
-            if are_statements(end) {
+            if parses_up_to(end) {
                 return None;
             }
         }
-        if are_statements(boundary) {
+        if parses_up_to(boundary) {
             return Some(boundary);
         }
         min_size = boundary + boundary / 2;

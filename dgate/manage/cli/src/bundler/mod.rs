@@ -163,7 +163,7 @@ impl<'a> Entry<'a> {
         let mut detail = match (message.node_module(), message.unresolved()) {
             (Some(name), _) => unavailable(name, [message.file.as_str()]),
             (None, Some("__STATIC_CONTENT_MANIFEST")) => {
-                "DGate has no Workers Sites: replace `site` with `assets` in the wrangler file, and `getAssetFromKV` with `env.ASSETS.fetch`".to_owned()
+                "DGate does not support Workers Sites: replace `site` with `assets` in the wrangler file, and `getAssetFromKV` with `env.ASSETS.fetch`".to_owned()
             }
             (None, Some(path)) if path.starts_with(['.', '/']) => {
                 format!("cannot find the file `{path}`")
@@ -209,7 +209,7 @@ fn too_large(size: usize, graph: &Graph) -> String {
         .map(|(name, bytes)| format!("{name} ({} KiB)", bytes.div_ceil(1024)))
         .collect();
     format!(
-        "the bundle has {size} bytes, more than {MAX_SOURCE}: import less; its largest inputs are {}",
+        "the bundle is {size} bytes, more than {MAX_SOURCE}: remove some imports; its largest inputs are {}",
         largest.join(", ")
     )
 }
@@ -250,7 +250,7 @@ fn module_path(path: &str, modules: &BTreeSet<String>) -> Option<String> {
     if path.split('/').next() == Some("dgate") || path.starts_with("cloudflare:") {
         return Some(path.to_owned());
     }
-    // The path is relative to the output file of the first run.
+    // The metafile spells the path relative to the temporary output file, so only its last component is meaningful.
     if !path.starts_with('.') {
         return None;
     }

@@ -40,15 +40,19 @@ impl Entry<'_> {
         let mut esbuild = Esbuild::new(program, root.clone(), self, &no_modules).map_err(failed)?;
         esbuild.configure_worker(&[build.arguments.clone(), build.embedded.arguments()].concat());
         let mut embedded_files = Vec::new();
-        let as_in_wrangler = |code: String| {
+        let apply_import_rules = |code: String| {
             let embedding = build.embedded.embed_in(&with_array_buffers(&code), &root);
-            let (code, files) =
-                embedding.map_err(|error| format!("cannot read a file of `rules`: {error}"))?;
+            let (code, files) = embedding
+                .map_err(|error| format!("cannot read a file matched by `rules`: {error}"))?;
             embedded_files = files;
             Ok(code)
         };
-        let mut bundled =
-            self.build(&esbuild, &no_modules, StubScope::Everywhere, as_in_wrangler)?;
+        let mut bundled = self.build(
+            &esbuild,
+            &no_modules,
+            StubScope::Everywhere,
+            apply_import_rules,
+        )?;
         bundled.inputs.extend(embedded_files);
         Ok(bundled)
     }
@@ -57,15 +61,15 @@ impl Entry<'_> {
 /// esbuild imports a binary file as a `Uint8Array`, and wrangler as an `ArrayBuffer`. Lines change
 /// only at their end, so the source map stays valid.
 fn with_array_buffers(code: &str) -> String {
-    let mut changed = String::with_capacity(code.len());
+    let mut output = String::with_capacity(code.len());
     for line in code.split_inclusive('\n') {
         match line.strip_suffix("\");\n") {
             Some(start) if start.contains(" = __toBinary(\"") => {
-                changed.push_str(start);
-                changed.push_str("\").buffer;\n");
+                output.push_str(start);
+                output.push_str("\").buffer;\n");
             }
-            _ => changed.push_str(line),
+            _ => output.push_str(line),
         }
     }
-    changed
+    output
 }

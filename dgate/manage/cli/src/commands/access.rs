@@ -158,7 +158,7 @@ pub(super) fn require_support(api: &Api, operation: &str) -> Result<(), Failure>
     };
     if problem.status == StatusCode::NOT_FOUND && problem.is_from_gateway {
         let cause = format!(
-            "{} has a release before 3.2.0, which does not support access audits",
+            "{} runs a release before 3.2.0, which does not support access audits",
             api.base_url()
         );
         let hint = "upgrade the gateway; `dgate access FILE --exit-code` finds authentication bypasses in files, without a gateway";

@@ -92,8 +92,7 @@ impl BundleFiles {
             return Ok(merged);
         };
         let cause = format!("{name} is empty, and {deletes} that are not in the files");
-        let hint =
-            "did the program that should have written it fail? `{}` is a file without resources";
+        let hint = "check the program that generates the file; use `{}` to declare no resources";
         Err(Failure::new(operation, cause, hint))
     }
 
@@ -140,7 +139,7 @@ pub(super) fn send(
         if !parts::must_split(merged, query) {
             let response = api.call_text(
                 &APPLY.line_with_query(query),
-                Some(parts::whole(merged, query)),
+                Some(parts::unsplit_body(merged, query)),
                 None,
             )?;
             if response.is_success() {

@@ -65,7 +65,7 @@ impl Passphrase {
     /// The passphrase of an existing backup.
     fn for_existing_backup(&self, action: &str) -> Result<Zeroizing<String>, Failure> {
         match self.read_file_or_variable(action)? {
-            Some(given) => Ok(given),
+            Some(passphrase) => Ok(passphrase),
             None => prompt_for_passphrase(action, "Passphrase of the backup: "),
         }
     }
@@ -87,8 +87,8 @@ impl Passphrase {
     /// The passphrase for a new backup. It has to be entered twice, because a typing error would
     /// make the backup useless.
     fn for_new_backup(&self, action: &str) -> Result<Zeroizing<String>, Failure> {
-        if let Some(given) = self.read_file_or_variable(action)? {
-            return Ok(given);
+        if let Some(passphrase) = self.read_file_or_variable(action)? {
+            return Ok(passphrase);
         }
         let first = prompt_for_passphrase(action, "Passphrase for the backup: ")?;
         if first != prompt_for_passphrase(action, "Repeat the passphrase: ")? {
@@ -161,7 +161,11 @@ pub(super) fn save(
     let to_stdout = path == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
         let cause = "a backup cannot be printed to a terminal";
-        return Err(Failure::usage(action, cause, "name a file, or pipe it"));
+        return Err(Failure::usage(
+            action,
+            cause,
+            "specify a file, or redirect the output",
+        ));
     }
     let passphrase = passphrase.for_new_backup(action)?;
     let body = json!(messages::Backup {
@@ -169,8 +173,8 @@ pub(super) fn save(
     });
     // Older gateways ignore `stream`.
     let line = BACKUP.line_with_query(&BackupQuery { stream: true });
-    let waiting = format!("waiting for {}", api.base_url());
-    let response = progress::during(action, &waiting, || api.download(&line, &body))?;
+    let progress_message = format!("waiting for {}", api.base_url());
+    let response = progress::during(action, &progress_message, || api.download(&line, &body))?;
     let response = response
         .map_err(|e| e.into_failure(action, "no backup was made", Diagnostic::to_string))?;
     let mut size = 0;
@@ -178,14 +182,14 @@ pub(super) fn save(
         size = receive(ProgressReader::new(response), output, &passphrase)?;
         output.flush()
     };
-    let written = progress::during(action, &waiting, || {
+    let write_result = progress::during(action, &progress_message, || {
         if to_stdout {
             copy(&mut io::stdout().lock())
         } else {
             write_atomically(path, copy)
         }
     });
-    written.map_err(|error| match error.kind() {
+    write_result.map_err(|error| match error.kind() {
         io::ErrorKind::BrokenPipe if to_stdout => error.into(),
         _ => {
             let hint = "the backup was not written: check the free space, the permissions and the gateway log";
@@ -194,7 +198,7 @@ pub(super) fn save(
     })?;
     if !quiet && !to_stdout {
         print(&format!(
-            "encrypted backup in {}, {size} bytes: keep the passphrase in another place, the backup cannot be read without it\n",
+            "encrypted backup in {}, {size} bytes: store the passphrase separately, because the backup cannot be read without it\n",
             path.display(),
         ))?;
     }
@@ -254,8 +258,8 @@ fn write_atomically(
         _ => {}
     }
     let mut file = create_private(&partial)?;
-    let written = fill(&mut file).and_then(|()| file.sync_all());
-    let renamed = written.and_then(|()| fs::rename(&partial, path));
+    let write_result = fill(&mut file).and_then(|()| file.sync_all());
+    let renamed = write_result.and_then(|()| fs::rename(&partial, path));
     if renamed.is_err() {
         let _ = fs::remove_file(&partial);
     }
@@ -348,7 +352,7 @@ fn decrypt_stream<'a>(mut file: &'a File, key: &'a BackupKey) -> io::Result<impl
 /// A decrypted backup.
 pub(super) struct OpenedBackup {
     pub(super) bundle: Value,
-    /// `None` for backups made by older releases.
+    /// The gateway's secret keys and resource ownership. `None` for backups made by older releases.
     pub(super) identity: Option<Identity>,
     /// For a large backup, the documents that are not included in `bundle`.
     pub(super) documents: Option<Documents>,

@@ -103,7 +103,7 @@ pub(super) fn check(
     fail_on_open: bool,
 ) -> Result<(), Failure> {
     let cause = match compare(api, merged) {
-        Protection::Missing if fail_on_open || !dry_run && is_declined() => {
+        Protection::Missing if fail_on_open || !dry_run && user_declines() => {
             "this gateway lacks access control settings of the backed-up gateway"
         }
         Protection::Unknown if fail_on_open => {
@@ -114,7 +114,7 @@ pub(super) fn check(
     Err(Failure::new("restore", cause, "nothing was changed").with_code("settings_differ"))
 }
 
-fn is_declined() -> bool {
+fn user_declines() -> bool {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return false;
     }
@@ -138,7 +138,7 @@ fn is_explicit(setting: Option<&Setting>) -> bool {
 fn missing_plugins(current: &ServerSettings, backup: &ServerSettings) -> Vec<String> {
     let running = value_of(current.get("proxy.plugins"));
     let recorded = value_of(backup.get("proxy.plugins"));
-    // A list that comes from a secret file is hidden as a whole.
+    // A plugin list loaded from a secret file is masked as a single string, so its entries cannot be compared.
     if recorded.is_string() && recorded != running {
         return vec![format_value(recorded)];
     }
@@ -202,14 +202,14 @@ fn report_settings(
     for difference in differences {
         let name = difference.name;
         let recorded = value_of(difference.after);
-        let here = format_value(value_of(difference.before));
+        let current_value = format_value(value_of(difference.before));
         let label = if difference.affects_access() {
             " (access control)"
         } else {
             ""
         };
         text += &format!(
-            "  {name}{label}: {} in the backup, {here} here\n",
+            "  {name}{label}: {} in the backup, {current_value} here\n",
             format_value(recorded)
         );
         if !recorded.is_null() {
@@ -219,7 +219,7 @@ fn report_settings(
             );
         }
     }
-    // A first configuration file would otherwise disable the storage that receives the backup.
+    // Adding a configuration file without `storage` would disable persistence, and with it the restored data.
     if current.file.is_none() && current.has_storage() {
         snippet.set(&["storage"], Node::from_json(&json!({})));
     }

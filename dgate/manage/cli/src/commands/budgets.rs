@@ -120,7 +120,7 @@ pub(super) fn require_support(
     {
         Err(problem) if problem.status == StatusCode::NOT_FOUND && problem.is_from_gateway => {
             let cause = format!(
-                "{} has a release before {release}, which does not support this command",
+                "{} runs a release before {release}, which does not support this command",
                 api.base_url()
             );
             Err(Failure::new(operation, cause, "upgrade the gateway").with_code("unsupported"))
@@ -183,6 +183,7 @@ fn rejection_period(item: &BudgetItem) -> String {
     if item.enforce == Some(false) {
         return "never".to_owned();
     }
+    // Use the largest unit that gives a value of at least 2.
     match item.retry_after_seconds {
         Some(seconds @ ..120) => format!("for {seconds}s"),
         Some(seconds @ ..7200) => format!("for {}m", seconds.div_ceil(60)),

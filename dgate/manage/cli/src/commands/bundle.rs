@@ -62,7 +62,7 @@ pub(super) struct MergedBundle {
     pub(super) json: Json,
     /// The documents of large backups, which are not in [`Self::documents`].
     pub(super) streamed_documents: Vec<Documents>,
-    /// The identity of the backups among the files.
+    /// The secret keys and resource ownership stored in any backups among the files.
     pub(super) identity: Option<Identity>,
     /// The server settings that a backup has recorded.
     pub(super) backup_settings: Option<Json>,
@@ -86,13 +86,13 @@ pub(super) fn name(path: &Path) -> String {
 
 /// Reads a file, or stdin for `-`.
 pub(super) fn read(path: &Path) -> Result<Node, ConfigError> {
-    let bytes = bytes_of(path)?;
+    let bytes = read_input(path)?;
     reject_module_file(path)?;
     config::parse_file(&source(path), &bytes)
 }
 
 /// Reads a file, or stdin for `-`. Call this only once per input, because it may be a pipe.
-fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
+fn read_input(path: &Path) -> Result<Vec<u8>, ConfigError> {
     if path != Path::new("-") {
         return config::read_file(path);
     }
@@ -107,7 +107,7 @@ fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
 
 fn reject_module_file(path: &Path) -> Result<(), ConfigError> {
     if let Some("ts" | "js" | "mts" | "mjs") = path.extension().and_then(|e| e.to_str()) {
-        let detail = "a module is not YAML: `dgate put module NAME source=@FILE` takes its source, and a bundle names it \
+        let detail = "a module is not YAML: upload it with `dgate put module NAME source=@FILE`, or reference it \
              in `source_file`";
         let found = Diagnostic::new("", Span::NONE, detail);
         return Err(ConfigError::invalid(Some(path), vec![found]));
@@ -121,7 +121,7 @@ pub(super) fn read_failure(operation: &str, errors: &[ConfigError]) -> Failure {
     if let [ConfigError::Read { .. }] = errors {
         let hint = match operation {
             "restore" => "specify a backup file, or `-` for stdin",
-            _ => "-f names a file or a folder, or `-` for stdin",
+            _ => "pass a file or folder to -f, or `-` for stdin",
         };
         return Failure::new(operation, &errors[0], hint);
     }
@@ -164,7 +164,7 @@ impl FileArgs {
         let environment = Environment::of_process();
         let mut reader = BundleReader::new(&environment);
         for path in &overlays {
-            match bytes_of(path) {
+            match read_input(path) {
                 Ok(bytes) => reader.overlay(&source(path), &bytes),
                 Err(error) => reader.fail(error),
             }
@@ -178,7 +178,7 @@ impl FileArgs {
                     if matches!(purpose, Purpose::Restore) && !is_backup(&bytes) =>
                 {
                     let cause = format!("{} is not a backup", name(path));
-                    let hint = "name a file from `dgate backup`; `dgate apply -f FILE` takes bundles and exports";
+                    let hint = "specify a file created by `dgate backup`; use `dgate apply -f FILE` for bundles and exports";
                     return Err(Failure::new(operation, cause, hint));
                 }
                 Ok(InputFile::Bytes(bytes)) if !is_backup(&bytes) => match reject_module_file(path)
@@ -199,12 +199,12 @@ impl FileArgs {
                 }),
             }
         }
-        let (unset, hides) = match purpose {
+        let (unset, masks_variables) = match purpose {
             Purpose::Apply | Purpose::Restore => (OnUnsetVariable::Reject, false),
             Purpose::Diff { hide_variables } => (OnUnsetVariable::Omit, hide_variables),
         };
         let gateway = GatewayLookup::new(program, connection, operation);
-        let mut joined = gateway.finish(reader.hiding(hides), unset)?;
+        let mut joined = gateway.finish(reader.hiding(masks_variables), unset)?;
         joined.stub_omitted_secrets(|key| gateway.stored(key))?;
         #[cfg(feature = "js")]
         super::sources::StoredModules::new(connection, operation)
@@ -215,7 +215,7 @@ impl FileArgs {
             streamed_documents,
             identity: identities.into_iter().reduce(Identity::merge),
             is_restore,
-            ..MergedBundle::new(joined, hides)
+            ..MergedBundle::new(joined, masks_variables)
         };
         if let Some(identity) = &mut merged.identity {
             merged.backup_settings = identity.settings.take();
@@ -380,7 +380,7 @@ impl MergedBundle {
         let mut reader = BundleReader::new(&environment).hiding(hide_variables);
         let mut mask = Mask::default();
         let mut read = || {
-            let bytes = bytes_of(path)?;
+            let bytes = read_input(path)?;
             reject_module_file(path)?;
             let tree = config::parse_file(&source(path), &bytes)?;
             mask.learn_from(hide_variables.then(|| tree.clone()), &environment);
@@ -449,7 +449,7 @@ impl MergedBundle {
     }
 
     /// The bundle with its documents.
-    pub(super) fn whole(&self) -> Json {
+    pub(super) fn json_with_documents(&self) -> Json {
         let mut json = self.json.clone();
         if !self.documents().is_empty() {
             let all = self.documents().iter();
@@ -486,8 +486,8 @@ impl MergedBundle {
     pub(super) fn format_error(&self, error: &Diagnostic) -> String {
         let error = Diagnostic::new(&error.pointer, Span::NONE, self.mask_text(&error.detail));
         let file = self.joined.files.get(&error.pointer).map(PathBuf::as_path);
-        let sent = self.joined.bundle.at(&error.pointer).and_then(Node::as_str);
-        format_bundled_error(file.zip(sent), &error)
+        let sent_source = self.joined.bundle.at(&error.pointer).and_then(Node::as_str);
+        format_bundled_error(file.zip(sent_source), &error)
             .unwrap_or_else(|| self.joined.format_error(&error))
     }
 
@@ -528,9 +528,9 @@ pub(super) fn format_bundled_error(
     source: Option<(&Path, &str)>,
     error: &Diagnostic,
 ) -> Option<String> {
-    let has_field_error =
+    let is_in_bundled_source =
         |text| error.pointer.ends_with("/source") && dgate_typescript::is_bundle(text);
-    let (file, text) = source.filter(|(_, text)| has_field_error(text))?;
+    let (file, text) = source.filter(|(_, text)| is_in_bundled_source(text))?;
     let (at, detail) = split_position(&error.detail)?;
     let (file, at) =
         crate::bundler::original_position(file, text, Some((at.line as u32, at.col as u32)));

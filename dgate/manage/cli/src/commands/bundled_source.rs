@@ -22,8 +22,8 @@ fn code(source: &str) -> Option<&str> {
     let (code, last_line) = source.trim_end().rsplit_once('\n')?;
     let url = last_line.strip_prefix(COMMENT)?;
     // Any other character could end the comment, and a reviewer would not see the code after it.
-    let is_harmless = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=;,-".contains(&byte);
-    url.bytes().all(is_harmless).then_some(code)
+    let is_data_url_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=;,-".contains(&byte);
+    url.bytes().all(is_data_url_byte).then_some(code)
 }
 
 /// Whether the source of a module ends with a source map.
@@ -66,12 +66,14 @@ pub(super) fn shortened(lines: &[&str], others: &[&str]) -> Vec<String> {
     if lines.len() <= MAX_BLOCK {
         return (0..lines.len()).map(shorten).collect();
     }
-    let kept = MAX_BLOCK / 4;
-    let mut shown: Vec<_> = (0..kept).map(shorten).collect();
-    let hidden = lines.len() - 2 * kept;
-    shown.push(format!("… ({hidden} more lines: `-o json` has them)"));
-    shown.extend((lines.len() - kept..lines.len()).map(shorten));
-    shown
+    let edge_lines = MAX_BLOCK / 4;
+    let mut output: Vec<_> = (0..edge_lines).map(shorten).collect();
+    let omitted_count = lines.len() - 2 * edge_lines;
+    output.push(format!(
+        "… ({omitted_count} more lines: use `-o json` to see them)"
+    ));
+    output.extend((lines.len() - edge_lines..lines.len()).map(shorten));
+    output
 }
 
 /// The part of a long line around its first difference from `other`.

@@ -142,8 +142,8 @@ impl Add {
         fields::set(&mut body, &self.fields, &Consumer::new_credential_schema())?;
         strip_line_breaks(&mut body, &self.fields);
         warn_of_likely_mistakes(&body);
-        let mut given = body.as_object().into_iter().flatten();
-        if given.all(|(name, _)| name == "expires_at") {
+        let mut body_fields = body.as_object().into_iter().flatten();
+        if body_fields.all(|(name, _)| name == "expires_at") {
             body["generate"] = "key".into();
         }
         let api = self.client.connection.open()?;
@@ -208,7 +208,7 @@ fn strip_line_breaks(body: &mut Value, fields: &[String]) {
             text.truncate(text.trim_end_matches(['\r', '\n']).len());
         } else if has_stray_trailing_whitespace(text) {
             note(&format!(
-                "warning: `{name}` ends with a line break or a blank, which is part of it: write its file with `printf %s`"
+                "warning: `{name}` ends with a line break or space, which becomes part of the value: create the file with `printf %s`"
             ));
         }
     }

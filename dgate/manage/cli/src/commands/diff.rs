@@ -51,7 +51,7 @@ pub struct Diff {
     #[arg(long)]
     exit_code: bool,
     /// Exit with code 4 if the change exposes something protected to unauthenticated clients,
-    /// unless an `weakens_access:NAME` tag allows it
+    /// unless an `opens:NAME` tag allows it
     #[arg(long)]
     fail_on_open: bool,
     #[command(flatten)]
@@ -85,8 +85,8 @@ impl Diff {
             access::require_support(&api, "--fail-on-open")?;
         }
         let lacks_protection = backup_settings::compare(&api, &merged) == Protection::Missing;
-        let sent = send(&api, OPERATION, &merged, &query);
-        let sent = sent.map_err(|failure| {
+        let accepted_bundle = send(&api, OPERATION, &merged, &query);
+        let accepted_bundle = accepted_bundle.map_err(|failure| {
             if hide_variables {
                 failure.hiding(|text| merged.mask_text(text))
             } else {
@@ -94,11 +94,12 @@ impl Diff {
             }
         })?;
         // Keep the raw JSON, so that `-o json` includes fields added by newer gateways.
-        let mut response = sent.json();
+        let mut response = accepted_bundle.json();
         let mut declared = None;
         for change in response["changes"].as_array_mut().into_iter().flatten() {
             fill_missing_values(change, &api, |key| {
-                let all = declared.get_or_insert_with(|| declarations(&merged.whole()));
+                let all =
+                    declared.get_or_insert_with(|| declarations(&merged.json_with_documents()));
                 all.remove(key).unwrap_or_default()
             })?;
         }

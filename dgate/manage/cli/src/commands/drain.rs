@@ -110,7 +110,7 @@ impl Drain {
         ignore_closed_output(print(&(sanitize(line) + "\n")))
     }
 
-    /// The write is conditional, so two concurrent drains cannot undo each other or drain all
+    /// Sets the endpoint's weight to 0. The write is conditional on the service's revision, so two concurrent drains cannot undo each other or drain all endpoints.
     /// endpoints.
     fn set_weight(
         &self,
@@ -163,7 +163,7 @@ impl Drain {
                     response,
                 });
             }
-            // A committed change becomes visible only after it is on disk.
+            // Wait before rereading, because the conflicting change becomes visible only after it is synced to disk.
             sleep(Duration::from_millis(10) * attempts);
             attempts += 1;
         }
@@ -259,10 +259,11 @@ fn require_zero_weight(
 /// Whether a service sends new requests to this URL.
 fn sends_to(service: &Value, url: &str) -> bool {
     let endpoints = array_items(&service["urls"]);
-    let all_serve = endpoints.iter().all(is_drained);
-    endpoints
-        .iter()
-        .any(|endpoint| is_same_url(url_of(endpoint), url) && (all_serve || !is_drained(endpoint)))
+    // If every endpoint has weight 0, the load balancer ignores the weights.
+    let weights_are_ignored = endpoints.iter().all(is_drained);
+    endpoints.iter().any(|endpoint| {
+        is_same_url(url_of(endpoint), url) && (weights_are_ignored || !is_drained(endpoint))
+    })
 }
 
 /// Warns about traffic that reaches the server despite its weight.
@@ -307,10 +308,10 @@ fn find_url(endpoints: &[Value], argument: &str, operation: &str) -> Result<Stri
     if let Some(url) = urls.iter().find(|url| is_same_url(url, argument)) {
         return Ok((*url).to_owned());
     }
-    let wanted = with_scheme(argument).and_then(|url| host_and_port(&url));
+    let requested_address = with_scheme(argument).and_then(|url| host_and_port(&url));
     let mut matches = urls
         .iter()
-        .filter(|url| wanted.is_some() && host_and_port(url) == wanted);
+        .filter(|url| requested_address.is_some() && host_and_port(url) == requested_address);
     let cause = match (matches.next(), matches.next()) {
         (Some(url), None) => return Ok((*url).to_owned()),
         (Some(_), Some(_)) => "several endpoints have this host and port",
@@ -319,7 +320,7 @@ fn find_url(endpoints: &[Value], argument: &str, operation: &str) -> Result<Stri
     Err(Failure::new(
         operation,
         cause,
-        format!("name one of its `urls`: {}", urls.join(", ")),
+        format!("specify one of the service's `urls`: {}", urls.join(", ")),
     ))
 }
 

@@ -112,8 +112,8 @@ impl Add {
         fields::set(&mut config, &self.fields, &schema)?;
         require_route(&api, &target, name, &operation)?;
         let with_config = json!({"name": name, "config": config});
-        let mut as_shown = with_config.clone();
-        masks::hide_in_config(&mut as_shown["config"], &schema);
+        let mut masked_entry = with_config.clone();
+        masks::hide_in_config(&mut masked_entry["config"], &schema);
         let new = if self.fields.is_empty() {
             json!({"name": name})
         } else {
@@ -123,10 +123,9 @@ impl Add {
             if list.contains(&new) || list.contains(&with_config) {
                 return Ok(());
             }
-            // Only the gateway can compare sensitive values. It changes nothing if they are the
-            // same.
-            if let Some(listed) = list.iter_mut().find(|listed| **listed == as_shown) {
-                listed.clone_from(&new);
+            // The gateway masks sensitive values, so a matching masked entry may or may not differ. Resend it, which is a no-op if the values are equal.
+            if let Some(entry) = list.iter_mut().find(|entry| **entry == masked_entry) {
+                entry.clone_from(&new);
                 return Ok(());
             }
             if find(list, name).is_some() {
@@ -174,7 +173,7 @@ impl Set {
                 return Err(Failure::new(&operation, cause, hint));
             }
             fields::set(&mut list[at]["config"], &self.fields, &schema)?;
-            without_null(&mut list[at]["config"]);
+            remove_nulls(&mut list[at]["config"]);
             Ok(())
         };
         let success_message = format!("changed plugin {name} of {target}");
@@ -251,10 +250,10 @@ fn not_listed(operation: &str, name: &str, target: &Target) -> Failure {
 }
 
 /// Recursively drops null fields, so that `name:=null` removes a field as in a JSON Merge Patch.
-fn without_null(value: &mut Value) {
+fn remove_nulls(value: &mut Value) {
     if let Value::Object(fields) = value {
         fields.retain(|_, value| !value.is_null());
-        fields.values_mut().for_each(without_null);
+        fields.values_mut().for_each(remove_nulls);
     }
 }
 
@@ -317,7 +316,7 @@ impl PluginWriter {
             let line = target.line(&PATCH_RESOURCE, &query(options));
             let response = api.call_text(&line, Some(patch), metadata(&resource).revision)?;
             if response.status == StatusCode::PRECONDITION_FAILED && attempts < MAX_ATTEMPTS {
-                // A committed change becomes visible only after it is on disk.
+                // Wait before rereading, because the conflicting change becomes visible only after it is synced to disk.
                 sleep(Duration::from_millis(10) * attempts);
                 attempts += 1;
                 continue;

@@ -68,8 +68,8 @@ pub(super) fn exit_on_interrupt_or_closed_stdout() {
         let stdout = std::io::stdout();
         // Without requested events, `poll` returns when the other end is closed. For a file, it
         // never returns.
-        let mut gone = [PollFd::new(&stdout, PollFlags::empty())];
-        if poll(&mut gone, None).is_ok() {
+        let mut poll_fds = [PollFd::new(&stdout, PollFlags::empty())];
+        if poll(&mut poll_fds, None).is_ok() {
             exit_between_lines();
         }
     });

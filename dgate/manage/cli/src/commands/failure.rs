@@ -220,7 +220,7 @@ pub(crate) struct Problem {
     is_write: bool,
     pub(super) is_from_gateway: bool,
     /// Whether another server responded with success, or with a redirect such as to a login page.
-    pub(super) is_foreign: bool,
+    pub(super) is_from_other_server: bool,
 }
 
 impl Problem {
@@ -247,7 +247,7 @@ impl Problem {
             retry_after,
             is_write: false,
             is_from_gateway: false,
-            is_foreign: false,
+            is_from_other_server: false,
         }
     }
 
@@ -255,16 +255,16 @@ impl Problem {
     pub(super) fn with_context(mut self, is_write: bool, from_gateway: bool) -> Self {
         self.is_write = is_write;
         self.is_from_gateway = from_gateway;
-        self.is_foreign =
+        self.is_from_other_server =
             (self.status.is_success() || self.status.is_redirection()) && !from_gateway;
-        if self.is_foreign {
+        if self.is_from_other_server {
             self.detail = format!("the response is {}, but not from a gateway", self.status);
         }
         self
     }
 
     /// A proxy in between timed out, or the gateway failed. The change may have been applied.
-    fn is_uncertain(&self) -> bool {
+    fn may_have_been_applied(&self) -> bool {
         let was_rejected = matches!(self.status.as_u16(), 503 | 507) && !self.code.is_empty();
         self.is_write && self.status.is_server_error() && !was_rejected
     }
@@ -312,8 +312,8 @@ impl Problem {
     /// Returns the `code` field for JSON output.
     fn name(&self) -> &str {
         match self.code.as_str() {
-            _ if self.is_foreign => "not_a_gateway",
-            _ if self.is_uncertain() => UNCONFIRMED,
+            _ if self.is_from_other_server => "not_a_gateway",
+            _ if self.may_have_been_applied() => UNCONFIRMED,
             _ if self.is_unknown_parameter() => "unsupported",
             "" => "failed",
             code => code,
@@ -374,10 +374,10 @@ impl Problem {
             None => "try again; `dgate healthcheck` shows more".to_owned(),
         };
         let hint = match self.status {
-            _ if self.is_foreign => {
+            _ if self.is_from_other_server => {
                 "--admin or DGATE_ADMIN_API must be the address of a gateway's Admin API; is there a login page in front of it?"
             }
-            _ if self.is_uncertain() => UNCONFIRMED_HINT,
+            _ if self.may_have_been_applied() => UNCONFIRMED_HINT,
             StatusCode::UNAUTHORIZED => {
                 "use --auth USER:PASSWORD or --key KEY (DGATE_ADMIN_AUTH, DGATE_ADMIN_KEY); if you did, the credentials are wrong"
             }
@@ -398,7 +398,7 @@ impl Problem {
                 "this Admin API rejects the request: see admin.allow and admin.watch_only in the gateway's configuration"
             }
             StatusCode::PAYLOAD_TOO_LARGE => {
-                "set admin.max_body (DGATE_ADMIN__MAX_BODY) of the gateway above the size of this request, and check the limit of a proxy before it"
+                "increase the gateway's admin.max_body (DGATE_ADMIN__MAX_BODY), and check the body limit of any proxy in front of it"
             }
             StatusCode::SERVICE_UNAVAILABLE if self.code == "no_quorum" => {
                 "`dgate cluster status` shows the nodes and their problems"
@@ -422,8 +422,7 @@ impl Problem {
     fn exit_code(&self) -> u8 {
         match self.status {
             StatusCode::UNPROCESSABLE_ENTITY | StatusCode::BAD_REQUEST => INVALID,
-            // Conflicting resources make the configuration invalid. A state that has changed in the
-            // meantime does not.
+            // A conflict between resources is an input error. Other 409 responses, such as for a concurrent modification, are ordinary failures.
             _ if self.is_resource_conflict() => INVALID,
             _ => 1,
         }

@@ -110,7 +110,7 @@ fn parse_field(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Fail
     }
     let value = serde_json::from_str(&text).map_err(|e| match file {
         Some(file) => invalid(format!(
-            "{file}: not JSON: {e}; `{name}=@{file}` takes its text"
+            "{file}: not JSON: {e}; use `{name}=@{file}` to read it as a string"
         )),
         None => invalid(format!("not JSON: {e}")),
     })?;

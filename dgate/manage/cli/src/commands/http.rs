@@ -41,11 +41,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const LARGE_BODY: usize = 64 * 1024;
 
 /// The endpoints that change nothing, although their method is POST.
-const POSTED_READS: [&str; 2] = [BACKUP.path, EXPLAIN.path];
+const READ_ONLY_POST_PATHS: [&str; 2] = [BACKUP.path, EXPLAIN.path];
 
 const EVENTS: &str = "text/event-stream";
 
-/// A command can make many writes over several connections, but warns only once.
+/// Set when a gateway without storage accepts a write. It is global so that a command warns only once, however many connections it uses.
 static HAS_MADE_TEMPORARY_WRITE: AtomicBool = AtomicBool::new(false);
 
 /// Whether this process has changed a gateway that has no storage.
@@ -151,7 +151,7 @@ impl Connection {
         &self,
         url: &str,
         limit: Duration,
-        verifies: bool,
+        verify_certificate: bool,
         headers: HeaderMap,
     ) -> Result<Api, Failure> {
         let base = parse_base_url(url)?;
@@ -164,7 +164,7 @@ impl Connection {
             .timeout_connect(Some(CONNECT_TIMEOUT.min(limit)))
             .timeout_recv_response(Some(limit));
         if base.starts_with("https:") {
-            config = config.tls_config(tls(self.ca_cert.as_deref(), verifies)?);
+            config = config.tls_config(tls(self.ca_cert.as_deref(), verify_certificate)?);
         }
         Ok(Api {
             agent: config.build().new_agent(),
@@ -217,7 +217,7 @@ pub(in crate::commands) fn option_or_variable(
         Some(option) if !is_from_variable => Some(option.to_owned()),
         _ => env.value(variable).map_err(|cause| {
             let hint =
-                format!("set {variable} to the value, or {variable}_FILE to a file that has it");
+                format!("set {variable} to the value, or {variable}_FILE to a file containing it");
             Failure::usage("environment", cause, &hint)
         })?,
     };
@@ -247,32 +247,32 @@ fn parse_base_url(admin: &str) -> Result<String, Failure> {
     Err(Failure::usage(
         "--admin",
         format_args!("not the address of an Admin API: {reason}"),
-        "such as http://127.0.0.1:9080, with --admin or DGATE_ADMIN_API; credentials go into --auth or --key",
+        "set --admin or DGATE_ADMIN_API to a URL such as http://127.0.0.1:9080; pass credentials with --auth or --key",
     ))
 }
 
 /// Builds a TLS configuration that trusts `ca_cert`, or the system roots by default.
-pub fn tls(ca_cert: Option<&Path>, verifies: bool) -> Result<TlsConfig, Failure> {
+pub fn tls(ca_cert: Option<&Path>, verify_certificate: bool) -> Result<TlsConfig, Failure> {
     let roots = ca_cert.map_or_else(|| Ok(system_roots()), roots_in)?;
-    Ok(tls_with(roots, verifies))
+    Ok(tls_with(roots, verify_certificate))
 }
 
-pub(super) fn tls_with(roots: Vec<Certificate<'static>>, verifies: bool) -> TlsConfig {
+pub(super) fn tls_with(roots: Vec<Certificate<'static>>, verify_certificate: bool) -> TlsConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     TlsConfig::builder()
         .root_certs(RootCerts::from(roots))
-        .disable_verification(!verifies)
+        .disable_verification(!verify_certificate)
         .unversioned_rustls_crypto_provider(provider)
         .build()
 }
 
-fn owned(der: &[u8]) -> Certificate<'static> {
+fn to_certificate(der: &[u8]) -> Certificate<'static> {
     Certificate::from_der(der).to_owned()
 }
 
 pub(super) fn system_roots() -> Vec<Certificate<'static>> {
     let found = rustls_native_certs::load_native_certs().certs;
-    found.iter().map(|cert| owned(cert)).collect()
+    found.iter().map(|cert| to_certificate(cert)).collect()
 }
 
 /// Reads the root certificates from the `--ca-cert` file.
@@ -283,7 +283,7 @@ pub(super) fn roots_in(path: &Path) -> Result<Vec<Certificate<'static>>, Failure
         .map_err(|e| Failure::new(&operation, e, hint))?;
     let certs =
         pem::certificates(&text).map_err(|e| Failure::new(&operation, format!("it {e}"), hint))?;
-    Ok(certs.iter().map(|cert| owned(cert)).collect())
+    Ok(certs.iter().map(|cert| to_certificate(cert)).collect())
 }
 
 impl Api {
@@ -381,7 +381,7 @@ impl Api {
             HAS_MADE_TEMPORARY_WRITE.store(true, Relaxed);
         }
         let status = response.status();
-        // An export is as large as the state of the gateway, which is trusted.
+        // Disable the size limit, because an export contains the gateway's entire state and the gateway is trusted.
         let mut input = response.body_mut().with_config().limit(u64::MAX).reader();
         let mut body = Vec::new();
         let read = if line.path.starts_with(EXPORT.path) {
@@ -393,7 +393,7 @@ impl Api {
         Ok(ApiResponse {
             status,
             from_gateway,
-            is_write: line.is_write() && !POSTED_READS.iter().any(|path| line.is_for(path)),
+            is_write: line.is_write() && !READ_ONLY_POST_PATHS.iter().any(|path| line.is_for(path)),
             retry_after,
             warnings,
             body,
@@ -409,18 +409,18 @@ impl Api {
     }
 
     /// Like [`Self::events`], for the events after the one with this id. The stream ends with an
-    /// error after `within`.
+    /// error after `lifetime`.
     pub(super) fn events_after(
         &self,
         line: &RequestLine,
         id: u64,
-        within: Duration,
+        lifetime: Duration,
     ) -> Result<Result<impl std::io::Read + use<>, ApiResponse>, Failure> {
         let mut request = self.request(line, EVENTS);
         request.headers_mut().insert("last-event-id", id.into());
         let request = self.agent.configure_request(request);
         let request = request.timeout_recv_response(Some(READ_TIMEOUT));
-        self.stream(line, request.timeout_recv_body(Some(within)).build())
+        self.stream(line, request.timeout_recv_body(Some(lifetime)).build())
     }
 
     /// Like [`Self::events`], for a request with a JSON body.

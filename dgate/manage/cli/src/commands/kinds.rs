@@ -78,7 +78,7 @@ fn describe_fields(schema: &Value, parents: &[&str], text: &mut String) {
     fields.sort_by_key(|(name, _)| !required(name));
     for (name, field) in fields {
         let mut kinds = types(field, schema);
-        // Omitting the field has the same effect.
+        // Do not list `null` as a type, because it is equivalent to omitting the field.
         kinds.remove("null");
         let mut kind = kinds.into_iter().collect::<Vec<_>>().join(" or ");
         let choices = array_items(&resolve_schema(field, schema)["oneOf"])

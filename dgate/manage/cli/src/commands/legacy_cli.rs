@@ -1,5 +1,6 @@
-//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are
-//! translated as in `dgate import`.
+//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are translated as in `dgate import`.
+//!
+//! One legacy route may translate to several routes, called parts. The first keeps the name, and the others are numbered from 2: `api`, `api.part2`, and so on.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -117,7 +118,7 @@ impl LegacyCommand {
         if action == Action::List || self.all {
             key.pop();
         }
-        // A misspelt `namespace` would select the resource in `default`.
+        // Reject unknown fields, because a misspelt `namespace` would silently select the resource in `default`.
         let other = values.keys().find(|name| !key.contains(&name.as_str()));
         if action != Action::Create
             && let Some(name) = other
@@ -131,9 +132,9 @@ impl LegacyCommand {
         let api = self.client.connection.open()?;
         let target = |key: &[String]| Target::parse(kind, &key.join("/"));
         let list = || {
-            let is_limited = values.contains_key("namespace") || kind == Kind::Document;
+            let filters_by_namespace = values.contains_key("namespace") || kind == Kind::Document;
             let query = ListQuery {
-                namespace: if is_limited {
+                namespace: if filters_by_namespace {
                     key.first().cloned()
                 } else {
                     None
@@ -282,7 +283,7 @@ fn create(
 ) -> Result<Value, Failure> {
     let operation = format!("create {target}");
     let mut notes = Notes::default();
-    // The gateway would keep the stored value.
+    // Reject an empty secret, because the gateway would treat it as omitted and keep the stored value.
     if target.kind == Kind::Secret && (values["data"].is_null() || values["data"] == "") {
         return Err(Failure::usage(
             operation,
@@ -312,10 +313,10 @@ fn create(
     let send = || api.call(&APPLY.line_with_query(&ApplyQuery::default()), Some(&body));
     let mut response = send()?;
     // If the previous route was split, its leftover parts may conflict with the new paths.
-    let is_taken = response.status == StatusCode::CONFLICT;
+    let has_conflict = response.status == StatusCode::CONFLICT;
     let deleted =
-        (is_taken || response.is_success()) && delete_parts(api, target, parts.len() + 1)?;
-    if deleted && is_taken {
+        (has_conflict || response.is_success()) && delete_parts(api, target, parts.len() + 1)?;
+    if deleted && has_conflict {
         response = send()?;
     }
     let response = response.json();

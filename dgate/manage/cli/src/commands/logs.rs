@@ -103,7 +103,7 @@ impl RequestFilters {
         };
         query
             .split_names()
-            .map_err(|cause| Failure::usage(command, cause, "name only one namespace"))?;
+            .map_err(|cause| Failure::usage(command, cause, "specify only one namespace"))?;
         Ok(query)
     }
 }
@@ -175,7 +175,7 @@ impl Logs {
             let earlier: Vec<Value> = pages(api, &line, Some(MAX_LIMIT + 1), "logs")?;
             if earlier.len() > MAX_LIMIT {
                 note(&format!(
-                    "logs: starting with the last {MAX_LIMIT} lines: leave out --follow for all"
+                    "logs: starting with the last {MAX_LIMIT} lines: omit --follow to see all lines"
                 ));
             }
         }
@@ -237,7 +237,7 @@ impl Logs {
 
     fn line(&self, line: &Value) -> String {
         match self.client.output.form {
-            OutputFormat::Table => readable(line, Colors::for_stdout()),
+            OutputFormat::Table => format_log_line(line, Colors::for_stdout()),
             form => format_record(line, form),
         }
     }
@@ -372,7 +372,7 @@ pub(super) fn note_unknown_name(api: &Api, query: &LogQuery, command: &str) -> b
 
 /// Formats a log record, such as `2026-01-31T12:00:00.123Z info access GET api.test/x 200 4.5 ms
 /// route=r …`.
-fn readable(line: &Value, colors: Colors) -> String {
+fn format_log_line(line: &Value, colors: Colors) -> String {
     let none = Map::new();
     let fields = line.as_object().unwrap_or(&none);
     let text = |name: &str| match fields.get(name) {
@@ -383,7 +383,7 @@ fn readable(line: &Value, colors: Colors) -> String {
     let level = text("level");
     let is_access = text("kind") == "access";
     let time = text("time");
-    // Milliseconds are precise enough.
+    // Truncate to milliseconds: `2026-01-31T12:00:00.123` is 23 bytes long.
     let time = match time.get(..23) {
         Some(short) if time.len() > 24 && time.ends_with('Z') => format!("{short}Z"),
         _ => time,
@@ -431,7 +431,7 @@ mod tests {
             "time": "2026-01-31T12:00:00.123456789Z", "level": "info", "kind": "access", "message": "answered",
             "method": "GET", "host": "api.test", "path": "/x", "status": 200, "latency_ms": 4.5, "route": "r",
         });
-        let text = readable(&access, Colors::NONE);
+        let text = format_log_line(&access, Colors::NONE);
         assert_eq!(
             text,
             "2026-01-31T12:00:00.123Z info  access GET api.test/x 200 4.5 ms route=r\n"
@@ -440,7 +440,7 @@ mod tests {
             "time": "2026-01-31T12:00:00Z", "level": "warn", "kind": "module", "message": "careful\n\u{1b}[0m",
             "route": "r", "detail": "a b", "status": 200, "none": null,
         });
-        let text = readable(&line, Colors::NONE);
+        let text = format_log_line(&line, Colors::NONE);
         assert_eq!(
             text,
             "2026-01-31T12:00:00Z warn  module careful \\u{1b}[0m detail=\"a b\" route=r status=200\n"

@@ -130,16 +130,16 @@ pub(super) fn show_transient(line: &str) {
 
 /// Clears the transient line and prevents redraws until the guard is dropped.
 fn suspend_progress() -> MutexGuard<'static, String> {
-    let mut shown = TRANSIENT.lock();
-    replace(&mut shown, "");
-    shown
+    let mut current_line = TRANSIENT.lock();
+    replace(&mut current_line, "");
+    current_line
 }
 
-fn replace(shown: &mut String, line: &str) {
-    if shown != line {
+fn replace(current_line: &mut String, line: &str) {
+    if current_line != line {
         // Continue even if the terminal was closed.
         let _ = io::stderr().write_all(format!("\r{line}\x1b[K").as_bytes());
-        line.clone_into(shown);
+        line.clone_into(current_line);
     }
 }
 

@@ -2,9 +2,14 @@
 //! The resources are sent first as one change, followed by the documents in batches. Every part is
 //! idempotent, so both a part and the whole command can be retried.
 //!
-//! A backup is restored in the opposite order: plugin and ACME records, namespaces and collections,
-//! documents, and finally all resources. Otherwise, the gateway would order new certificates for
-//! its domains, and routes would start serving without their data, such as a list of blocked users.
+//! A backup is restored in the opposite order:
+//!
+//! 1. Records: the internal documents of plugins and ACME, such as certificates.
+//! 2. Containers: the namespaces and collections that hold documents.
+//! 3. The remaining documents.
+//! 4. All resources.
+//!
+//! If the resources came first, the gateway would order new certificates for its domains, and routes would start serving without their data, such as a list of blocked users.
 //!
 //! Documents from files are validated by a dry run before the first write. Documents from a backup
 //! skip this, because a gateway has already accepted them.
@@ -54,7 +59,7 @@ pub(super) fn hint(problem: &Problem, merged: &MergedBundle, query: &ApplyQuery)
     if problem.has_code("revision_mismatch") {
         "nothing was changed; review `dgate diff` again, and pass its revision to --expect"
     } else if merged.is_restore() && !query.prune && problem.is_resource_conflict() {
-        "nothing was changed; delete the resource that conflicts with the backup, or add --prune, which deletes all that the \
+        "nothing was changed; delete the resource that conflicts with the backup, or add --prune, which deletes every resource that the \
          backup lacks in its namespaces; --prune --dry-run lists them"
     } else {
         "nothing was changed; `dgate diff -f FILE` shows what a file would change"
@@ -62,7 +67,7 @@ pub(super) fn hint(problem: &Problem, merged: &MergedBundle, query: &ApplyQuery)
 }
 
 /// Serializes the complete bundle as a single request body.
-pub(super) fn whole(merged: &MergedBundle, query: &ApplyQuery) -> String {
+pub(super) fn unsplit_body(merged: &MergedBundle, query: &ApplyQuery) -> String {
     let lists = merged.json.as_object().into_iter().flatten();
     let identity = merged.identity.as_ref().filter(|_| query.restore);
     let documents = merged.documents().iter().map(PackedDocument::json);
@@ -83,7 +88,7 @@ fn body<'a>(
     for (kind, items) in lists {
         body += &format!("{}:{items},", json!(kind));
     }
-    // Reserve up front, because growing the string could double its memory use.
+    // Reserve up front, because growing the string could double its memory use. The extra 16 bytes cover `"documents":[]}`.
     let size: usize = documents.clone().map(|json| json.len() + 1).sum();
     body.reserve_exact(size + 16);
     body += r#""documents":["#;
@@ -101,8 +106,8 @@ pub(super) fn can_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
 
 /// Whether a bundle is sent in parts without trying one change first.
 pub(super) fn must_split(merged: &MergedBundle, query: &ApplyQuery) -> bool {
-    let has_many = merged.documents().len() > MAX_UNSPLIT_DOCUMENTS;
-    !merged.streamed_documents.is_empty() || has_many && can_split(merged, query)
+    let exceeds_document_limit = merged.documents().len() > MAX_UNSPLIT_DOCUMENTS;
+    !merged.streamed_documents.is_empty() || exceeds_document_limit && can_split(merged, query)
 }
 
 /// Sends a bundle in parts. The result has the shape of a single apply response, plus an `unlisted`
@@ -118,7 +123,7 @@ pub(super) fn send(
         return parts.run(true);
     }
     if merged.is_restore() {
-        return parts.restore().map_err(|failure| match parts.written {
+        return parts.restore().map_err(|failure| match parts.applied_count {
             None => failure,
             Some(count) => failure.with_second_hint(&format!(
                 "{count} documents are applied, and the routes change in the last step: run the same command again to \
@@ -130,7 +135,7 @@ pub(super) fn send(
     note(
         "the files are too large for one change: applying the resources first, then the documents in batches",
     );
-    parts.run(false).map_err(|failure| match parts.written {
+    parts.run(false).map_err(|failure| match parts.applied_count {
         None => failure,
         Some(count) => failure.with_second_hint(&format!(
             "the resources and {count} documents are applied, the other documents are not: run the same command again \
@@ -166,7 +171,7 @@ struct PartSender<'a> {
     /// The size of a batch. It shrinks if `admin.max_body` is lower.
     batch_bytes: usize,
     /// The number of documents applied so far. `None` until writing begins.
-    written: Option<usize>,
+    applied_count: Option<usize>,
     /// The `--expect` precondition for the resources.
     unchanged_since: Option<u64>,
 }
@@ -184,14 +189,14 @@ enum Step {
 struct Pass {
     dry_run: bool,
     /// In a dry run, the unwritten namespaces and collections that each batch depends on.
-    pending: Map<String, Value>,
+    pending_containers: Map<String, Value>,
     /// The first part's response, extended with the changes from later parts. It is kept as raw
     /// JSON, so that `-o json` includes fields added by newer gateways.
     result: Value,
     /// The number of changed documents.
-    changed: usize,
+    changed_count: usize,
     /// The number of documents that the gateway has accepted.
-    sent: usize,
+    sent_count: usize,
 }
 
 impl<'a> PartSender<'a> {
@@ -204,17 +209,17 @@ impl<'a> PartSender<'a> {
         let collections = table::array_items(&merged.json["collections"]).iter();
         let mut known: HashSet<_> = collections.map(|item| key_path(item, &["name"])).collect();
         let mut inline_documents = Vec::new();
-        let mut seen = HashMap::new();
+        let mut first_indices = HashMap::new();
         for (at, document) in merged.documents().iter().enumerate() {
             let is_sent_first = merged.is_restore() && restore::is_record(document.json());
             let document = &serde_json::from_str(document.json()).unwrap_or(Value::Null);
             if !is_sent_first && known.insert(key_path(document, &["collection"])) {
                 inline_documents.push(at);
             }
-            // The gateway finds a duplicate only within one batch.
+            // Detect duplicates here, because the gateway would miss two copies in different batches.
             let key = key_path(document, &["collection", "id"]);
             if document["id"].is_string()
-                && let Some(before) = seen.insert(key.clone(), at)
+                && let Some(before) = first_indices.insert(key.clone(), at)
             {
                 let detail = format!(
                     "document `{key}` appears twice in the bundle, first at /documents/{before}"
@@ -233,35 +238,35 @@ impl<'a> PartSender<'a> {
             query,
             inline_documents,
             batch_bytes: MAX_BATCH_BYTES,
-            written: None,
+            applied_count: None,
             unchanged_since: query.unchanged_since,
         })
     }
 
     fn run(&mut self, dry_run: bool) -> Result<Value, Failure> {
         let mut pass = Pass::new(dry_run, self.send_resources(dry_run)?);
-        pass.sent = self.inline_documents.len();
+        pass.sent_count = self.inline_documents.len();
         if dry_run {
-            pass.pending = containers_of_dry_run(self.merged, &parse(&pass.result)?);
+            pass.pending_containers = containers_of_dry_run(self.merged, &parse(&pass.result)?);
         } else {
-            self.written = Some(pass.sent);
+            self.applied_count = Some(pass.sent_count);
         }
         let documents = self.documents(|_| true);
-        let sent = documents.and_then(|documents| self.send_in_batches(&mut pass, documents));
-        // The resources are applied, and a second run would not repeat their warnings.
-        if sent.is_err() && !dry_run {
+        let result = documents.and_then(|documents| self.send_in_batches(&mut pass, documents));
+        // Print the resources' warnings despite the failure. The resources are already applied, so a retry would find them unchanged and report nothing.
+        if result.is_err() && !dry_run {
             warn(&pass.result);
         }
-        sent?;
+        result?;
         Ok(pass.finish())
     }
 
     fn restore(&mut self) -> Result<Value, Failure> {
         let mut pass = Pass::new(false, json!({"changes": []}));
         if self.documents(|_| true)?.next().is_some() {
-            // Nothing is written for a backup whose resources are rejected.
+            // Dry-run the resources first, so that no documents are written if the resources are invalid.
             let dry_run_result: Applied = parse(&self.send_resources(true)?)?;
-            self.written = Some(0);
+            self.applied_count = Some(0);
             // Send the records before the containers. Afterwards, a new gateway would consider its
             // own local root CA newer than the backup's.
             self.send_in_batches(&mut pass, self.documents(restore::is_record)?)?;
@@ -280,8 +285,7 @@ impl<'a> PartSender<'a> {
     /// dry-run result for its resources.
     fn send_containers(&mut self, dry_run_result: &Applied) -> Result<Value, Failure> {
         let mut containers = containers_of_dry_run(self.merged, dry_run_result);
-        // Include unchanged collections too, because a new gateway must adopt the backup's key
-        // before it stores documents and counts as in use.
+        // Include unchanged collections too, so that this request makes a new gateway adopt the backup's secret key. Once it stores documents, a gateway counts as in use and keeps its own key.
         containers["collections"] = self.merged.json["collections"].clone();
         let response = self.post(&containers, &[], false, Step::Containers)?;
         let response = response.map_err(|problem| self.failure(*problem, &[]))?;
@@ -307,11 +311,11 @@ impl<'a> PartSender<'a> {
         result.map_err(|problem| self.failure(*problem, &inline_documents))
     }
 
-    /// Iterates over the documents accepted by `is_wanted`, excluding any that are sent with the
+    /// Iterates over the documents accepted by `predicate`, excluding any that are sent with the
     /// resources.
     fn documents<F: Fn(&str) -> bool>(
         &self,
-        is_wanted: F,
+        predicate: F,
     ) -> Result<impl Iterator<Item = Result<UnsentDocument, Failure>> + use<'a, F>, Failure> {
         let merged = self.merged;
         let operation = self.operation;
@@ -328,7 +332,7 @@ impl<'a> PartSender<'a> {
             .filter(move |at| inline_documents.binary_search(at).is_err())
             .map(move |at| Ok(UnsentDocument::at(merged, at)));
         Ok(streamed.chain(rest).filter(move |item| match item {
-            Ok(item) => is_wanted(&item.json),
+            Ok(item) => predicate(&item.json),
             Err(_) => true,
         }))
     }
@@ -356,7 +360,12 @@ impl<'a> PartSender<'a> {
         if items.is_empty() {
             return Ok(());
         }
-        let response = match self.post(&pass.pending, items, pass.dry_run, Step::Documents)? {
+        let response = match self.post(
+            &pass.pending_containers,
+            items,
+            pass.dry_run,
+            Step::Documents,
+        )? {
             Ok(response) => response,
             Err(problem) if problem.is_too_large() && items.len() > 1 => {
                 self.batch_bytes = items.iter().map(|item| item.json.len()).sum::<usize>() / 2;
@@ -366,16 +375,23 @@ impl<'a> PartSender<'a> {
             }
             Err(problem) => return Err(self.failure(*problem, items)),
         };
-        if let Some(written) = &mut self.written {
-            *written += items.len();
+        if let Some(applied_count) = &mut self.applied_count {
+            *applied_count += items.len();
         }
         pass.add_response(&response, items)?;
         self.report(pass);
         Ok(())
     }
 
-    fn report(&self, Pass { sent, dry_run, .. }: &Pass) {
-        let done = if *dry_run { "checked" } else { "applied" };
+    fn report(
+        &self,
+        Pass {
+            sent_count,
+            dry_run,
+            ..
+        }: &Pass,
+    ) {
+        let verb = if *dry_run { "checked" } else { "applied" };
         let streamed_documents: Option<usize> = self
             .merged
             .streamed_documents
@@ -385,10 +401,10 @@ impl<'a> PartSender<'a> {
         progress::report(
             &match streamed_documents.map(|n| n + self.merged.documents().len()) {
                 Some(all) => {
-                    let bar = progress::bar(100.0 * *sent as f64 / all as f64);
-                    format!("{bar} {sent} of {all} documents {done}")
+                    let bar = progress::bar(100.0 * *sent_count as f64 / all as f64);
+                    format!("{bar} {sent_count} of {all} documents {verb}")
                 }
-                None => format!("{sent} documents {done}"),
+                None => format!("{sent_count} documents {verb}"),
             },
         );
     }
@@ -419,7 +435,7 @@ impl<'a> PartSender<'a> {
         let identity =
             identity.map(|all| restore::identity_of_part(all, stage, resources, documents.clone()));
         let body = body(identity.as_ref(), resources, documents);
-        let has_responded = step != Step::Resources || self.written.is_some();
+        let has_responded = step != Step::Resources || self.applied_count.is_some();
         let result = self.call_until_available(&query, &body, has_responded)?;
         let is_too_large = result.as_ref().is_err_and(|problem| problem.is_too_large());
         let can_split = step == Step::Documents && items.len() > 1;
@@ -465,20 +481,20 @@ impl<'a> PartSender<'a> {
 
     /// Converts a part's error response, mapping document errors back to their file positions.
     fn failure(&self, problem: Problem, items: &[UnsentDocument]) -> Failure {
-        let hint = match self.written {
+        let hint = match self.applied_count {
             None => hint(&problem, self.merged, self.query),
-            Some(_) => "the gateway has rejected a part",
+            Some(_) => "the gateway rejected one of the batches",
         };
         problem.into_failure(self.operation, hint, |error| {
             let Some(rest) = error.pointer.strip_prefix("/documents/") else {
                 return self.merged.format_error(error);
             };
-            let (index, below) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            let (index, field_pointer) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             match index.parse().ok().and_then(|index: usize| items.get(index)) {
                 Some(UnsentDocument {
                     index: Some(at), ..
                 }) => self.merged.format_error(&Diagnostic {
-                    pointer: format!("/documents/{at}{below}"),
+                    pointer: format!("/documents/{at}{field_pointer}"),
                     ..error.clone()
                 }),
                 Some(item) => format!("document `{}`: {}", item.parsed().0, error.detail),
@@ -507,15 +523,15 @@ impl Pass {
     fn new(dry_run: bool, result: Value) -> Self {
         Self {
             dry_run,
-            pending: Map::new(),
+            pending_containers: Map::new(),
             result,
-            changed: 0,
-            sent: 0,
+            changed_count: 0,
+            sent_count: 0,
         }
     }
 
     fn finish(mut self) -> Value {
-        self.result["unlisted"] = self.changed.saturating_sub(MAX_LISTED).into();
+        self.result["unlisted"] = self.changed_count.saturating_sub(MAX_LISTED).into();
         self.result
     }
 
@@ -552,26 +568,25 @@ impl Pass {
     /// Adds the response to a batch to the result.
     fn add_response(&mut self, response: &Value, items: &[UnsentDocument]) -> Result<(), Failure> {
         self.result["revision"] = response["revision"].clone();
-        self.sent += items.len();
+        self.sent_count += items.len();
         let warnings = table::array_items(&response["warnings"]).iter();
         self.add_warnings(warnings.filter(|warning| warning["kind"] == "backup"));
-        // An older gateway does not return the new documents, and a diff cannot find them in a
-        // large backup.
-        let mut sent: Option<HashMap<_, _>> = None;
+        // Older gateways omit `after`, and `dgate diff` cannot look a document up in a streamed backup later, so fill it in from this batch.
+        let mut documents_by_key: Option<HashMap<_, _>> = None;
         for json in table::array_items(&response["changes"]) {
             let change: Change = parse(json)?;
             if change.kind != "document" {
                 continue;
             }
-            self.changed += 1;
-            if self.changed <= MAX_LISTED
+            self.changed_count += 1;
+            if self.changed_count <= MAX_LISTED
                 && let Some(changes) = self.result["changes"].as_array_mut()
             {
                 let mut json = json.clone();
                 if self.dry_run && change.after.is_none() {
-                    let sent = sent
+                    let documents = documents_by_key
                         .get_or_insert_with(|| items.iter().map(UnsentDocument::parsed).collect());
-                    json["after"] = sent.remove(&change.key).unwrap_or_default();
+                    json["after"] = documents.remove(&change.key).unwrap_or_default();
                 }
                 changes.push(json);
             }
@@ -583,18 +598,18 @@ impl Pass {
 /// The namespaces that a dry run would create, and the collections that it would create or change.
 fn containers_of_dry_run(merged: &MergedBundle, applied: &Applied) -> Map<String, Value> {
     let mut namespaces = Vec::new();
-    let mut changed = HashSet::new();
+    let mut changed_collections = HashSet::new();
     for change in &applied.changes {
-        // The other fields of a namespace may refer to resources that do not exist yet.
+        // Send only the name, because a namespace's other fields may refer to resources that do not exist yet.
         if change.kind == "namespace" && change.op == "create" {
             namespaces.push(json!({"name": change.key}));
         } else if change.kind == "collection" {
-            changed.insert(change.key.as_str());
+            changed_collections.insert(change.key.as_str());
         }
     }
     let collections = table::array_items(&merged.json["collections"]).iter();
     let collections =
-        collections.filter(|item| changed.contains(key_path(item, &["name"]).as_str()));
+        collections.filter(|item| changed_collections.contains(key_path(item, &["name"]).as_str()));
     Map::from_iter([
         ("namespaces".to_owned(), namespaces.into()),
         ("collections".to_owned(), collections.cloned().collect()),

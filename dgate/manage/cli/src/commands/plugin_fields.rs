@@ -36,8 +36,8 @@ impl<'a> PluginField<'a> {
             let hint = "write it as `plugins=NAME,NAME`";
             return Err(Failure::usage(operation, "`plugins` is not a list", hint));
         };
-        let is_own = |item: &Value| item == self.plugin || item["name"] == self.plugin;
-        let at = list.iter().position(is_own).unwrap_or(list.len());
+        let is_this_plugin = |item: &Value| item == self.plugin || item["name"] == self.plugin;
+        let at = list.iter().position(is_this_plugin).unwrap_or(list.len());
         if at == list.len() {
             list.push(Value::Null);
         }

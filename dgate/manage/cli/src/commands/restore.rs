@@ -47,17 +47,18 @@ pub(super) fn sends_identity(
     });
     let body = serde_json::json!({Identity::FIELD: Identity::new(identity.keys.clone())});
     // An earlier release rejects the parameter.
-    let is_known = api.call(&line, Some(&body))?.status != StatusCode::BAD_REQUEST;
-    if !is_known {
+    let is_supported = api.call(&line, Some(&body))?.status != StatusCode::BAD_REQUEST;
+    if !is_supported {
         note(
-            "warning: the gateway has an earlier release, so the key and the owners in the backup are not restored",
+            "warning: the gateway runs an earlier release, so the key and the owners in the backup are not restored",
         );
     }
-    Ok(is_known)
+    Ok(is_supported)
 }
 
 /// Extracts the subset of an identity needed by a request with these resources and documents.
-/// `stage` is `None` for a request that contains only documents.
+///
+/// A large backup is restored in stages: namespaces and collections (`Containers`), then batches of documents, and finally all resources (`Resources`). `stage` is `None` for a batch of documents.
 pub(super) fn identity_of_part<'a>(
     identity: &Identity,
     stage: Option<RestoreStage>,
@@ -75,11 +76,10 @@ pub(super) fn identity_of_part<'a>(
             .clone_from(&identity.past.deleted_declarations);
     }
     if stage == Some(RestoreStage::Containers) {
-        // Namespaces do not have their plugins yet. If their digests were restored now, the
-        // configuration file would treat them as up to date and not add the plugins.
+        // This stage creates namespaces without their plugins, so omit their ownership records. Those contain a digest of the full declaration, which would make a configuration reload consider the namespace up to date and never add the plugins.
         part.resources
             .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
-        // Older releases ignore the stage, and would delete a route before its replacement exists.
+        // Send only document deletions, because older releases ignore `stage` and would delete a route before its replacement exists.
         part.deleted
             .retain(|key| key.starts_with(Kind::Document.singular()));
     }
@@ -111,8 +111,10 @@ pub(super) fn identity_of_part<'a>(
         let key = Key::document(&head.namespace, &head.collection, &head.id);
         let holder = head.owner.or_else(|| identity.ownership(&key).cloned());
         part.set_ownership(&key, holder.unwrap_or_default());
-        let listed = identity.authorship(&key).cloned();
-        if let Some(authorship) = listed.or_else(|| serde_json::from_str::<Authorship>(json).ok()) {
+        let stored_authorship = identity.authorship(&key).cloned();
+        if let Some(authorship) =
+            stored_authorship.or_else(|| serde_json::from_str::<Authorship>(json).ok())
+        {
             part.set_authorship(&key, authorship);
         }
     }

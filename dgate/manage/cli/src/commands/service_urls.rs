@@ -35,7 +35,7 @@ pub(super) fn add_schemes(service: &mut Value, patched: &Value) {
         }
         if url.ends_with(":443") || url.contains(":443/") {
             note(&format!(
-                "warning: {url} has no TLS, although its port usually needs it: write https:// before the host"
+                "warning: {url} has no TLS, although its port usually needs it: prefix the host with https://"
             ));
         }
         *item = url.into();

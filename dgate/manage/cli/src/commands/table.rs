@@ -41,8 +41,8 @@ impl Table {
         // Omits columns that are empty in all rows.
         let cell = |row: &[String], at: usize| row.get(at).cloned().unwrap_or_default();
         let is_used = |at: &usize| self.rows.iter().any(|row| !cell(row, *at).is_empty());
-        let shown: Vec<usize> = (0..self.head.len()).filter(is_used).collect();
-        let mut widths: Vec<usize> = shown
+        let visible_columns: Vec<usize> = (0..self.head.len()).filter(is_used).collect();
+        let mut widths: Vec<usize> = visible_columns
             .iter()
             .map(|at| {
                 let cells = self.rows.iter().map(|row| cell(row, *at).width());
@@ -65,13 +65,13 @@ impl Table {
             text.truncate(text.trim_end().len());
             text
         };
-        let head = shown
+        let head = visible_columns
             .iter()
             .map(|at| self.head[*at].to_uppercase())
             .collect();
         let mut text = colors.bold(&line(head)) + "\n";
         for row in &self.rows {
-            text += &line(shown.iter().map(|at| cell(row, *at)).collect());
+            text += &line(visible_columns.iter().map(|at| cell(row, *at)).collect());
             text.push('\n');
         }
         text
@@ -121,11 +121,11 @@ pub(super) fn truncate(text: &str, width: usize) -> String {
     let mut left = width.saturating_sub(1);
     let mut out = String::new();
     for c in text.chars() {
-        let wide = c.width().unwrap_or(0);
-        if wide > left {
+        let char_width = c.width().unwrap_or(0);
+        if char_width > left {
             break;
         }
-        left -= wide;
+        left -= char_width;
         out.push(c);
     }
     out.push('…');
@@ -151,16 +151,16 @@ pub(super) fn cell_text(value: &Value) -> String {
 /// of a credential.
 fn name_of(value: &Value) -> Option<String> {
     let map = value.as_object()?;
-    let named = ["name", "url"].iter().find_map(|k| map.get(*k)?.as_str());
+    let name = ["name", "url"].iter().find_map(|k| map.get(*k)?.as_str());
     if map.get("backup") == Some(&Value::Bool(true)) {
-        return Some(format!("{} (backup)", named?));
+        return Some(format!("{} (backup)", name?));
     }
-    let only = if map.len() == 1 {
+    let only_key = if map.len() == 1 {
         map.keys().next()
     } else {
         None
     };
-    named.map(str::to_owned).or_else(|| only.cloned())
+    name.map(str::to_owned).or_else(|| only_key.cloned())
 }
 
 pub(super) fn mebibytes(bytes: u64) -> String {

@@ -95,10 +95,10 @@ impl Wait {
     }
 
     fn for_revision(&self, revision: u64) -> Result<(), Failure> {
-        let applied = format!("revision {revision} is applied and stays");
+        let applied = format!("revision {revision} is applied and will not be rolled back");
         // Document writes create no revision, so the Raft log index is compared too.
         let mut index = None;
-        let mut behind = BTreeMap::new();
+        let mut lagging_nodes = BTreeMap::new();
         let started = Instant::now();
         progress::during(OPERATION, "waiting for the nodes", || {
             loop {
@@ -107,14 +107,16 @@ impl Wait {
                     .map_err(|failure| failure.with_hint(&applied))?
                 {
                     Status::Standalone => return Ok(()),
-                    Status::Unavailable(reason) => format!("the nodes are unknown: {reason}"),
+                    Status::Unavailable(reason) => {
+                        format!("cannot get the cluster status: {reason}")
+                    }
                     Status::Cluster(status) => {
                         let nodes = &status.nodes;
                         let index = *index.get_or_insert_with(|| highest_index(nodes));
                         let lag =
                             |node: &NodeStatus| Some((node.id, lag_reason(node, revision, index)?));
-                        behind = nodes.iter().filter_map(lag).collect();
-                        let ids: Vec<_> = behind.keys().map(u64::to_string).collect();
+                        lagging_nodes = nodes.iter().filter_map(lag).collect();
+                        let ids: Vec<_> = lagging_nodes.keys().map(u64::to_string).collect();
                         match ids.as_slice() {
                             [] => return Ok(()),
                             [id] => format!("node {id} does not have the change"),
@@ -126,14 +128,14 @@ impl Wait {
                 if !self.sleep_until_next_poll(started) {
                     let cause = format!("timeout after {}: {reason}", self.limit);
                     let hint = format!("{applied}; `dgate cluster status` shows the nodes");
-                    let lines = behind
+                    let lines = lagging_nodes
                         .iter()
                         .map(|(id, reason)| format!("  node {id}: {reason}"));
                     return Err(Failure::new(OPERATION, cause, hint)
                         .with_code("timeout")
                         .with_details(lines.collect())
                         .with_field("revision", revision.into())
-                        .with_field("nodes", behind.keys().copied().collect()));
+                        .with_field("nodes", lagging_nodes.keys().copied().collect()));
                 }
             }
         })
@@ -156,7 +158,7 @@ impl Wait {
             problem.status,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
         );
-        if is_denied || problem.is_foreign {
+        if is_denied || problem.is_from_other_server {
             return Err(problem.into_failure(OPERATION, "", Diagnostic::to_string));
         }
         // A load balancer without a backend may also respond with 404.

@@ -89,7 +89,7 @@ impl Write {
             let cause = format!(
                 "KEY is missing, and {name} is not the output of `dgate get` or `dgate list`"
             );
-            let hint = "name the resource, or use `dgate apply -f` for a bundle";
+            let hint = "specify KEY, or use `dgate apply -f` for a bundle";
             return Err(Failure::usage(operation, cause, hint));
         }
         let body = json!({self.kind.plural(): items.iter().map(Node::to_json).collect::<Vec<_>>()});
@@ -122,8 +122,8 @@ impl Write {
         }
         warn(&response);
         let applied = WithRawJson::<Applied>::new(response)?;
-        let done = format!("revision {}", applied.revision);
-        apply::report(output, &applied, false, &done).map(|()| ExitCode::SUCCESS)
+        let outcome = format!("revision {}", applied.revision);
+        apply::report(output, &applied, false, &outcome).map(|()| ExitCode::SUCCESS)
     }
 
     fn send(
@@ -161,11 +161,10 @@ impl Write {
             )
         });
         let (node, files) = read.transpose()?.unzip();
-        // A merge would keep the files that were deleted from the folder. A patch would also empty
-        // a missing source.
+        // Asset folders need `put`: a merge patch would keep assets that were deleted from the folder, and would overwrite the stored source with an empty one if the file specifies none.
         if endpoint.method != PUT_RESOURCE.method && files.as_ref().is_some_and(config::has_assets)
         {
-            let cause = "a patch cannot have `assets.directory`";
+            let cause = "a patch cannot set `assets.directory`";
             let hint = "send the whole module with `dgate put` or `dgate apply`";
             return Err(Failure::usage(&operation, cause, hint));
         }
@@ -174,11 +173,11 @@ impl Write {
         let mut body = requested
             .filter(|body| !body.is_null())
             .unwrap_or(json!({}));
-        let replaces = endpoint.method == PUT_RESOURCE.method;
+        let is_put = endpoint.method == PUT_RESOURCE.method;
         let has_plugins = matches!(target.kind, Kind::Route | Kind::Service | Kind::Namespace);
-        let (plugin_fields, own_fields) = self.split_fields(replaces && has_plugins);
-        fields::set(&mut body, &own_fields, &target.kind.schema())?;
-        if own_fields
+        let (plugin_fields, resource_fields) = self.split_fields(is_put && has_plugins);
+        fields::set(&mut body, &resource_fields, &target.kind.schema())?;
+        if resource_fields
             .iter()
             .any(|field| field.starts_with("credentials"))
         {
@@ -198,10 +197,13 @@ impl Write {
         for field in plugin_fields {
             field.set(&mut body, &api, &target.namespace(), &operation)?;
         }
-        let of_plugins = self.fields.iter().filter(|one| !own_fields.contains(one));
-        fields::warn_of_repeated(of_plugins);
-        if target.kind == Kind::Service && service_urls::has_text_urls(&own_fields) {
-            let patched = if replaces {
+        let plugin_arguments = self
+            .fields
+            .iter()
+            .filter(|field| !resource_fields.contains(field));
+        fields::warn_of_repeated(plugin_arguments);
+        if target.kind == Kind::Service && service_urls::has_text_urls(&resource_fields) {
+            let patched = if is_put {
                 Value::Null
             } else {
                 api.call(&target.get(), None)?.json().unwrap_or_default()
@@ -211,19 +213,18 @@ impl Write {
         let source = source_file.as_deref().zip(body["source"].as_str());
         let explain =
             |problem: Problem| self.to_failure(problem, &target, &operation, &body, &file, source);
-        if !replaces && let Some(rollout) = &rollout {
+        if !is_put && let Some(rollout) = &rollout {
             let live = api.call(&target.get(), None)?.json();
             let live = live.map_err(|problem| explain(*problem))?;
             self.note_removed_items(&live, &body, &body);
             return rollout.patch(&api, &target, live, body.clone(), &explain);
         }
-        // Documents have a version. For other resources, the revision shows whether something has
-        // changed.
+        // Fetch the current resource, to report removed fields and detect a no-op from its revision. Documents have no revision, so they are skipped.
         let before = match target.kind {
             Kind::Document => Value::Null,
             _ => match api.call(&target.get(), None)?.json() {
                 // Never send the resource to a server that is not a gateway.
-                Err(problem) if problem.is_foreign => {
+                Err(problem) if problem.is_from_other_server => {
                     return Err(problem.into_failure(&operation, "", Diagnostic::to_string));
                 }
                 before => before.unwrap_or_default(),
@@ -244,7 +245,7 @@ impl Write {
             return show_dry_run(output, &value).map(|()| ExitCode::SUCCESS);
         }
         warn(&value);
-        if replaces {
+        if is_put {
             self.note_removed_fields(&before, &value, &body);
         }
         self.note_removed_items(&before, &value, &body);
@@ -288,7 +289,7 @@ impl Write {
     ) -> Result<(), Failure> {
         let old_revision = metadata(before).revision;
         let is_unchanged = old_revision.is_some() && old_revision == metadata(value).revision;
-        let done = if created {
+        let outcome = if created {
             "created"
         } else if is_unchanged {
             "nothing to change:"
@@ -296,30 +297,29 @@ impl Write {
             "updated"
         };
         // Documents are not part of revisions.
-        let written = metadata(value);
+        let write_metadata = metadata(value);
         let (label, number) = match target.kind {
-            Kind::Document => ("version", written.version),
-            _ => ("revision", written.revision),
+            Kind::Document => ("version", write_metadata.version),
+            _ => ("revision", write_metadata.revision),
         };
         let render_text = |_: &Value| match number {
-            Some(number) => format!("{done} {target}, {label} {number}\n"),
-            None => format!("{done} {target}\n"),
+            Some(number) => format!("{outcome} {target}, {label} {number}\n"),
+            None => format!("{outcome} {target}\n"),
         };
         Ok(self.client.output.show_change(value, render_text)?)
     }
 
-    /// Separates plugin fields from other fields. A patch gets no plugin fields, because it would
-    /// remove the other plugins.
+    /// Separates `plugins.NAME.FIELD` arguments from other fields. `sets_plugins` is false for a patch, which replaces the whole `plugins` list and would drop the other plugins.
     fn split_fields(&self, sets_plugins: bool) -> (Vec<PluginField<'_>>, Vec<String>) {
-        let mut of_plugins = Vec::new();
+        let mut plugin_arguments = Vec::new();
         let mut others = Vec::new();
         for field in &self.fields {
             match PluginField::parse(field) {
-                Some(field) if sets_plugins => of_plugins.push(field),
+                Some(field) if sets_plugins => plugin_arguments.push(field),
                 _ => others.push(field.clone()),
             }
         }
-        (of_plugins, others)
+        (plugin_arguments, others)
     }
 
     /// Returns the file that the `source` field was read from. `files` lists the files referenced
@@ -346,7 +346,7 @@ impl Write {
             .fields
             .iter()
             .find_map(|field| fields::without_file_suffix(field));
-        let named_file = self
+        let likely_file_name = self
             .fields
             .iter()
             .find_map(|field| fields::forgotten_at_sign(field));
@@ -356,12 +356,12 @@ impl Write {
             "nothing was changed; `dgate plugin add` adds one plugin and keeps the others"
                 .to_owned()
         } else if problem.expects_map_or_list(body, &target.kind.schema()) {
-            "a field of a map is written `map.field=value`, a whole map or a list of maps `name:=json`"
+            "use `map.field=value` for a nested field, or `name:=json` for a map or a list of maps"
                 .to_owned()
         } else if let Some(name) = file_field {
-            format!("the text of a file is `{name}=@FILE` here")
+            format!("use `{name}=@FILE` to read a file on the command line")
         } else if let Some((name, file)) =
-            named_file.filter(|(name, _)| problem.has_field_error(name))
+            likely_file_name.filter(|(name, _)| problem.has_field_error(name))
         {
             format!("`{name}=@{file}` reads the file's contents")
         } else if problem.has_error(DiagnosticKind::MissingHandler)
@@ -421,8 +421,8 @@ fn removed_items(before: &Value, after: &Value, requested: &Value) -> Vec<(Strin
         );
         let mut removed: Vec<_> = array_items(&before[field]).iter().map(item_name).collect();
         // A plugin can be listed several times, so each remaining item accounts for only one.
-        for kept in array_items(&after[field]).iter().map(item_name) {
-            if let Some(index) = removed.iter().position(|name| *name == kept) {
+        for remaining_name in array_items(&after[field]).iter().map(item_name) {
+            if let Some(index) = removed.iter().position(|name| *name == remaining_name) {
                 removed.remove(index);
             }
         }
@@ -467,15 +467,17 @@ fn read_resource_file(
     );
     let environment = Environment::of_process();
     let source = bundle::source(path);
-    let only = |tree: &Node| {
-        let only = tree.at(&format!("/{}/0", kind.plural()));
-        only.cloned().unwrap_or(Node::new(config::Value::Null))
+    let single_resource = |tree: &Node| {
+        let single_resource = tree.at(&format!("/{}/0", kind.plural()));
+        single_resource
+            .cloned()
+            .unwrap_or(Node::new(config::Value::Null))
     };
-    let declared = only(&tree);
+    let declared = single_resource(&tree);
     if !references_files && is_get_output(&declared) {
-        if !environment.substitute(&mut tree).is_empty() || only(&tree) != declared {
+        if !environment.substitute(&mut tree).is_empty() || single_resource(&tree) != declared {
             let line = format!(
-                "{} was printed by `dgate get`, so `${{NAME}}` in it stays as it is; without the field updated_at it \
+                "{} was printed by `dgate get`, so `${{NAME}}` is not expanded; remove the updated_at field if it \
                  stands for a variable",
                 source.display()
             );
@@ -485,7 +487,7 @@ fn read_resource_file(
     }
     let (tree, files) =
         bundle::with_variables(path, tree, references_files, program, connection, operation)?;
-    Ok((only(&tree), files))
+    Ok((single_resource(&tree), files))
 }
 
 #[cfg(test)]

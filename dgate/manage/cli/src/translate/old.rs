@@ -18,6 +18,7 @@ const COMMON_FIELDS: &Table = &[
     ("updated_at", Ignored),
 ];
 
+/// The field translation rules for each resource kind.
 #[rustfmt::skip]
 pub const KINDS: [(&str, &Table); 8] = [
     ("namespace", &[]),
@@ -74,13 +75,13 @@ pub fn resource(
             if !new["source_file"].is_null() && take(&mut new, "source").is_some() {
                 notes.add(
                     &location,
-                    "the payload is left out: its file has precedence",
+                    "the payload is left out: `payloadFile` takes precedence",
                 );
             }
         }
         "route" if old["methods"] == json!([]) => {
             return Err(format!(
-                "{location}: `methods` is empty, which would now accept all: list them, or write `*`"
+                "{location}: `methods` is empty, which would now allow every method: list the methods, or use `*`"
             ));
         }
         "route" => return Ok(routes::split(new, origin, &location, notes)),
@@ -123,7 +124,7 @@ pub fn bundle(
             {
                 notes.access(
                     &location,
-                    "modules now see its name in lower case: change those that compare it",
+                    "modules now see its name in lower case: update any module that compares the name",
                 );
             }
             let other = spellings
@@ -158,7 +159,7 @@ pub fn bundle(
         .iter()
         .filter(|route| route["priority"].is_null());
     if origin == OldVersion::Two && unordered.count() > 1 {
-        notes.access("routes", "the most specific route wins, and no longer the first: set `priority` where paths overlap");
+        notes.access("routes", "the most specific route wins instead of the first match: set `priority` where paths overlap");
     }
     restrict_hosts(&mut new, hosts, notes);
     Ok(new)
@@ -175,11 +176,11 @@ fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut Notes) {
     {
         notes.access(
             "namespace default",
-            "it now also gets the hosts that match no domain: set `hosts` on its routes",
+            "it now also receives requests for hosts that match no domain: set `hosts` on its routes",
         );
     }
     let mut are_hosts_enforced = hosts.is_empty();
-    if let ([only], []) = (
+    if let ([only_namespace], []) = (
         one_or_many(&new["namespaces"]),
         one_or_many(&new["domains"]),
     ) {
@@ -188,7 +189,8 @@ fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut Notes) {
         } else {
             json!(hosts)
         };
-        let domain = json!({"namespace": only["name"], "name": "hosts", "patterns": patterns});
+        let domain =
+            json!({"namespace": only_namespace["name"], "name": "hosts", "patterns": patterns});
         are_hosts_enforced |= !is_in_default_namespace(&domain)
             && !one_or_many(&new["routes"])
                 .iter()
@@ -202,7 +204,7 @@ fn restrict_hosts(new: &mut Value, hosts: &[Value], notes: &mut Notes) {
         }
         notes.access(
             "proxy.allowed_domains",
-            "became `hosts` of each route: routes that you add need them too",
+            "converted to `hosts` on each route: set `hosts` on new routes too",
         );
     }
 }
@@ -219,10 +221,10 @@ pub fn label(kind: &str, resource: &Value) -> String {
 fn finish_service(new: &mut Value, location: &str, notes: &mut Notes) {
     match take(new, "_http2") {
         Some(Value::Bool(_)) => {
-            let is_plain = one_or_many(&new["urls"])
+            let is_cleartext = one_or_many(&new["urls"])
                 .iter()
                 .all(|url| text(url).starts_with("http://"));
-            new["protocol"] = if is_plain { "h2c" } else { "http2" }.into();
+            new["protocol"] = if is_cleartext { "h2c" } else { "http2" }.into();
         }
         Some(_) => notes.add(
             location,
@@ -248,6 +250,7 @@ pub fn name(old: &str) -> String {
     old.split_inclusive('}').map(part).collect()
 }
 
+/// Converts a name, or each name in a list, to lower case.
 pub fn names(old: &Value) -> Value {
     match old {
         Value::Array(all) => all.iter().map(names).collect(),
@@ -255,6 +258,7 @@ pub fn names(old: &Value) -> Value {
     }
 }
 
+/// Converts a boolean that may be written as a string. `false` becomes null, so the field is omitted.
 pub fn unless_false(old: &Value) -> Value {
     match old.as_str() {
         Some("true") => true.into(),

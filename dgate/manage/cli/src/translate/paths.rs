@@ -17,7 +17,7 @@ pub(super) fn from_version_1(old: &str) -> Vec<String> {
     }
     let prefix = path.trim_end_matches('*');
     let mut new = vec![format!("{}/**", prefix.trim_end_matches('/'))];
-    // Use a parameter, because a regex (`~`) path would take precedence over longer prefixes.
+    // `/api*` also matches `/api2/x`, which needs a second pattern. Use a parameter for it, because a regex (`~`) path would take precedence over longer prefixes.
     if !prefix.is_empty() && !prefix.ends_with(['/', '}']) {
         new.push(format!("{prefix}{{{REST_GROUP}}}/**"));
     }
@@ -30,9 +30,9 @@ pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
     let mut path = String::new();
     let mut regex = String::new();
     let mut remaining = old;
-    // The length of the fixed segments in `regex`, and whether more of them can follow.
-    let mut fixed_length = 0;
-    let mut is_fixed = true;
+    // Track the length of the literal prefix in `regex`, up to its last slash, and whether the pattern is still literal. `strip_path` removes this prefix.
+    let mut literal_prefix_len = 0;
+    let mut is_literal_so_far = true;
     let mut is_regex = false;
     while let Some(first) = remaining.chars().next() {
         let length = match first {
@@ -62,13 +62,13 @@ pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
             _ => regex += token,
         }
         is_regex |= "([|+?\\".contains(first);
-        is_fixed &= !is_regex && !is_parameter && first != '*';
-        if is_fixed && first == '/' {
-            fixed_length = regex.len();
+        is_literal_so_far &= !is_regex && !is_parameter && first != '*';
+        if is_literal_so_far && first == '/' {
+            literal_prefix_len = regex.len();
         }
     }
     if path.starts_with('/') && (is_regex || path.contains('*') && Pattern::parse(&path).is_err()) {
-        let (prefix, rest) = regex.split_at(fixed_length);
+        let (prefix, rest) = regex.split_at(literal_prefix_len);
         return vec![if strips_path {
             format!("~^{prefix}(?<{REST_GROUP}>{rest})$")
         } else {

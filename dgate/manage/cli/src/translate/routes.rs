@@ -61,7 +61,7 @@ pub(super) fn split(
     }
     if groups.len() > 1 {
         let reason = format!(
-            "became {} routes, because `strip_path` needs prefixes of one length: the additional routes have the tag `{SPLIT_ROUTE_TAG}`, and names that end in `.part` and a number",
+            "became {} routes, because `strip_path` requires prefixes of equal length: the additional routes have the tag `{SPLIT_ROUTE_TAG}`, and names that end in `.part` and a number",
             groups.len()
         );
         notes.add(location, &reason);
@@ -141,6 +141,6 @@ pub(super) fn keep_order(routes: &mut [Value], notes: &mut Notes) {
         }
     }
     for name in last_priority.keys() {
-        notes.add(&format!("namespace {name}"), "it has equal paths or a `~` path, so its routes got a `priority` that lets the first one win");
+        notes.add(&format!("namespace {name}"), "contains duplicate paths or a `~` path, so each route was given a `priority` to preserve first-match order");
     }
 }

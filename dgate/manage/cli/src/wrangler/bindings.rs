@@ -32,14 +32,17 @@ const UNSUPPORTED: [(&str, &str); 19] = [
 const IGNORED: [(&str, &str); 4] = [
     (
         "/queues/consumers",
-        "DGate has no Queues, so `queue` is never called",
+        "DGate does not support Queues, so `queue` is never called",
     ),
     (
         "/tail_consumers",
-        "DGate has no Tail Workers: `dgate logs` shows the log",
+        "DGate does not support Tail Workers: use `dgate logs`",
     ),
-    ("/site", "DGate has no Workers Sites: use `assets`"),
-    ("/wasm_modules", "DGate has no WebAssembly"),
+    (
+        "/site",
+        "DGate does not support Workers Sites: use `assets`",
+    ),
+    ("/wasm_modules", "DGate does not support WebAssembly"),
 ];
 
 /// The `env` of a Worker, without its secrets.
@@ -124,7 +127,8 @@ impl Bindings {
         };
         self.env
             .insert(name.to_owned(), json!({"unsupported": product}));
-        let detail = format!("DGate has no {product}: `env.{name}` throws when it is used");
+        let detail =
+            format!("DGate does not support {product}: `env.{name}` throws when it is used");
         self.warnings.push(file.warning(pointer, detail));
     }
 }

@@ -14,11 +14,11 @@ pub(super) fn translate(expression: &str) -> String {
 /// not a weekday.
 fn translate_item(item: &str) -> String {
     let (days, suffix) = item.split_at(item.find(['/', '#']).unwrap_or(item.len()));
-    let earlier = |c: char| match c {
+    let decrement_weekday = |c: char| match c {
         '1'..='7' => char::from(c as u8 - 1),
         _ => c,
     };
-    let days: String = days.chars().map(earlier).collect();
+    let days: String = days.chars().map(decrement_weekday).collect();
     // Close the range, because an open one would reach 7, which is also Sunday.
     if suffix.starts_with('/') && days.parse::<u8>().is_ok() {
         return format!("{days}-6{suffix}");

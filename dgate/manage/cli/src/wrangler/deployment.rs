@@ -152,14 +152,14 @@ fn permissions(module: &Json) -> Vec<String> {
         Some(list) => strings(list),
         None => vec!["*".to_owned()],
     };
-    let in_words = |host: String| {
+    let describe_host = |host: String| {
         if host == "*" {
             "all public addresses".to_owned()
         } else {
             host
         }
     };
-    let hosts = hosts.into_iter().map(in_words).collect();
+    let hosts = hosts.into_iter().map(describe_host).collect();
     let collections = match granted.get("state") {
         Some(_) => reachable("collection", "state"),
         None => vec!["all of its namespace".to_owned()],
@@ -176,7 +176,7 @@ fn permissions(module: &Json) -> Vec<String> {
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
     lists
-        .map(|(what, names)| format!("the Worker {what}: {}", names.join(", ")))
+        .map(|(capability, names)| format!("the Worker {capability}: {}", names.join(", ")))
         .collect()
 }
 
@@ -211,21 +211,24 @@ fn routes<E>(
     let mut patterns = target.patterns.clone();
     // `NAME.localhost` replaces the workers.dev address. A route for all hosts would capture other
     // applications' requests.
-    let own_host = format!("{}.localhost", worker.name);
-    let wants_own_host = worker.file.settings.workers_dev != Some(false);
-    if patterns.is_empty() && wants_own_host && stored.own().next().is_none() {
-        patterns.extend(own_host.parse::<Pattern>());
+    let default_host = format!("{}.localhost", worker.name);
+    let uses_default_host = worker.file.settings.workers_dev != Some(false);
+    if patterns.is_empty() && uses_default_host && stored.worker_routes().next().is_none() {
+        patterns.extend(default_host.parse::<Pattern>());
         summary.push(
             "the project has no `routes`: add `--route HOST` to serve it at another host"
                 .to_owned(),
         );
     }
     let routes = stored.assign(&patterns);
-    let untouched: Vec<_> = stored
-        .own()
+    let unchanged_routes: Vec<_> = stored
+        .worker_routes()
         .filter(|old| routes.iter().all(|new| new["name"] != old["name"]))
         .collect();
-    let all: Vec<_> = routes.iter().chain(untouched.iter().copied()).collect();
+    let all: Vec<_> = routes
+        .iter()
+        .chain(unchanged_routes.iter().copied())
+        .collect();
     let name_of = |route: &Json| {
         format!(
             "{}/{}",
@@ -246,8 +249,8 @@ fn routes<E>(
             strings(&route["paths"]).join(", ")
         ));
     }
-    for route in untouched {
-        if !patterns.is_empty() || !wants_own_host && route["hosts"] == json!([own_host]) {
+    for route in unchanged_routes {
+        if !patterns.is_empty() || !uses_default_host && route["hosts"] == json!([default_host]) {
             let name = name_of(route);
             summary.push(format!("warning: the project no longer has the route {name}: `dgate delete route {name}` removes it"));
         }

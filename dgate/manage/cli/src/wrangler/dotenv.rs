@@ -13,9 +13,7 @@ const QUOTES: [char; 3] = ['"', '\'', '`'];
 pub(super) enum LineProblem {
     #[error("the line has no value: write NAME=VALUE, or start a comment with `#`")]
     NoValue,
-    #[error(
-        "`#` starts a comment within the value: if it is a part of the value, put that in quotes"
-    )]
+    #[error("`#` starts a comment within the value: put the value in quotes to include the `#`")]
     TruncatedValue,
     #[error(
         "the line cannot be read: write NAME=VALUE, with only letters, digits, `_`, `.` and `-` in the name"

@@ -154,8 +154,8 @@ impl WranglerFile {
             Some(name) => select_environment(&mut tree, name),
             None => Ok(()),
         }
-        .map_err(|error| located(&path, vec![error]))?;
-        let settings = config::typed(&tree).map_err(|errors| located(&path, errors))?;
+        .map_err(|error| problems_in_file(&path, vec![error]))?;
+        let settings = config::typed(&tree).map_err(|errors| problems_in_file(&path, errors))?;
         Ok(Self {
             path,
             tree,
@@ -176,7 +176,7 @@ impl WranglerFile {
 
     /// Creates an error located at a setting.
     pub(super) fn error(&self, pointer: &str, detail: impl Into<String>) -> Vec<Problem> {
-        located(&self.path, vec![self.tree.diagnose(pointer, detail)])
+        problems_in_file(&self.path, vec![self.tree.diagnose(pointer, detail)])
     }
 
     /// Formats a warning located at a setting.
@@ -190,7 +190,7 @@ impl WranglerFile {
     }
 }
 
-fn located(file: &Path, errors: Vec<Diagnostic>) -> Vec<Problem> {
+fn problems_in_file(file: &Path, errors: Vec<Diagnostic>) -> Vec<Problem> {
     let in_file = |diagnostic| Problem {
         diagnostic,
         variable: None,
@@ -206,7 +206,7 @@ fn parse(file: &Path) -> Result<Node, Vec<Problem>> {
         Some(Format::Toml) => config::parse(&text, Format::Toml),
         _ => config::parse(&jsonc::to_json(&text), Format::Json),
     };
-    parsed.map_err(|errors| located(file, errors))
+    parsed.map_err(|errors| problems_in_file(file, errors))
 }
 
 fn generated_file(folder: &Path) -> Result<Option<PathBuf>, Vec<Problem>> {
@@ -215,18 +215,19 @@ fn generated_file(folder: &Path) -> Result<Option<PathBuf>, Vec<Problem>> {
         return Ok(None);
     }
     let tree = parse(&redirect)?;
-    let named = tree
+    let config_path = tree
         .get("configPath")
         .and_then(Node::as_str)
         .unwrap_or_default();
     // The path typically starts with `../../` to leave `.wrangler/deploy`.
-    let file = match named.strip_prefix("../../") {
+    let file = match config_path.strip_prefix("../../") {
         Some(in_project) => in_folder(folder, in_project),
-        None => redirect.with_file_name(named),
+        None => redirect.with_file_name(config_path),
     };
     if !file.is_file() {
-        let detail =
-            format!("it names the file `{named}`, which does not exist: build the project");
+        let detail = format!(
+            "`configPath` points to `{config_path}`, which does not exist: build the project"
+        );
         return Err(vec![problem(&redirect, None, detail)]);
     }
     Ok(Some(file))
@@ -246,7 +247,7 @@ fn check_built_for(tree: &Node, environment: &str) -> Result<(), Diagnostic> {
 
 /// Replaces the top-level settings with an environment's effective settings.
 fn select_environment(tree: &mut Node, name: &str) -> Result<(), Diagnostic> {
-    let Some(Value::Map(own)) = tree
+    let Some(Value::Map(overrides)) = tree
         .get("env")
         .and_then(|all| all.get(name))
         .map(|node| node.value.clone())
@@ -259,12 +260,13 @@ fn select_environment(tree: &mut Node, name: &str) -> Result<(), Diagnostic> {
     }
     let is_route = |key: &str| matches!(key, "route" | "routes");
     let is_replaced = |key: &str| {
-        own.iter()
+        overrides
+            .iter()
             .any(|(other, _)| other.text == key || is_route(key) && is_route(&other.text))
     };
     if let Value::Map(entries) = &mut tree.value {
         entries.retain(|(key, _)| INHERITED.contains(&&*key.text) && !is_replaced(&key.text));
-        entries.extend(own);
+        entries.extend(overrides);
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ fn local_variables(
     let all = secrets.variables;
     for name in &worker.file.settings.secrets.required {
         if !all.contains_key(name) {
-            let detail = format!("the secret `{name}` has no value: write it into .dev.vars");
+            let detail = format!("the secret `{name}` has no value: add it to .dev.vars");
             worker
                 .warnings
                 .push(worker.file.warning("/secrets/required", detail));
@@ -215,7 +215,7 @@ fn mark_absent_services(workers: &mut [Worker]) {
             .collect();
         for (name, module) in absent {
             let detail = format!(
-                "`env.{name}` throws, because the Worker `{module}` does not run: add `--with DIR` for its folder"
+                "`env.{name}` throws, because the Worker `{module}` is not running: add `--with DIR` for its folder"
             );
             worker
                 .warnings

@@ -8,22 +8,23 @@ const MAX_PREFIX_LEN: usize = 50;
 
 /// Returns the name of a Worker's module, which is also used for its first route.
 pub(super) fn module(worker: &str) -> String {
-    valid(worker)
+    to_valid_name(worker)
 }
 
 /// Returns the name of the Worker's route with a zero-based `index`.
 pub(super) fn route(module: &str, index: usize) -> String {
     match index {
         0 => module.to_owned(),
-        _ => valid(&format!("{module}.{}", index + 1)),
+        _ => to_valid_name(&format!("{module}.{}", index + 1)),
     }
 }
 
 /// Returns the collection name for a KV binding. Workers with the same KV namespace ID share a
 /// collection. A missing or placeholder ID, common in templates, gives a per-Worker name.
 pub(super) fn collection(module: &str, binding: &str, id: Option<&str>) -> String {
-    let is_real = |id: &&str| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match id.filter(is_real) {
+    let is_cloudflare_id =
+        |id: &&str| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    match id.filter(is_cloudflare_id) {
         Some(id) => format!("kv-{}", id.to_ascii_lowercase()),
         None => for_binding(module, binding),
     }
@@ -38,7 +39,7 @@ pub(super) fn for_binding(module: &str, binding: &str) -> String {
     with_checksum(&format!("{module}.{binding}"))
 }
 
-fn valid(text: &str) -> String {
+fn to_valid_name(text: &str) -> String {
     if is_name(text) {
         return text.to_owned();
     }
@@ -48,14 +49,18 @@ fn valid(text: &str) -> String {
 /// Sanitizes a name and appends a checksum, so that inputs with the same sanitized form stay
 /// distinct.
 fn with_checksum(text: &str) -> String {
-    let allowed = |c: char| {
+    let sanitize_char = |c: char| {
         if c.is_ascii_alphanumeric() || "._".contains(c) {
             c.to_ascii_lowercase()
         } else {
             '-'
         }
     };
-    let start: String = text.chars().map(allowed).take(MAX_PREFIX_LEN).collect();
+    let start: String = text
+        .chars()
+        .map(sanitize_char)
+        .take(MAX_PREFIX_LEN)
+        .collect();
     let checksum = text.bytes().fold(0_u32, |sum, byte| {
         sum.wrapping_mul(31).wrapping_add(byte.into())
     });

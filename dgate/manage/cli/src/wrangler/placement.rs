@@ -16,9 +16,9 @@ const MAX_GAP: usize = 4;
 /// The stored routes that follow a Worker's naming scheme, keyed by index.
 pub(super) struct StoredRoutes<'a> {
     module: &'a str,
-    own: BTreeMap<usize, Json>,
+    worker_routes: BTreeMap<usize, Json>,
     /// The indices of unrelated routes, which match the naming scheme but do not run the module.
-    foreign: BTreeSet<usize>,
+    unrelated_indices: BTreeSet<usize>,
 }
 
 /// Hosts that can share a route, because they have the same paths and the same base route.
@@ -38,17 +38,17 @@ impl<'a> StoredRoutes<'a> {
     ) -> Result<Self, E> {
         let mut routes = Self {
             module,
-            own: BTreeMap::new(),
-            foreign: BTreeSet::new(),
+            worker_routes: BTreeMap::new(),
+            unrelated_indices: BTreeSet::new(),
         };
         let mut index = 0;
         let mut end = MAX_GAP;
         while index < end {
             if let Some(route) = stored(&names::route(module, index))? {
                 if items(&route["modules"]).any(|used| *used == module || used["name"] == module) {
-                    routes.own.insert(index, route);
+                    routes.worker_routes.insert(index, route);
                 } else {
-                    routes.foreign.insert(index);
+                    routes.unrelated_indices.insert(index);
                 }
                 end = index + 1 + MAX_GAP;
             }
@@ -58,26 +58,28 @@ impl<'a> StoredRoutes<'a> {
     }
 
     /// Returns the stored routes that run the Worker.
-    pub(super) fn own(&self) -> impl Iterator<Item = &Json> {
-        self.own.values()
+    pub(super) fn worker_routes(&self) -> impl Iterator<Item = &Json> {
+        self.worker_routes.values()
     }
 
     /// Builds the routes that serve `patterns`, reusing stored routes where possible.
     pub(super) fn assign(&self, patterns: &[Pattern]) -> Vec<Json> {
-        let mut written = BTreeMap::new();
+        let mut assigned_routes = BTreeMap::new();
         for group in self.groups(patterns) {
-            let is_unused = |index: &usize| !written.contains_key(index);
+            let is_unassigned = |index: &usize| !assigned_routes.contains_key(index);
             let is_free = |index: &usize| {
-                is_unused(index) && !self.own.contains_key(index) && !self.foreign.contains(index)
+                is_unassigned(index)
+                    && !self.worker_routes.contains_key(index)
+                    && !self.unrelated_indices.contains(index)
             };
             let index = group
                 .base
-                .filter(is_unused)
+                .filter(is_unassigned)
                 .or_else(|| (0..usize::MAX).find(is_free))
                 .unwrap_or_default();
-            written.insert(index, self.route(index, group));
+            assigned_routes.insert(index, self.route(index, group));
         }
-        written.into_values().collect()
+        assigned_routes.into_values().collect()
     }
 
     /// Groups the hosts by route. Hosts that are already served come first, so that they keep their
@@ -90,7 +92,7 @@ impl<'a> StoredRoutes<'a> {
             let paths = Vec::from_iter(paths);
             let base = self
                 .route_of(host.as_deref())
-                .or_else(|| self.own.keys().next().copied());
+                .or_else(|| self.worker_routes.keys().next().copied());
             let can_join = |group: &&mut Group| {
                 group.paths == paths && group.base == base && !group.hosts.is_empty()
             };
@@ -110,7 +112,7 @@ impl<'a> StoredRoutes<'a> {
     /// all hosts.
     fn route_of(&self, host: Option<&str>) -> Option<usize> {
         let find = |test: &dyn Fn(&Json) -> bool| {
-            self.own
+            self.worker_routes
                 .iter()
                 .find(|(_, route)| test(&route["hosts"]))
                 .map(|(index, _)| *index)
@@ -131,7 +133,7 @@ impl<'a> StoredRoutes<'a> {
     }
 
     fn route(&self, index: usize, mut group: Group) -> Json {
-        let base = group.base.and_then(|base| self.own.get(&base));
+        let base = group.base.and_then(|base| self.worker_routes.get(&base));
         let mut route = base
             .cloned()
             .unwrap_or_else(|| json!({"modules": [self.module]}));

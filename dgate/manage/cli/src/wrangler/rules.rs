@@ -46,10 +46,10 @@ pub(super) fn loaders(file: &WranglerFile) -> Vec<String> {
 
 /// Finds the files matched by globs that cannot be expressed as loaders.
 pub(super) fn embedded(file: &WranglerFile, main: &Path) -> Result<Embedded, Vec<Problem>> {
-    let mut by_path = globs(file);
-    by_path.retain(|(glob, _)| extensions(glob).is_none());
+    let mut path_globs = globs(file);
+    path_globs.retain(|(glob, _)| extensions(glob).is_none());
     let mut embedded = Embedded::default();
-    if by_path.is_empty() {
+    if path_globs.is_empty() {
         return Ok(embedded);
     }
     let unreadable = |error| file.error("/rules", format!("cannot search the project: {error}"));
@@ -63,14 +63,14 @@ pub(super) fn embedded(file: &WranglerFile, main: &Path) -> Result<Embedded, Vec
         .filter(|path| *path != main)
     {
         let name = format!("/{}", path.strip_prefix(&root).unwrap_or(&path).display());
-        if let Some((_, content)) = by_path.iter().find(|(glob, _)| matches(glob, &name)) {
+        if let Some((_, content)) = path_globs.iter().find(|(glob, _)| matches(glob, &name)) {
             embedded.0.insert(path, *content);
         }
     }
     if embedded.0.len() > MAX_EMBEDDED {
         return Err(file.error(
             "/rules",
-            format!("the rules match more than {MAX_EMBEDDED} files: write narrower globs"),
+            format!("the rules match more than {MAX_EMBEDDED} files: use narrower globs"),
         ));
     }
     Ok(embedded)
@@ -135,10 +135,10 @@ fn extensions(glob: &str) -> Option<Vec<String>> {
     };
     let is_usable = |ending: &String| {
         let extension = &ending[1..];
-        let is_plain = !extension.is_empty()
+        let is_literal = !extension.is_empty()
             && !extension.ends_with('.')
             && !extension.contains(['*', '?', '[', '{', '=']);
-        is_plain && !ModuleFile::ENTRIES.contains(&extension)
+        is_literal && !ModuleFile::ENTRIES.contains(&extension)
     };
     extensions.iter().all(is_usable).then_some(extensions)
 }

@@ -15,7 +15,7 @@ use std::path::Path;
 /// The wrangler file or a file with secrets is invalid.
 pub fn env_types(folder: &Path) -> Result<BTreeMap<String, String>, Vec<Problem>> {
     let environments = WranglerFile::read(folder, None)?.environments();
-    let named = environments.iter().map(|name| Some(name.as_str()));
+    let environment_names = environments.iter().map(|name| Some(name.as_str()));
     let mut types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut add = |name: &str, kind: &str| {
         types
@@ -23,14 +23,18 @@ pub fn env_types(folder: &Path) -> Result<BTreeMap<String, String>, Vec<Problem>
             .or_default()
             .insert(kind.to_owned());
     };
-    for environment in named.chain([None]) {
+    for environment in environment_names.chain([None]) {
         let worker = Worker::without_code(folder, environment)?;
         let settings = &worker.file.settings;
         for (name, binding) in &worker.env {
             add(name, &type_of_binding(binding));
         }
         let secrets = SecretFiles::for_development(folder, environment)?.variables;
-        let databases: Vec<_> = settings.hyperdrive.iter().map(|one| &one.binding).collect();
+        let databases: Vec<_> = settings
+            .hyperdrive
+            .iter()
+            .map(|database| &database.binding)
+            .collect();
         for name in secrets.keys().chain(&settings.secrets.required) {
             if !databases.contains(&name) {
                 add(name, "string");

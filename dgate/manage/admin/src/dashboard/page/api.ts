@@ -133,9 +133,9 @@ export function search(query: Query = {}): string {
 
 export async function request<T>(method: string, path: string, options: Options = {}): Promise<Reply<T>> {
   for (let attempt = 0; ; attempt++) {
-    const used = authorization;
+    const sentCredentials = authorization;
     try {
-      const reply = await send<T>(method, path, options, used);
+      const reply = await send<T>(method, path, options, sentCredentials);
       if (unreachable) {
         unreachable = false;
         shell.showBanner();
@@ -146,7 +146,7 @@ export async function request<T>(method: string, path: string, options: Options 
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (error.code === "unauthorized") {
-        if (used !== authorization) continue;
+        if (sentCredentials !== authorization) continue;
         loggingIn ??= shell.logIn(error.problem.auth as Auth).finally(() => {
           loggingIn = undefined;
         });

@@ -63,6 +63,7 @@ let skew = 0;
  * resolution.
  */
 export function setClock(date: string | null): void {
+  // The header is truncated to seconds, so add half a second to centre the error.
   const difference = Date.parse(date ?? "") + 500 - Date.now();
   if (Math.abs(difference - skew) > 3000) skew = difference;
 }

@@ -59,7 +59,7 @@ function decoded(segment: string): string {
 /** Starts the router, which renders views into `main`. The first entry is the default view. */
 export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (name: string) => void): void {
   let controller: AbortController | undefined;
-  let shown = location.hash;
+  let currentHash = location.hash;
   let unsaved = () => false;
 
   async function show(): Promise<void> {
@@ -67,10 +67,10 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
     controller?.abort();
     controller = new AbortController();
     const { signal } = controller;
-    shown = location.hash;
+    currentHash = location.hash;
     unsaved = () => false;
-    const [, place = "", parameters] = /^#?\/?([^?]*)\??(.*)/s.exec(shown) ?? [];
-    const [name = [...entries.keys()][0] ?? "", ...rest] = place.split("/").filter(Boolean).map(decoded);
+    const [, hashPath = "", parameters] = /^#?\/?([^?]*)\??(.*)/s.exec(currentHash) ?? [];
+    const [name = [...entries.keys()][0] ?? "", ...rest] = hashPath.split("/").filter(Boolean).map(decoded);
     const entry = entries.get(name);
     const root = h("div", { class: "stack" });
     const query = new URLSearchParams(parameters);
@@ -86,7 +86,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
         if (signal.aborted) return;
         for (const [key, value] of Object.entries(values)) query.set(key, String(value ?? ""));
         history.replaceState(null, "", href([name, ...rest], Object.fromEntries(query)));
-        shown = location.hash;
+        currentHash = location.hash;
       },
       guard(check) {
         if (!signal.aborted) unsaved = check;
@@ -119,7 +119,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
   addEventListener("hashchange", async () => {
     if (unsaved()) {
       const target = location.hash;
-      history.replaceState(null, "", shown);
+      history.replaceState(null, "", currentHash);
       const body = h("p", {}, "Your changes are not saved.");
       if (!(await dialog({ title: "Discard the changes?", body, confirm: "Discard", danger: true }))) return;
       history.replaceState(null, "", target);

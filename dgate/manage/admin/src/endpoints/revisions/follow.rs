@@ -25,7 +25,9 @@ const BATCH_BYTES: usize = 256 << 10;
 
 pub(super) async fn follow(call: Call<RevisionsQuery>, view: RevisionView) -> ApiResult {
     if call.query.cursor.is_some() {
-        return Err(invalid("a stream has no `cursor`: send Last-Event-ID"));
+        return Err(invalid(
+            "`cursor` is not supported for streams: send Last-Event-ID",
+        ));
     }
     let last = last_event_id(&call.head.headers)?;
     let permit = call.shared.followers.try_acquire()?;
@@ -65,14 +67,14 @@ fn last_event_id(headers: &HeaderMap) -> ApiResult<Option<u64>> {
         .ok_or_else(|| ApiError::malformed("Last-Event-ID must be the number of a revision"))
 }
 
-/// Returns the position from which the stream replays the last `earlier` matching revisions.
+/// Returns the position from which the stream replays the last `replay_count` matching revisions.
 async fn start(
     control: Arc<Control>,
     view: Arc<RevisionView>,
-    earlier: Option<usize>,
+    replay_count: Option<usize>,
 ) -> ApiResult<u64> {
     let now = control.state().revision();
-    let Some(limit @ 1..) = earlier else {
+    let Some(limit @ 1..) = replay_count else {
         return Ok(now);
     };
     let read = move || {
@@ -95,8 +97,8 @@ struct Follower {
 impl Follower {
     /// Waits for the next events. `None` if the store cannot be read.
     async fn next(&mut self) -> Option<Vec<Event>> {
-        let sent = self.position;
-        let quiet_until = Instant::now() + KEEP_ALIVE;
+        let last_sent_id = self.position;
+        let keep_alive_deadline = Instant::now() + KEEP_ALIVE;
         loop {
             self.commits.mark_unchanged();
             if self.position != self.control.state().revision() {
@@ -109,9 +111,9 @@ impl Follower {
                 if !events.is_empty() {
                     return Some(events);
                 }
-            } else if self.position == sent {
+            } else if self.position == last_sent_id {
                 self.commits.changed().await.ok()?;
-            } else if timeout_at(quiet_until, self.commits.changed())
+            } else if timeout_at(keep_alive_deadline, self.commits.changed())
                 .await
                 .is_err()
             {
@@ -130,15 +132,15 @@ fn read(
     after: u64,
 ) -> Result<(Vec<Event>, u64), LedgerError> {
     let newest = ledger.published().revision();
-    let is_unknown = after > newest;
-    let mut position = if is_unknown { 0 } else { after };
+    let history_was_reset = after > newest;
+    let mut position = if history_was_reset { 0 } else { after };
     let found = ledger.revisions_after(position, BATCH_BYTES)?;
-    let missing = found.first().map_or(newest, |first| first.id - 1) - position;
-    position += missing;
+    let pruned_count = found.first().map_or(newest, |first| first.id - 1) - position;
+    position += pruned_count;
     let mut events = Vec::new();
-    if is_unknown || missing > 0 {
+    if history_was_reset || pruned_count > 0 {
         // The number of missed revisions is unknown if the gateway has lost its state.
-        let lost = stream::lost_event((!is_unknown).then_some(missing));
+        let lost = stream::lost_event((!history_was_reset).then_some(pruned_count));
         events.push(lost.id(position.to_string()));
     }
     let mut bytes = 0;

@@ -65,9 +65,9 @@ impl RevisionView {
             && self
                 .namespace
                 .as_ref()
-                .is_none_or(|wanted| *wanted == key.namespace)
-            && self.kind.is_none_or(|wanted| wanted == key.kind)
-            && self.key.as_ref().is_none_or(|wanted| wanted == key)
+                .is_none_or(|expected| *expected == key.namespace)
+            && self.kind.is_none_or(|expected| expected == key.kind)
+            && self.key.as_ref().is_none_or(|expected| expected == key)
     }
 
     /// Up to `limit` revisions before `before`.
@@ -171,20 +171,22 @@ fn kind(text: &str) -> ApiResult<Kind> {
 
 fn key(kind: Option<Kind>, text: &str) -> ApiResult<Key> {
     let names: Vec<_> = text.split('/').collect();
-    let is_complete = !names.contains(&"");
+    let has_no_empty_segment = !names.contains(&"");
     match (kind, names.as_slice()) {
         (None, _) => Err(invalid(
             "`key` needs `kind`, as in kind=route&key=shop/orders",
         )),
-        (Some(Kind::Namespace), [name]) if is_complete => Ok(Key::namespace(name)),
+        (Some(Kind::Namespace), [name]) if has_no_empty_segment => Ok(Key::namespace(name)),
         (Some(Kind::Namespace), _) => Err(invalid("key: the key of a namespace is its name")),
-        (Some(kind), [namespace, name]) if is_complete => Ok(Key::new(kind, *namespace, *name)),
+        (Some(kind), [namespace, name]) if has_no_empty_segment => {
+            Ok(Key::new(kind, *namespace, *name))
+        }
         (Some(kind), _) => Err(invalid(format!(
             "key: the key of a {kind} is NAMESPACE/NAME"
         ))),
     }
 }
 
-pub(super) fn invalid(what: impl std::fmt::Display) -> ApiError {
-    ApiError::malformed(format!("the query: {what}"))
+pub(super) fn invalid(detail: impl std::fmt::Display) -> ApiError {
+    ApiError::malformed(format!("the query: {detail}"))
 }

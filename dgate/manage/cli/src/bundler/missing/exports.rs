@@ -11,14 +11,14 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Changes the imports of the files that `allows_stubs` accepts, and adds names such as
-/// `util.parseArgs` to `found`.
+/// `util.parseArgs` to `missing_exports`.
 pub(super) fn replace(
     code: &str,
     graph: &Graph,
     allows_stubs: &dyn Fn(&str) -> bool,
-    found: &mut BTreeSet<String>,
+    missing_exports: &mut BTreeSet<String>,
 ) -> String {
-    let mut changed = String::with_capacity(code.len());
+    let mut output = String::with_capacity(code.len());
     // esbuild precedes each input's code with a comment containing its path.
     let mut file = "";
     let mut rest = code;
@@ -35,14 +35,14 @@ pub(super) fn replace(
             && allows_stubs(file)
             && graph.has_import(file, import.module)
         {
-            changed.push_str(&import.without_missing_names(found));
+            output.push_str(&import.without_missing_names(missing_exports));
             rest = import.rest;
             continue;
         }
-        changed.push_str(line);
+        output.push_str(line);
         rest = &rest[line.len()..];
     }
-    changed
+    output
 }
 
 /// A statement `import { … } from "…";` as esbuild prints it, on one line or on several.
@@ -69,7 +69,7 @@ impl<'a> NamedImport<'a> {
         })
     }
 
-    fn without_missing_names(&self, found: &mut BTreeSet<String>) -> String {
+    fn without_missing_names(&self, missing_exports: &mut BTreeSet<String>) -> String {
         let Self { before, module, .. } = self;
         let mut names = String::new();
         let mut functions = String::new();
@@ -85,9 +85,9 @@ impl<'a> NamedImport<'a> {
             let message = Value::from(format!(
                 "{path} cannot be used: DGate lacks this part of the Node module `{module}`"
             ));
-            // A function is hoisted, as the import was.
+            // Use a function declaration, because it is hoisted like the import that it replaces.
             functions += &format!(" function {local}() {{ throw new Error({message}); }}");
-            found.insert(path);
+            missing_exports.insert(path);
         }
         format!("import {before}{{{names}}} from \"{module}\";{functions}")
     }

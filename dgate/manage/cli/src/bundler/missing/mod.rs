@@ -47,38 +47,40 @@ impl MissingImports {
     }
 
     /// Builds the import graph, adding stubs for missing modules.
+    ///
+    /// esbuild produces no graph while an import is unresolved, so this stubs every missing module and runs esbuild again. The graph then shows which imports must still fail: an `import` statement for an uninstalled package, and a static import of an unsupported Node module outside the stub scope.
     pub(super) fn resolve_graph(&mut self, esbuild: &Esbuild) -> Result<Graph, Vec<EsbuildError>> {
         let errors = match esbuild.graph() {
             Ok(graph) => return Ok(graph),
             Err(errors) => errors,
         };
-        let (mut missing, mut other): (Vec<_>, Vec<_>) = errors
+        let (mut node_errors, mut other_errors): (Vec<_>, Vec<_>) = errors
             .into_iter()
             .partition(|error| error.node_module().is_some());
-        if !other
+        if !other_errors
             .iter()
             .all(|error| may_be_optional(error, esbuild.platform))
         {
-            return Err(other);
+            return Err(other_errors);
         }
-        for name in other.iter().filter_map(EsbuildError::unresolved) {
-            esbuild.add_module(name, &not_installed(name))?;
+        for name in other_errors.iter().filter_map(EsbuildError::unresolved) {
+            esbuild.add_module(name, &uninstalled_package_stub(name))?;
         }
-        self.replace_modules(esbuild, &missing)?;
+        self.replace_modules(esbuild, &node_errors)?;
         let graph = esbuild.graph()?;
-        other.retain(|error| {
+        other_errors.retain(|error| {
             graph.has_import_statement(&error.file, error.unresolved().unwrap_or_default())
         });
-        if !other.is_empty() {
-            return Err(other);
+        if !other_errors.is_empty() {
+            return Err(other_errors);
         }
-        let at_load = graph.static_imports();
-        missing.retain(|message| {
+        let load_time_imports = graph.static_imports();
+        node_errors.retain(|message| {
             let import = (&*message.file, message.node_module().unwrap_or_default());
-            !self.stub_scope.includes(&message.file) && at_load.contains(&import)
+            !self.stub_scope.includes(&message.file) && load_time_imports.contains(&import)
         });
-        if !missing.is_empty() {
-            return Err(missing);
+        if !node_errors.is_empty() {
+            return Err(node_errors);
         }
         Ok(graph)
     }
@@ -86,10 +88,10 @@ impl MissingImports {
     fn replace_modules(
         &mut self,
         esbuild: &Esbuild,
-        missing: &[EsbuildError],
+        node_errors: &[EsbuildError],
     ) -> Result<(), Vec<EsbuildError>> {
         let mut importers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for message in missing {
+        for message in node_errors {
             if let Some(import) = message.node_module() {
                 importers.entry(import).or_default().push(&message.file);
             }
@@ -103,7 +105,7 @@ impl MissingImports {
             let code = if allows_stubs {
                 module_stub(name, &reason)
             } else {
-                // `module.exports` allows imports of any name.
+                // Assigning `module.exports` makes this a CommonJS module, whose named imports esbuild does not check.
                 format!("module.exports = {{}}; throw new Error({reason});\n")
             };
             esbuild.add_module(import, &code)?;
@@ -146,7 +148,7 @@ impl MissingImports {
         if !files.is_empty() {
             let names = Vec::from_iter(files).join(", ");
             warnings.push(format!(
-                "DGate has no WebAssembly, so code throws when it runs these files: {names}"
+                "DGate does not support WebAssembly, so code throws when it runs these files: {names}"
             ));
         }
         warnings
@@ -163,7 +165,7 @@ fn may_be_optional(error: &EsbuildError, platform: Platform) -> bool {
 }
 
 /// Generates a CommonJS stub for a package that is not installed.
-fn not_installed(name: &str) -> String {
+fn uninstalled_package_stub(name: &str) -> String {
     let message = Value::from(format!(
         "Cannot find module '{name}': run `npm install` for its package"
     ));
@@ -192,11 +194,11 @@ fn module_stub(name: &str, reason: &Value) -> String {
 
 /// Formats the error for an unsupported Node module imported by `files`.
 pub(super) fn unavailable<'a>(name: &str, files: impl IntoIterator<Item = &'a str>) -> String {
-    let user = |file| match package(file) {
+    let describe_importer = |file| match package(file) {
         Some(package) => format!("the package `{package}`"),
         None => format!("`{file}`"),
     };
-    let importers: BTreeSet<_> = files.into_iter().map(user).collect();
+    let importers: BTreeSet<_> = files.into_iter().map(describe_importer).collect();
     let importers = Vec::from_iter(importers).join(" or ");
     let available = Vec::from_iter(dgate_js::node_modules()).join(", ");
     format!(

@@ -6,26 +6,26 @@ const members = { __esModule: true };
 /** Error codes, keyed by function name. */
 const codes = {};
 
-/** Makes every property missing from `working` a subclassable function that throws or rejects. */
-function standIn(path, working) {
-  const made = new Map();
+/** Makes every property missing from `implemented` a subclassable function that throws or rejects. */
+function createStub(path, implemented) {
+  const stubs = new Map();
   function member(key) {
-    if (key === "promises") return standIn(`${path}/promises`, {});
-    return function lacking() {
+    if (key === "promises") return createStub(`${path}/promises`, {});
+    return function unsupported() {
       const error = new Error(`${path}.${key} cannot be used: ${REASON}`);
       if (key in codes) error.code = codes[key];
       if (path.endsWith("/promises")) return Promise.reject(error);
       throw error;
     };
   }
-  function get(plain, key) {
-    if (typeof key === "symbol" || key in plain || key === "then" || key === "toJSON") return plain[key];
-    if (!made.has(key)) made.set(key, member(key));
-    return made.get(key);
+  function get(target, key) {
+    if (typeof key === "symbol" || key in target || key === "then" || key === "toJSON") return target[key];
+    if (!stubs.has(key)) stubs.set(key, member(key));
+    return stubs.get(key);
   }
   // esbuild copies the own properties of a module, and keeps its prototype.
-  return Object.setPrototypeOf(working, new Proxy({}, { get }));
+  return Object.setPrototypeOf(implemented, new Proxy({}, { get }));
 }
 
 members.default = members;
-module.exports = standIn(NAME, members);
+module.exports = createStub(NAME, members);

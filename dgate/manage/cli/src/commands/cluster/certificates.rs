@@ -28,7 +28,7 @@ pub(super) fn node(dir: &Path, addresses: &[String]) -> io::Result<String> {
     let has_port = |name: &&String| name.parse::<std::net::IpAddr>().is_err() && name.contains(':');
     if let Some(name) = addresses.iter().find(has_port) {
         return Err(io::Error::other(format!(
-            "{name}: write the address without a port"
+            "{name}: expected an address without a port"
         )));
     }
     let read = |name: &str| {

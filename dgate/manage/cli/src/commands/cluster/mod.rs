@@ -145,7 +145,7 @@ impl Cluster {
 impl Status {
     fn run(&self) -> Result<ExitCode, Failure> {
         let api = self.client.connection.open()?;
-        let hint = "`dgate healthcheck` checks a single gateway; `dgate cluster cert --help` is the first step to a cluster";
+        let hint = "`dgate healthcheck` checks a single gateway; to set up a cluster, see `dgate cluster cert --help`";
         let response = api.call(&CLUSTER_STATUS.line_with_path(&[]), None)?;
         let status = response.read::<ClusterStatus>("cluster status", hint)?;
         ignore_closed_output(self.client.output.show(&status.json, |_| table(&status)))?;

@@ -49,7 +49,7 @@ pub(super) fn check(explain_request: &Explain) -> Result<(), Failure> {
         "for example: dgate explain --send http://127.0.0.1:8080/cart -H 'host: shop.example.com'";
     Err(Failure::usage(
         "--send",
-        "it needs a URL with the address of the gateway",
+        "expected a full URL that points to the gateway",
         hint,
     ))
 }
@@ -93,9 +93,9 @@ pub(super) fn send(
     let is_https = request.uri().scheme_str() == Some("https");
     let response = agent(is_https, ca_cert, insecure)?.run(request).map_err(|error| {
         let hint = if is_https {
-            "is the gateway at the address of the URL? --ca-cert or --insecure accepts a certificate that the system does not trust"
+            "check that the URL points to the gateway; use --ca-cert or --insecure for a certificate that the system does not trust"
         } else {
-            "is the gateway at the address of the URL? Otherwise use its address, and -H 'host: NAME'"
+            "check that the URL points to the gateway, or use the gateway's address with -H 'host: NAME'"
         };
         Failure::new("--send", error, hint)
     })?;
@@ -110,11 +110,11 @@ pub(super) fn send(
     };
     // The gateway appends its header after the upstream's.
     let mut lines = values("server-timing");
-    let own = lines.pop();
+    let gateway_timings = lines.pop();
     Ok(SendResult {
         status: response.status().as_u16(),
         request_id: values("x-request-id").first().map(|id| (*id).to_owned()),
-        timings: timings(own.as_slice()),
+        timings: timings(gateway_timings.as_slice()),
         upstream_timings: timings(&lines),
         trace: None,
     })
@@ -127,7 +127,7 @@ fn agent(is_https: bool, ca_cert: Option<&Path>, insecure: bool) -> Result<ureq:
         .max_redirects(0)
         .proxy(None)
         .allow_non_standard_methods(true)
-        // Routes may have conditions on these, and the explanation was made without them.
+        // Omit the default headers. Routes can match on them, so they could select a different route than the one just explained.
         .user_agent("")
         .accept("")
         .accept_encoding("")
@@ -214,9 +214,12 @@ impl SendResult {
                 + "The response has no timings from the gateway. Do the URL and --admin point to the same gateway?\n";
         }
         let mut table = Table::new(vec!["time", "part", "detail"]);
-        let own = self.timings.iter().map(|timing| ("", timing));
-        let others = self.upstream_timings.iter().map(|one| ("upstream: ", one));
-        for (source, timing) in own.chain(others) {
+        let gateway_timings = self.timings.iter().map(|timing| ("", timing));
+        let upstream_rows = self
+            .upstream_timings
+            .iter()
+            .map(|timing| ("upstream: ", timing));
+        for (source, timing) in gateway_timings.chain(upstream_rows) {
             table.row(vec![
                 timing
                     .duration_ms

@@ -107,8 +107,8 @@ fn branches(report: &Explanation) -> Vec<Node> {
     }));
     all.extend(report.route.iter().map(route));
     let others = report.other_routes.iter().map(|other| {
-        let is_own = report.namespace.as_ref() == Some(&other.namespace);
-        let namespace = if is_own {
+        let is_same_namespace = report.namespace.as_ref() == Some(&other.namespace);
+        let namespace = if is_same_namespace {
             String::new()
         } else {
             format!("{}/", other.namespace)
@@ -125,7 +125,7 @@ fn branches(report: &Explanation) -> Vec<Node> {
     let lists = [
         node("other routes", "")
             .with(others)
-            .with(more(report.other_routes_omitted)),
+            .with(omitted_node(report.other_routes_omitted)),
         node("plugins", "").with(report.plugins.iter().map(hooks)),
         node("modules", "").with(report.modules.iter().map(hooks)),
     ];
@@ -158,7 +158,7 @@ fn source(source: &Option<String>) -> Option<Node> {
     source.as_ref().map(|object| node("from", object))
 }
 
-fn more(omitted: usize) -> Option<Node> {
+fn omitted_node(omitted: usize) -> Option<Node> {
     (omitted > 0).then(|| node("", format!("and {omitted} more")))
 }
 
@@ -242,7 +242,7 @@ fn service(service: &ExplainedService) -> Node {
     )
     .with(source(&service.source))
     .with(service.endpoints.iter().map(endpoint))
-    .with(more(service.endpoints_omitted))
+    .with(omitted_node(service.endpoints_omitted))
     .with(
         service
             .active_check
@@ -269,7 +269,7 @@ fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
             .iter()
             .map(|state| format!("circuit {state}")),
     );
-    let sent = endpoint.upstream_url.iter().map(|url| {
+    let upstream_request = endpoint.upstream_url.iter().map(|url| {
         let host = endpoint.host.as_ref();
         let host = host.filter(|host| url.split('/').nth(2) != Some(host.as_str()));
         let host = host.map(|host| format!(" with Host {host}"));
@@ -279,5 +279,7 @@ fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
         .reason
         .iter()
         .map(|text| node("reason", text.clone()));
-    node("endpoint", details.join(", ")).with(reason).with(sent)
+    node("endpoint", details.join(", "))
+        .with(reason)
+        .with(upstream_request)
 }

@@ -30,24 +30,24 @@ const HINT: &str = "`dgate healthcheck` checks the gateway";
 
 type Show<'a> = &'a dyn Fn(&WithRawJson<Revision>) -> io::Result<()>;
 
-/// Prints the last `earlier` matching revisions, oldest first, and then streams new ones. Returns
+/// Prints the last `replay_count` matching revisions, oldest first, and then streams new ones. Returns
 /// only on failure.
 pub(super) fn run(
     api: &Api,
     line: &RequestLine,
-    earlier: usize,
+    replay_count: usize,
     show: Show<'_>,
 ) -> Result<(), Failure> {
     // Fail fast on a wrong address. Reconnection applies only after the gateway has responded once.
     let page = api
-        .call(&newest(None), None)?
+        .call(&newest_revision_request(None), None)?
         .read::<Page<Revision>>(OPERATION, HINT)?;
     let mut follower = Follower {
         position: page.revision,
         last_seen: page.items.first().map(RevisionIdentity::new),
         is_disconnected: false,
     };
-    let history: Vec<WithRawJson<Revision>> = pages(api, line, Some(earlier), OPERATION)?;
+    let history: Vec<WithRawJson<Revision>> = pages(api, line, Some(replay_count), OPERATION)?;
     for revision in history.iter().rev() {
         if revision.id <= follower.position {
             show(revision)?;
@@ -62,7 +62,7 @@ pub(super) fn run(
                 if !std::mem::replace(&mut follower.is_disconnected, true) {
                     let base = api.base_url();
                     note(&format!(
-                        "{OPERATION}: no stream from {base}, trying again until Ctrl-C"
+                        "{OPERATION}: cannot connect to {base}, trying again until Ctrl-C"
                     ));
                 }
                 delay = RECONNECT_BACKOFF.after(delay);
@@ -107,7 +107,7 @@ impl Follower {
             Ok(stream) => stream,
             Err(response) => {
                 body(response)?;
-                let cause = "this gateway has no stream of revisions";
+                let cause = "this gateway does not support streaming revisions";
                 return Err(
                     Failure::new(OPERATION, cause, "upgrade it, or remove --follow").into(),
                 );
@@ -129,7 +129,10 @@ impl Follower {
         let Some(last_seen) = &self.last_seen else {
             return Ok(());
         };
-        let response = api.call(&newest(Some(last_seen.id.saturating_add(1))), None);
+        let response = api.call(
+            &newest_revision_request(Some(last_seen.id.saturating_add(1))),
+            None,
+        );
         let body = body(response.map_err(|_| StreamError::Unavailable)?)?;
         let page: Page<Revision> = parse(&body)?;
         if let Some(found) = page.items.first()
@@ -174,7 +177,7 @@ impl Follower {
 }
 
 /// The request for the newest revision before `before`.
-fn newest(before: Option<u64>) -> RequestLine {
+fn newest_revision_request(before: Option<u64>) -> RequestLine {
     LIST_REVISIONS.line_with_query(&RevisionsQuery {
         limit: Some(1),
         cursor: before,

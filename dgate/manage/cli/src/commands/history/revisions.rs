@@ -102,22 +102,25 @@ impl Revisions {
         let output = &self.client.output;
         if self.follow {
             let show = |revision: &WithRawJson<Revision>| match (output.form, &target) {
-                (OutputFormat::Table, Some(_)) => print(&(in_detail(revision) + "\n")),
-                (OutputFormat::Table, None) => print(&in_one_line(revision)),
+                (OutputFormat::Table, Some(_)) => print(&(format_details(revision) + "\n")),
+                (OutputFormat::Table, None) => print(&format_line(revision)),
                 (form, _) => print(&format_record(&revision.json, form)),
             };
             return follow::run(&api, &line, self.limit.unwrap_or(0), &show);
         }
-        let found = pages(&api, &line, Some(self.limit.unwrap_or(20)), "revisions")?;
+        let revisions = pages(&api, &line, Some(self.limit.unwrap_or(20)), "revisions")?;
         let Some(target) = target else {
-            return Ok(output.show(&json_list(&found), |_| table(&found))?);
+            return Ok(output.show(&json_list(&revisions), |_| table(&revisions))?);
         };
-        if found.is_empty() && output.is_human_readable() {
+        if revisions.is_empty() && output.is_human_readable() {
             note(&format!("no stored revision changes {target}"));
         }
-        Ok(output.show(&json_list(&found), |_| {
-            let each: Vec<_> = found.iter().map(|revision| in_detail(revision)).collect();
-            each.join("\n")
+        Ok(output.show(&json_list(&revisions), |_| {
+            let sections: Vec<_> = revisions
+                .iter()
+                .map(|revision| format_details(revision))
+                .collect();
+            sections.join("\n")
         })?)
     }
 
@@ -138,7 +141,7 @@ impl Revisions {
         Ok(self
             .client
             .output
-            .show(&revision.json, |_| in_detail(&revision))?)
+            .show(&revision.json, |_| format_details(&revision))?)
     }
 }
 
@@ -149,7 +152,7 @@ fn change_count(revision: &Revision) -> usize {
 
 /// Lists the first `limit` changes and counts the rest:
 /// `create service shop/cart, update route shop/cart and 3 more`.
-fn name_changes(revision: &Revision, limit: usize) -> String {
+fn summarize_changes(revision: &Revision, limit: usize) -> String {
     let first = revision.changes.iter().take(limit);
     let names: Vec<_> = first
         .map(|change| format!("{} {} {}", change.op, change.kind, change.key))
@@ -169,30 +172,30 @@ fn table(revisions: &[WithRawJson<Revision>]) -> String {
             revision.id.to_string(),
             time(&revision.created_at),
             revision.author.clone(),
-            name_changes(revision, 2),
+            summarize_changes(revision, 2),
             revision.message.clone(),
         ]
     })
 }
 
 /// `13  2026-01-31 12:00:00Z  ann  update route shop/cart and 2 more  faster`
-fn in_one_line(revision: &Revision) -> String {
+fn format_line(revision: &Revision) -> String {
     let cells = [
         revision.id.to_string(),
         time(&revision.created_at),
         revision.author.clone(),
-        name_changes(revision, 1),
+        summarize_changes(revision, 1),
         revision.message.clone(),
     ];
     format!("{}\n", sanitize(&cells.join("  ")).trim_end())
 }
 
-fn in_detail(revision: &Revision) -> String {
+fn format_details(revision: &Revision) -> String {
     let colors = Colors::for_stdout();
     let id = &revision.id;
     let title = colors.bold(&format!("revision {id}"));
-    let listed = revision.changes.len();
-    let others = match change_count(revision).saturating_sub(listed) {
+    let listed_count = revision.changes.len();
+    let others = match change_count(revision).saturating_sub(listed_count) {
         0 => String::new(),
         count => format!("{count}, see `dgate revisions {id}`"),
     };

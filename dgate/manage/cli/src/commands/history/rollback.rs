@@ -63,8 +63,8 @@ impl Rollback {
         } else {
             String::new()
         };
-        let done = format!("revision {revision}, restored from revision {id}{undo}");
-        self.settings.report(&response, &done)
+        let success_message = format!("revision {revision}, restored from revision {id}{undo}");
+        self.settings.report(&response, &success_message)
     }
 }
 
@@ -80,9 +80,9 @@ impl Undo {
         let operation = format!("undo revision {id}");
         let response = self.settings.send(body, &operation, referenced_hint)?;
         let revision = response.revision;
-        let done =
+        let success_message =
             format!("revision {revision}, reverts revision {id} (undo: dgate undo {revision})");
-        self.settings.report(&response, &done)
+        self.settings.report(&response, &success_message)
     }
 }
 
@@ -123,8 +123,17 @@ impl Settings {
         Err(failure)
     }
 
-    fn report(&self, response: &WithRawJson<Applied>, done: &str) -> Result<(), Failure> {
+    fn report(
+        &self,
+        response: &WithRawJson<Applied>,
+        success_message: &str,
+    ) -> Result<(), Failure> {
         warn(&response.json);
-        report(&self.client.output, response, self.options.dry_run, done)
+        report(
+            &self.client.output,
+            response,
+            self.options.dry_run,
+            success_message,
+        )
     }
 }

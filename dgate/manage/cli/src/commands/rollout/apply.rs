@@ -88,8 +88,10 @@ fn send(api: &Api, merged: &MergedBundle, body: &Value, prune: bool) -> Result<R
 fn note_other_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
     let differs = |name: &&str| match (&body[*name], &rollout.json[*name]) {
         (Value::Null, _) => false,
-        (Value::Object(given), used) => given.iter().any(|(name, value)| *value != used[name]),
-        (given, used) => given != used,
+        (Value::Object(requested), effective) => requested
+            .iter()
+            .any(|(name, value)| *value != effective[name]),
+        (requested, effective) => requested != effective,
     };
     let names: Vec<_> = [
         "steps",
@@ -108,7 +110,7 @@ fn note_other_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
         let id = rollout.id;
         let names = names.join(", ");
         note(&format!(
-            "rollout {id} has this change already, and keeps its {names}: abort it to start again"
+            "rollout {id} already contains this change, and keeps its {names}: abort it to start again"
         ));
     }
 }

@@ -90,7 +90,7 @@ fn route(route: &RouteDifferences) -> String {
         text += &format!("  {count:>width$}  {}\n", sanitize(&description));
     }
     if route.truncated {
-        text += "  and more differences than the list holds\n";
+        text += "  and more differences (list truncated)\n";
     }
     text
 }

@@ -77,7 +77,7 @@ const DIRECT_HINT: &str =
     "nothing was changed; without --rollout, the change applies to all clients immediately";
 
 /// Converts resource errors to a failure, as the command would without `--rollout`.
-type Explain<'a> = &'a dyn Fn(Problem) -> Failure;
+type ToFailure<'a> = &'a dyn Fn(Problem) -> Failure;
 
 /// A rollout that a command is about to start.
 pub(in crate::commands) struct NewRollout<'a> {
@@ -93,9 +93,9 @@ impl NewRollout<'_> {
         &self,
         api: &Api,
         bundle: Value,
-        explain: Explain<'_>,
+        to_failure: ToFailure<'_>,
     ) -> Result<ExitCode, Failure> {
-        let started = self.start(api, &self.body(bundle)?, "/changes", explain)?;
+        let started = self.start(api, &self.body(bundle)?, "/changes", to_failure)?;
         self.report(api, started)
     }
 
@@ -106,14 +106,14 @@ impl NewRollout<'_> {
         target: &Target,
         mut live: Value,
         patch: Value,
-        explain: Explain<'_>,
+        to_failure: ToFailure<'_>,
     ) -> Result<ExitCode, Failure> {
         let read_revision = metadata(&live).revision;
         // Use the stored namespace, because the key may contain an alias.
         let namespace = live["namespace"].as_str().unwrap_or("default");
         let target = target.clone().with_namespace(namespace.to_owned());
         merge(&mut live, patch);
-        let started = self.start_resource(api, &target, live, explain)?;
+        let started = self.start_resource(api, &target, live, to_failure)?;
         if let Some(rollout) = &started {
             self.abort_if_outdated(api, &target, read_revision, rollout.id)?;
         }
@@ -152,14 +152,14 @@ impl NewRollout<'_> {
         api: &Api,
         target: &Target,
         mut resource: Value,
-        explain: Explain<'_>,
+        to_failure: ToFailure<'_>,
     ) -> Result<Option<WithRawJson<Rollout>>, Failure> {
         if let Some(fields) = resource.as_object_mut() {
-            for (field, in_key) in ["namespace", "name"].into_iter().zip(target.segments()) {
-                let given = fields.entry(field).or_insert(in_key.into());
-                if *given != in_key {
+            for (field, key_segment) in ["namespace", "name"].into_iter().zip(target.segments()) {
+                let field_value = fields.entry(field).or_insert(key_segment.into());
+                if *field_value != key_segment {
                     let line = format!(
-                        "  `{field}` is {given}, but the key has `{in_key}`: remove the field, or change the key"
+                        "  `{field}` is {field_value}, but the key has `{key_segment}`: remove the field, or change the key"
                     );
                     return Err(Failure::invalid(self.operation, vec![line]));
                 }
@@ -167,17 +167,17 @@ impl NewRollout<'_> {
         }
         let list = target.kind.plural();
         let body = self.body(json!({list: [resource]}))?;
-        self.start(api, &body, &format!("/changes/{list}/0"), explain)
+        self.start(api, &body, &format!("/changes/{list}/0"), to_failure)
     }
 
     /// Sends the request. For a dry run or a change that is already live, prints the result and
-    /// returns `None`. `explain` gets errors whose pointers start at `input_pointer`.
+    /// returns `None`. `to_failure` gets errors whose pointers start at `input_pointer`.
     fn start(
         &self,
         api: &Api,
         body: &Value,
         input_pointer: &str,
-        explain: Explain<'_>,
+        to_failure: ToFailure<'_>,
     ) -> Result<Option<WithRawJson<Rollout>>, Failure> {
         let response = api.call(&start::request_line(self.options.dry_run), Some(body))?;
         if body.get("delete").is_none()
@@ -189,7 +189,7 @@ impl NewRollout<'_> {
         }
         let response = response
             .json()
-            .map_err(|problem| self.failure(*problem, input_pointer, explain))?;
+            .map_err(|problem| self.failure(*problem, input_pointer, to_failure))?;
         if self.options.dry_run {
             show_dry_run(self.output, &response)?;
             return Ok(None);
@@ -198,7 +198,7 @@ impl NewRollout<'_> {
         WithRawJson::new(response).map(Some)
     }
 
-    fn failure(&self, problem: Problem, input_pointer: &str, explain: Explain<'_>) -> Failure {
+    fn failure(&self, problem: Problem, input_pointer: &str, to_failure: ToFailure<'_>) -> Failure {
         if problem.has_field_error("delete") {
             let cause =
                 "the gateway is older than this command, and cannot roll out a single deletion";
@@ -211,7 +211,7 @@ impl NewRollout<'_> {
             });
         }
         if problem.has_errors_only_under(input_pointer) {
-            return explain(problem.relative_to(input_pointer));
+            return to_failure(problem.relative_to(input_pointer));
         }
         let hint = match problem.status {
             StatusCode::CONFLICT => {

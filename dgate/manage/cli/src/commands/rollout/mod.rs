@@ -206,7 +206,7 @@ impl RolloutArg {
             return Err(Failure::new(
                 operation,
                 cause,
-                format!("name one: dgate {operation} ID"),
+                format!("specify one: dgate {operation} ID"),
             ));
         }
         let (found, hint) = match fallback {

@@ -92,7 +92,7 @@ pub(super) fn body(
         let cause = "the backup contains documents, which cannot be rolled out";
         return Err(Failure::new(operation, cause, "use `dgate apply -f FILE`"));
     }
-    Ok(with_changes(settings, merged.whole()))
+    Ok(with_changes(settings, merged.json_with_documents()))
 }
 
 /// Adds the bundle to `body` as `changes`, and removes null settings.

@@ -197,6 +197,7 @@ fn header_lines(sign: char, headers: &BTreeMap<String, String>) -> Vec<String> {
 
 fn conclusion(record: &TraceRecord) -> String {
     let mut parts = vec![match &*record.responded_by {
+        // 499 is nginx's status code for a request that the client abandoned.
         "gateway" if record.status == 499 => {
             "the client disconnected before the response".to_owned()
         }

@@ -33,8 +33,8 @@ function formField(name: Field, label: string, hint: string, control: HTMLElemen
 }
 
 function input(name: Field, label: string, hint: string, attributes = {}): HTMLElement {
-  const plain = { required: true, spellcheck: "false", autocapitalize: "off", autocomplete: "off" };
-  return formField(name, label, hint, h("input", { ...plain, ...attributes }));
+  const inputDefaults = { required: true, spellcheck: "false", autocapitalize: "off", autocomplete: "off" };
+  return formField(name, label, hint, h("input", { ...inputDefaults, ...attributes }));
 }
 
 function authFields(login: string): Child {

@@ -105,31 +105,33 @@ function mayClaim(host: string, namespace: string): boolean {
  * resource is needed.
  */
 async function planHostRouting(host: string, pattern: string, { namespace, https }: FormValues) {
-  const plain = await explainUrl(`http://${host}/`);
-  const redirects = plain?.outcome === "redirect" && !plain.route;
-  const current = redirects ? await explainUrl(`https://${host}/`) : plain;
+  const httpResult = await explainUrl(`http://${host}/`);
+  const redirects = httpResult?.outcome === "redirect" && !httpResult.route;
+  const current = redirects ? await explainUrl(`https://${host}/`) : httpResult;
   const route = current?.route && `route \`${current.namespace}/${current.route.name}\``;
   if (current?.route?.host === pattern) throw new FieldError("host", `${route} serves this host already`);
-  const warnings = route ? [`${route} gets the requests of this host now, and the application takes them over`] : [];
+  const warnings = route
+    ? [`${route} currently receives requests for this host, and the application takes them over`]
+    : [];
   const isAllowed = mayClaim(pattern, namespace);
-  if (plain?.namespace !== namespace) {
-    const owner = plain?.domain && `this host belongs to the namespace \`${plain.namespace}\``;
-    if (owner && plain.domain?.pattern === pattern) throw new FieldError("host", owner);
+  if (httpResult?.namespace !== namespace) {
+    const owner = httpResult?.domain && `this host belongs to the namespace \`${httpResult.namespace}\``;
+    if (owner && httpResult.domain?.pattern === pattern) throw new FieldError("host", owner);
     if (!isAllowed) {
-      const detail = `this host does not lead to \`${namespace}\`: ask an admin for a domain, or to add it to your \`hosts\``;
+      const detail = `this host is not routed to \`${namespace}\`: ask an admin for a domain, or to add it to your \`hosts\``;
       throw new FieldError("host", detail);
     }
-    if (owner) warnings.push(`${owner}, and the new domain takes it away, also from its \`mtls\` and its redirect`);
+    if (owner) warnings.push(`${owner}, and the new domain reassigns it, overriding its \`mtls\` and its redirect`);
     return { warnings, isSecure: https, domain: { redirect_https: https || undefined } };
   }
   // Match the existing route's priority. Otherwise that route would keep the traffic, bypassing the new authentication.
   const priority = Math.max(current?.route?.priority ?? 0, 0) || undefined;
   if (!https || redirects) return { warnings, priority, isSecure: redirects };
-  // A new domain would override the host's current `mtls` requirement.
-  const asksForCertificate = plain.response?.status === 421;
+  // 421 means that the host requires a client certificate. Add no domain, because it would override that `mtls` setting.
+  const asksForCertificate = httpResult.response?.status === 421;
   if (asksForCertificate) return { warnings, priority, isSecure: true };
-  if (plain.domain || !isAllowed) {
-    warnings.push("plain HTTP works too, until the domain of this host gets `redirect_https`");
+  if (httpResult.domain || !isAllowed) {
+    warnings.push("plain HTTP stays enabled until the domain for this host sets `redirect_https`");
     return { warnings, priority, isSecure: true };
   }
   return { warnings, priority, isSecure: true, domain: { redirect_https: true } };
@@ -138,6 +140,7 @@ async function planHostRouting(host: string, pattern: string, { namespace, https
 /** Finds an unused secret name. Undo does not delete secrets, so an earlier attempt may have left one behind. */
 async function freeSecretName(namespace: string, name: string): Promise<string> {
   for (let number = 1; ; number++) {
+    // Truncate the name, so that the suffix fits within the 64-character limit.
     const candidate = `${name.slice(0, 54)}-oidc${number > 1 ? `-${number}` : ""}`;
     if (!(await load("secret", `${namespace}/${candidate}`))) return candidate;
   }
@@ -191,7 +194,7 @@ export async function plan(values: FormValues, listeners: Listener[]): Promise<P
   const name = values.name || pattern.replaceAll(":", "").slice(0, 64);
   const { domain, priority, warnings, isSecure } = await planHostRouting(host, pattern, values);
   const key = values.login === "key-auth" ? randomKey() : undefined;
-  const [plugins, needed] = await planAuthentication(values, name, key);
+  const [plugins, authResources] = await planAuthentication(values, name, key);
   if (values.limit) {
     const config = { limit: Number(values.limit), window: "1m", by: values.login ? "consumer" : undefined };
     plugins.push({ name: "rate-limit", config });
@@ -200,7 +203,7 @@ export async function plan(values: FormValues, listeners: Listener[]): Promise<P
   // An HTTPS upstream is usually an external site that expects its own `Host` header.
   const preserve_host = !url.startsWith("https:");
   const bundle: Plan["bundle"] = {
-    ...needed,
+    ...authResources,
     domains: domain ? [{ name, namespace, patterns: [pattern], ...domain }] : [],
     services: [{ name, namespace, urls: [url], require_auth: values.login ? true : undefined }],
     routes: [{ name, namespace, hosts: [pattern], paths: ["/**"], priority, service: name, preserve_host, plugins }],

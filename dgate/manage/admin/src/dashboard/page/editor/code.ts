@@ -36,8 +36,8 @@ export class Editor {
   readonly #list = h("ul", { class: "marks" });
   readonly #cursor = h("span");
   readonly #frame: HTMLElement;
-  /** The serialized tokens of each rendered line, used to detect changed lines. */
-  #drawn: string[] = [];
+  /** The serialized tokens of each rendered line, used to detect changed lines. Entries are empty if highlighting is off. */
+  #renderedLines: string[] = [];
   /** Whether Tab indents instead of moving focus. Clicking or typing enables it, and Escape disables it. */
   #tabIndents = false;
 
@@ -70,7 +70,7 @@ export class Editor {
   }
 
   set text(text: string) {
-    if (text === this.input.value && this.#drawn.length) return;
+    if (text === this.input.value && this.#renderedLines.length) return;
     this.input.value = text;
     this.input.setSelectionRange(0, 0);
     this.#draw();
@@ -79,17 +79,19 @@ export class Editor {
   /** Shows errors and warnings at their lines, and in a list below the text. */
   mark(marks: Mark[]): void {
     const lines = this.input.value.split("\n");
-    const placed = marks.filter((mark, at) => mark.line && marks.findIndex(({ line }) => line === mark.line) === at);
+    const firstMarkPerLine = marks.filter(
+      (mark, at) => mark.line && marks.findIndex(({ line }) => line === mark.line) === at,
+    );
     const band = ({ tone, text, line = 1, column = 1 }: Mark) => {
       const row = Math.min(line, lines.length) - 1;
       const letters = [...(lines[row] ?? "").slice(0, 1000)];
       const [, word, rest] = /^([\w$]+|.?)(.*)/s.exec(letters.slice(column - 1).join("")) ?? [];
-      const ghost = h("span", {}, letters.slice(0, column - 1).join(""), h("u", {}, word), rest);
-      const element = h("div", { class: tone, "data-line": row + 1 }, ghost, h("em", {}, text.replaceAll("`", "")));
+      const underline = h("span", {}, letters.slice(0, column - 1).join(""), h("u", {}, word), rest);
+      const element = h("div", { class: tone, "data-line": row + 1 }, underline, h("em", {}, text.replaceAll("`", "")));
       element.style.top = `${row * LINE_HEIGHT}px`;
       return element;
     };
-    fill(this.#bands, placed.map(band));
+    fill(this.#bands, firstMarkPerLine.map(band));
     const item = ({ tone, text, line, column }: Mark) =>
       h(
         "li",
@@ -98,7 +100,7 @@ export class Editor {
         h("span", {}, h("span", { class: "unseen" }, tone === "bad" ? "Error: " : "Warning: "), prose(text)),
       );
     const list = h("ul", {}, marks.map(item));
-    // A screen reader would repeat an unchanged list.
+    // Update the live region only if it changed, because a screen reader announces every update.
     if (list.textContent !== this.#list.textContent) fill(this.#list, [...list.children]);
     this.input.ariaInvalid = marks.some(({ tone }) => tone === "bad") ? "true" : null;
   }
@@ -117,13 +119,14 @@ export class Editor {
   #draw(): void {
     const text = this.input.value;
     const count = text.split("\n").length;
-    if (count !== this.#drawn.length) fill(this.#numbers, Array.from({ length: count }, (_, at) => at + 1).join("\n"));
+    if (count !== this.#renderedLines.length)
+      fill(this.#numbers, Array.from({ length: count }, (_, at) => at + 1).join("\n"));
     if (text.length > MAX_HIGHLIGHT_LENGTH) {
       fill(this.#copy, h("div", {}, `${text}\n`));
-      this.#drawn = Array(count).fill("");
+      this.#renderedLines = Array(count).fill("");
     } else {
-      if (this.#drawn[0] === "") fill(this.#copy);
-      const old = this.#drawn[0] === "" ? [] : this.#drawn;
+      if (this.#renderedLines[0] === "") fill(this.#copy);
+      const old = this.#renderedLines[0] === "" ? [] : this.#renderedLines;
       const lines = tokenize(text, this.#options.language);
       const fresh = lines.map((tokens) => JSON.stringify(tokens));
       const shorter = Math.min(old.length, fresh.length);
@@ -131,11 +134,11 @@ export class Editor {
       let end = 0;
       while (start < shorter && old[start] === fresh[start]) start++;
       while (end < shorter - start && old.at(-1 - end) === fresh.at(-1 - end)) end++;
-      for (let gone = old.length - start - end; gone > 0; gone--) this.#copy.children[start]?.remove();
+      for (let staleRows = old.length - start - end; staleRows > 0; staleRows--) this.#copy.children[start]?.remove();
       const rows = document.createDocumentFragment();
       for (const tokens of lines.slice(start, count - end)) rows.append(h("div", {}, coloured(tokens)));
       this.#copy.insertBefore(rows, this.#copy.children[start] ?? null);
-      this.#drawn = fresh;
+      this.#renderedLines = fresh;
     }
     // The browser scrolled the textarea before the highlighted copy grew, so transfer that offset to the frame.
     this.#frame.scrollBy(this.input.scrollLeft, this.input.scrollTop);
@@ -154,8 +157,8 @@ export class Editor {
     const start = from && value.lastIndexOf("\n", from - 1) + 1;
     if (event.key === "Enter") {
       const line = value.slice(start, from);
-      const opens = this.#options.language === "yaml" ? /[:|]$|^\s*- \S+: / : /[{[(]$/;
-      this.#insert(`\n${/^[ \t]*/.exec(line)?.[0]}${opens.test(line) ? "  " : ""}`);
+      const blockOpener = this.#options.language === "yaml" ? /[:|]$|^\s*- \S+: / : /[{[(]$/;
+      this.#insert(`\n${/^[ \t]*/.exec(line)?.[0]}${blockOpener.test(line) ? "  " : ""}`);
     } else if (event.key === "}" && from === to && /^ {2,}$/.test(value.slice(start, from))) {
       this.input.setSelectionRange(from - 2, from);
       this.#insert("}");
@@ -166,12 +169,12 @@ export class Editor {
     } else {
       const end = `${value}\n`.indexOf("\n", Math.max(to - 1, from));
       const lines = value.slice(start, end);
-      const moved = event.shiftKey ? lines.replace(/^( {1,2}|\t)/gm, "") : lines.replace(/^(?=.)/gm, "  ");
-      if (moved !== lines) {
+      const reindented = event.shiftKey ? lines.replace(/^( {1,2}|\t)/gm, "") : lines.replace(/^(?=.)/gm, "  ");
+      if (reindented !== lines) {
         this.input.setSelectionRange(start, end);
-        this.#insert(moved);
-        const cursor = Math.max(start, from + moved.length - lines.length);
-        this.input.setSelectionRange(from === to ? cursor : start, from === to ? cursor : start + moved.length);
+        this.#insert(reindented);
+        const cursor = Math.max(start, from + reindented.length - lines.length);
+        this.input.setSelectionRange(from === to ? cursor : start, from === to ? cursor : start + reindented.length);
       }
     }
     event.preventDefault();

@@ -90,26 +90,26 @@ export function diffView(before: string, after: string, label: string): HTMLElem
       h("span", {}, kind),
       h(kind === "+" ? "ins" : kind === "-" ? "del" : "code", {}, text),
     );
-  const rows = (lines: Line[], open: number, what: string): Child => {
-    const rest = lines.slice(open);
+  const rows = (lines: Line[], visibleCount: number, adjective: string): Child => {
+    const rest = lines.slice(visibleCount);
     const onclick = () => {
       view.focus();
-      more.replaceWith(...h("div", {}, rows(rest, ROWS_PER_BATCH, what)).childNodes);
+      more.replaceWith(...h("div", {}, rows(rest, ROWS_PER_BATCH, adjective)).childNodes);
     };
-    const more = h("button", { type: "button", onclick }, `Show ${rest.length} ${what} lines`);
-    return [lines.slice(0, open).map(row), rest.length > 0 && more];
+    const more = h("button", { type: "button", onclick }, `Show ${rest.length} ${adjective} lines`);
+    return [lines.slice(0, visibleCount).map(row), rest.length > 0 && more];
   };
-  const runs: { near: boolean; lines: Line[] }[] = [];
+  const runs: { isNearChange: boolean; lines: Line[] }[] = [];
   for (const [at, line] of all.entries()) {
-    const near = all.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1).some(changes);
-    if (runs.at(-1)?.near !== near) runs.push({ near, lines: [] });
+    const isNearChange = all.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1).some(changes);
+    if (runs.at(-1)?.isNearChange !== isNearChange) runs.push({ isNearChange, lines: [] });
     runs.at(-1)?.lines.push(line);
   }
   const view: HTMLElement = h(
     "div",
     { class: "diff", role: "group", "aria-label": label, tabindex: -1 },
-    runs.map(({ near, lines }) =>
-      near || lines.length < 4 ? rows(lines, ROWS_PER_BATCH, "more") : rows(lines, 0, "unchanged"),
+    runs.map(({ isNearChange, lines }) =>
+      isNearChange || lines.length < 4 ? rows(lines, ROWS_PER_BATCH, "more") : rows(lines, 0, "unchanged"),
     ),
   );
   return view;
@@ -139,15 +139,15 @@ function hunks(base: string[], edited: string): Hunk[] {
 /** Performs a three-way merge. `mine` wins conflicts, and `conflicts` counts the discarded hunks from `theirs`. */
 export function merge(base: string, mine: string, theirs: string): { text: string; conflicts: number } {
   const lines = base.split("\n");
-  const own = hunks(lines, mine);
+  const myHunks = hunks(lines, mine);
   const same = (a: Hunk, b: Hunk) => JSON.stringify(a) === JSON.stringify(b);
-  const other = hunks(lines, theirs).filter((a) => !own.some((b) => same(a, b)));
-  const compatible = other.filter((a) => !own.some((b) => a.from < b.to && b.from < a.to));
+  const theirHunks = hunks(lines, theirs).filter((a) => !myHunks.some((b) => same(a, b)));
+  const compatible = theirHunks.filter((a) => !myHunks.some((b) => a.from < b.to && b.from < a.to));
   const parts: string[][] = [];
   let at = 0;
-  for (const hunk of [...compatible, ...own].sort((a, b) => a.from - b.from || a.to - b.to)) {
+  for (const hunk of [...compatible, ...myHunks].sort((a, b) => a.from - b.from || a.to - b.to)) {
     parts.push(lines.slice(at, hunk.from), hunk.lines);
     at = hunk.to;
   }
-  return { text: [...parts.flat(), ...lines.slice(at)].join("\n"), conflicts: other.length - compatible.length };
+  return { text: [...parts.flat(), ...lines.slice(at)].join("\n"), conflicts: theirHunks.length - compatible.length };
 }

@@ -91,7 +91,7 @@ export class Draft {
   #isSensitive = false;
   #timer = 0;
   #checking?: AbortController;
-  #verdict?: HTMLElement;
+  #resultBadge?: HTMLElement;
 
   constructor(view: View, subject: DraftTarget) {
     this.view = view;
@@ -125,7 +125,7 @@ export class Draft {
   edit(parts: Parts, delay = DEBOUNCE_MS): void {
     Object.assign(this.parts, parts);
     this.#persist();
-    this.#report(this.#verdict);
+    this.#report(this.#resultBadge);
     this.#checking?.abort();
     this.#scheduleCheck(delay);
   }
@@ -206,19 +206,19 @@ export class Draft {
     ]);
     subject.showChecked?.(data);
     const { length } = data.errors;
-    const verdict = length ? badge(length === 1 ? "1 error" : `${length} errors`, "bad") : badge("Valid", "good");
+    const resultBadge = length ? badge(length === 1 ? "1 error" : `${length} errors`, "bad") : badge("Valid", "good");
     const allowsPublicAccess = data.warnings.some(({ code }) => code);
     this.#report(
       allowsPublicAccess
-        ? h("span", { class: "row" }, verdict, badge("Allows unauthenticated access", "warn"))
-        : verdict,
+        ? h("span", { class: "row" }, resultBadge, badge("Allows unauthenticated access", "warn"))
+        : resultBadge,
     );
     return data;
   }
 
-  #report(verdict?: HTMLElement): void {
-    this.#verdict = verdict;
-    const text = `${this.isChanged ? "Unsaved" : ""}${verdict?.textContent ?? ""}`;
-    if (text !== this.status.textContent) fill(this.status, this.isChanged && badge("Unsaved"), verdict);
+  #report(resultBadge?: HTMLElement): void {
+    this.#resultBadge = resultBadge;
+    const text = `${this.isChanged ? "Unsaved" : ""}${resultBadge?.textContent ?? ""}`;
+    if (text !== this.status.textContent) fill(this.status, this.isChanged && badge("Unsaved"), resultBadge);
   }
 }

@@ -38,18 +38,18 @@ export function summarize(document: unknown): Record<string, string> {
     return summary;
   }
   const targets = new Map<string, ReturnType<typeof scan>>();
-  for (const [path, written] of Object.entries(fieldsOf(root.paths))) {
-    const { $ref } = fieldsOf(written);
-    const item = fieldsOf(typeof $ref === "string" ? lookup(root, $ref) : written);
+  for (const [path, pathItem] of Object.entries(fieldsOf(root.paths))) {
+    const { $ref } = fieldsOf(pathItem);
+    const item = fieldsOf(typeof $ref === "string" ? lookup(root, $ref) : pathItem);
     for (const method of METHODS.filter((name) => name in item)) {
-      const own = scan([item[method], item.parameters]);
-      const hashes = [own.hash];
-      const references = new Set(own.references);
+      const operation = scan([item[method], item.parameters]);
+      const hashes = [operation.hash];
+      const references = new Set(operation.references);
       for (const reference of references) {
         const target = targets.get(reference) ?? scan(lookup(root, reference));
         targets.set(reference, target);
         hashes.push(target.hash);
-        for (const further of target.references) references.add(further);
+        for (const nestedReference of target.references) references.add(nestedReference);
       }
       summary[`${method.toUpperCase()} ${path}`] = digest(hashes.join(""));
     }

@@ -182,11 +182,11 @@ function rolloutForm() {
   const steps = h("input", { placeholder: "1%, 10%, 50%" });
   const interval = h("input", { placeholder: "5m" });
   const requests = h("input", { type: "number", min: 0, placeholder: "200" });
-  const words =
+  const description =
     "A canary release shifts clients to the new version gradually, and rolls back if errors or latency increase.";
   const fields = [field("Steps", steps), field("Time per step", interval), field("Requests per step", requests)];
   return {
-    element: [h("p", { class: "muted" }, words), h("div", { class: "toolbar" }, fields)],
+    element: [h("p", { class: "muted" }, description), h("div", { class: "toolbar" }, fields)],
     read: () => ({
       steps: steps.value.match(/[^\s,]+/g) ?? undefined,
       interval: interval.value.trim() || undefined,
@@ -203,12 +203,12 @@ async function remove(kind: string, key: string, etag: string, fromFile?: boolea
   const message = h("input", { maxlength: 4096, autofocus: true });
   const cascade = h("input", { type: "checkbox" });
   const contents = ({ namespace: "all its resources and documents", collection: "its documents" } as Resource)[kind];
-  const isFinal = ["secret", "document"].includes(kind);
+  const isIrreversible = ["secret", "document"].includes(kind);
   const action = async () => {
     const headers = { "if-match": etag, ...messageHeader(message.value) };
     const options = { headers, query: { cascade: cascade.checked || undefined } };
     const reply = await request("DELETE", pathOf(kind, key), options).catch((error) => {
-      throw error.status === 412 ? new Error("somebody has changed it meanwhile: reload the page to see how") : error;
+      throw error.status === 412 ? new Error("the resource was modified concurrently: reload the page") : error;
     });
     // The browser joins repeated warning headers into one string.
     const detail = decodeURIComponent(reply.headers.get("x-dgate-warning") ?? "");
@@ -219,10 +219,10 @@ async function remove(kind: string, key: string, etag: string, fromFile?: boolea
   const query = { dry_run: true, cascade: !!contents || undefined };
   const preview = await request<WriteResult>("DELETE", pathOf(kind, key), { query }).catch(() => undefined);
   // For resources from the configuration file, `FROM_FILE_NOTICE` replaces all warnings except access warnings.
-  const shown = preview?.data.warnings?.filter(({ code }) => code || !fromFile);
-  const warnings = new Set(shown?.map(({ detail }) => detail));
+  const visibleWarnings = preview?.data.warnings?.filter(({ code }) => code || !fromFile);
+  const warnings = new Set(visibleWarnings?.map(({ detail }) => detail));
   const body = [
-    h("p", {}, isFinal ? "A rollback cannot restore it." : "A rollback can restore it."),
+    h("p", {}, isIrreversible ? "A rollback cannot restore it." : "A rollback can restore it."),
     fromFile && notice(FROM_FILE_NOTICE),
     [...warnings].map((detail) => notice(sentence(detail))),
     !!contents && h("label", {}, cascade, ` Also delete ${contents}. Documents cannot be restored.`),

@@ -16,11 +16,13 @@ export function toYaml(value: unknown): string {
 
 function scalar(value: unknown): string {
   if (typeof value !== "string") return JSON.stringify(value) ?? "null";
+  // Always quote long strings, to bound the cost of the pattern match.
   return value.length < 1000 && PLAIN.test(value) ? value : quoted(value);
 }
 
 /** Formats a multi-line string as a literal block scalar, if that is lossless. */
 function block(value: unknown): string[] | undefined {
+  // A block scalar would not preserve leading whitespace, trailing blank lines or control characters.
   if (typeof value !== "string" || !/^\S.*\n/.test(value) || /\n\s*\n$|\n[ \t]+$/.test(value.slice(-200))) return;
   if (/[^\P{Cc}\n\t]/u.test(value) || value.search(UNSAFE) >= 0) return;
   const rows = value.replace(/\n$/, "").split("\n");

@@ -29,16 +29,16 @@ async function proxyUrl(signal: AbortSignal): Promise<string> {
 
 export async function show(view: View): Promise<void> {
   const queryParam = (name: string) => view.query.get(name) ?? "";
-  const plain = { spellcheck: "false", autocapitalize: "off", class: "mono" };
+  const inputDefaults = { spellcheck: "false", autocapitalize: "off", class: "mono" };
   const method = select(METHODS, queryParam("method") || "GET");
   const url = h("input", {
-    ...plain,
+    ...inputDefaults,
     required: true,
     value: queryParam("url"),
     placeholder: "https://example.com/users/7",
   });
-  const client = h("input", { ...plain, value: queryParam("client_ip"), placeholder: "127.0.0.1" });
-  const headers = h("textarea", { ...plain, rows: 1, placeholder: "name: value" });
+  const client = h("input", { ...inputDefaults, value: queryParam("client_ip"), placeholder: "127.0.0.1" });
+  const headers = h("textarea", { ...inputDefaults, rows: 1, placeholder: "name: value" });
   const hint = empty("Enter a URL", "See how the gateway would handle a request, without sending it.");
   const output = h("div", { class: "stack" }, h("div", { class: "panel" }, hint));
   const token = h("div", { class: "stack" });
@@ -68,10 +68,13 @@ export async function show(view: View): Promise<void> {
     lines.push(`${data.header}: ${data.token}`, `x-request-id: ${id}`);
     const entered = url.value.trim();
     const target = /^(\/|$)/.test(entered) ? (await proxyUrl(view.signal)) + entered : entered;
-    const how = method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${shellQuote(method.value)}`;
+    const methodOption =
+      method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${shellQuote(method.value)}`;
     fill(
       token,
-      command(`curl -ig${how}${lines.map((line) => ` -H ${shellQuote(line)}`).join("")} --url ${shellQuote(target)}`),
+      command(
+        `curl -ig${methodOption}${lines.map((line) => ` -H ${shellQuote(line)}`).join("")} --url ${shellQuote(target)}`,
+      ),
       h(
         "p",
         {},

@@ -1,5 +1,6 @@
-// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited
-// as YAML.
+// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited as YAML.
+//
+// A `Slot` reads and writes one value in the resource. A `Shape` is one form that the schema allows for that value, such as a string or an object.
 
 import { type Child, fill, h } from "../dom.ts";
 import { summarize } from "../editor/openapi.ts";
@@ -41,10 +42,10 @@ function controlForShape(slot: Slot, schema: Schema, shape: Shape): HTMLElement 
  * Displays a value that does not match its schema or is too long to edit. The value is preserved until the user clears
  * it.
  */
-export function readOnlyValue(slot: Slot, instead: () => Child, summary?: object): HTMLElement {
+export function readOnlyValue(slot: Slot, renderReplacement: () => Child, summary?: object): HTMLElement {
   const remove = () => {
     slot.set(undefined);
-    fill(element, instead() || "Removed.");
+    fill(element, renderReplacement() || "Removed.");
     element.focus();
     focusIn(element);
   };
@@ -74,18 +75,19 @@ function converted(value: unknown, from: Shape, to: Shape): unknown {
 function union(slot: Slot, schema: Schema, shapes: Shape[], initial: Shape): HTMLElement {
   const body = h("div", {}, controlForShape(slot, schema, initial));
   // Remember each shape's value, so that switching back restores it.
-  const earlier = new Map<Shape, unknown>();
-  let shown = initial;
-  let entered: unknown;
+  const savedValues = new Map<Shape, unknown>();
+  let currentShape = initial;
+  let valueAfterSwitch: unknown;
   const choose = (index: string) => {
     const shape = shapes[Number(index)] ?? initial;
     const value = slot.get();
-    const translation = converted(value, shown, shape);
-    const next = value === entered ? (earlier.get(shape) ?? translation) : (translation ?? earlier.get(shape));
-    earlier.set(shown, value);
-    entered = next ?? (slot.isRequired || shape.type !== "scalar" ? blank(shape) : undefined);
-    slot.set(entered);
-    shown = shape;
+    const translation = converted(value, currentShape, shape);
+    const next =
+      value === valueAfterSwitch ? (savedValues.get(shape) ?? translation) : (translation ?? savedValues.get(shape));
+    savedValues.set(currentShape, value);
+    valueAfterSwitch = next ?? (slot.isRequired || shape.type !== "scalar" ? blank(shape) : undefined);
+    slot.set(valueAfterSwitch);
+    currentShape = shape;
     fill(body, controlForShape(slot, schema, shape));
   };
   const options = shapes.map((shape, at) => [String(at), titleOf(shape, shapes)] as const);
@@ -163,26 +165,28 @@ export function object(
   const populated = isObject(value) ? Object.keys(value) : [];
   const schemaOf = (name: string) => fieldOf(properties, name) as Schema | undefined;
   const isShown = (name: string) => !schemaOf(name)?.readOnly && !excluded.includes(name);
-  const front = new Set([...Object.keys(primaryFields).filter(schemaOf), ...required, ...populated].filter(isShown));
-  const rest = Object.keys(properties).filter((name) => isShown(name) && !front.has(name));
+  const expandedFields = new Set(
+    [...Object.keys(primaryFields).filter(schemaOf), ...required, ...populated].filter(isShown),
+  );
+  const rest = Object.keys(properties).filter((name) => isShown(name) && !expandedFields.has(name));
   const draw = (name: string) => {
-    const own = {
+    const childSlot = {
       ...fieldSlot(slot, name, required.includes(name)),
       primary: fieldOf(primaryFields, name) as PrimaryField | undefined,
     };
     const schema = schemaOf(name) ?? (additionalProperties === true ? {} : additionalProperties);
-    if (schema) return field(own, schema);
+    if (schema) return field(childSlot, schema);
     return field(
-      own,
+      childSlot,
       {},
-      readOnlyValue(own, () => false),
+      readOnlyValue(childSlot, () => false),
     );
   };
-  const isLong = rest.length > 1 && front.size + rest.length > MAX_UNCOLLAPSED_FIELDS;
-  const isFolded = front.size > 0 && (isEmpty(primaryFields) ? isLong : rest.length > 0);
+  const isLong = rest.length > 1 && expandedFields.size + rest.length > MAX_UNCOLLAPSED_FIELDS;
+  const isFolded = expandedFields.size > 0 && (isEmpty(primaryFields) ? isLong : rest.length > 0);
   const more = rest.map(draw);
-  if (!isFolded) return h("div", { class: "object group" }, [...front].map(draw), more);
+  if (!isFolded) return h("div", { class: "object group" }, [...expandedFields].map(draw), more);
   const summary = h("summary", {}, `More fields (${rest.length}) `, h("span", { class: "help" }, rest.join(", ")));
   const fold = h("details", {}, summary, h("div", { class: "object" }, more));
-  return h("div", { class: "object group" }, [...front].map(draw), fold);
+  return h("div", { class: "object group" }, [...expandedFields].map(draw), fold);
 }

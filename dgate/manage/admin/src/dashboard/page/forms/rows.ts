@@ -1,4 +1,6 @@
 // Form controls for lists and maps. Rows keep their DOM elements, so editing one row never resets input in another.
+//
+// A list without rows is normally unset, so its default applies. The "Empty" checkbox stores an explicit empty list instead.
 
 import { type Child, h } from "../dom.ts";
 import { type Fields, isEmpty, type Schema } from "./schema.ts";
@@ -34,12 +36,12 @@ export interface Entries {
 export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entries): HTMLElement {
   const all: Row[] = [];
   const list = h("div", { class: "rows" });
-  const staysEmpty = h("input", { type: "checkbox", class: "shape", checked: isEmpty(slot.get()), onchange: write });
-  const emptiness = h("label", { class: "muted" }, staysEmpty, " Empty");
+  const emptyCheckbox = h("input", { type: "checkbox", class: "shape", checked: isEmpty(slot.get()), onchange: write });
+  const emptyLabel = h("label", { class: "muted" }, emptyCheckbox, " Empty");
   const hasDefault = schema.default !== undefined && !isEmpty(schema.default);
-  const offersEmpty = !slot.isRequired && (staysEmpty.checked || (hasDefault && !schema.minItems));
+  const showsEmptyCheckbox = !slot.isRequired && (emptyCheckbox.checked || (hasDefault && !schema.minItems));
   const fallback = Array.isArray(schema.default) && hasDefault && `Default: ${schema.default.join(", ")}`;
-  const unused = h("span", { class: "row muted" }, offersEmpty && emptiness, fallback);
+  const emptyState = h("span", { class: "row muted" }, showsEmptyCheckbox && emptyLabel, fallback);
   const adder = entries.adder((value) => {
     const { element } = append(undefined, value);
     write();
@@ -51,13 +53,13 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
   function write(): void {
     const pairs = all.filter(({ key }) => key !== undefined).map(({ key, value }) => [key, value]);
     const value = isMap ? Object.fromEntries(pairs) : filled().map((row) => row.value);
-    slot.set(isEmpty(value) && !staysEmpty.checked && !slot.isRequired ? undefined : value);
+    slot.set(isEmpty(value) && !emptyCheckbox.checked && !slot.isRequired ? undefined : value);
     refresh();
   }
 
   function refresh(): void {
     adder.hidden = filled().length < all.length;
-    unused.hidden = filled().length > 0;
+    emptyState.hidden = filled().length > 0;
     refreshAriaLabels(list);
   }
 
@@ -103,10 +105,10 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
 
   function append(key: string | undefined, value: unknown): Row {
     const row: Row = { key, value, element: list };
-    const isOffered = value === undefined;
+    const isPlaceholderRow = value === undefined;
     all.push(row);
     const title = entries.title?.(value);
-    const own: Slot = {
+    const rowSlot: Slot = {
       context: slot.context,
       name: slot.name,
       primary: slot.primary,
@@ -115,32 +117,32 @@ export function rows(slot: Slot, schema: Schema, isMap: boolean, entries: Entrie
       label: () => title ?? `${slot.label()} ${all.indexOf(row) + 1}`,
       get: () => row.value,
       set(value) {
-        row.value = isOffered && value === "" ? undefined : (value ?? "");
+        row.value = isPlaceholderRow && value === "" ? undefined : (value ?? "");
         write();
       },
     };
-    const control = entries.control(own);
+    const control = entries.control(rowSlot);
     const isOrdered = title !== undefined || ["modules", "rules"].includes(slot.name);
     const buttons: Child = [
-      isOrdered && action("↑", () => `Move ${own.label()} up`, move.bind(null, row, -1)),
-      isOrdered && action("↓", () => `Move ${own.label()} down`, move.bind(null, row, 1)),
-      action("✕", () => `Remove ${own.label()}`, remove.bind(null, row)),
+      isOrdered && action("↑", () => `Move ${rowSlot.label()} up`, move.bind(null, row, -1)),
+      isOrdered && action("↓", () => `Move ${rowSlot.label()} down`, move.bind(null, row, 1)),
+      action("✕", () => `Remove ${rowSlot.label()}`, remove.bind(null, row)),
     ];
     const tools = h("div", { class: "tools" }, buttons);
     if (title === undefined) {
       const [input, notes] = isMap ? keyInput(row) : [];
-      row.element = frame(own, false, false, [h("div", { class: "entry" }, input, control, tools), notes]);
+      row.element = frame(rowSlot, false, false, [h("div", { class: "entry" }, input, control, tools), notes]);
     } else {
-      row.element = frame(own, h("div", { class: "row spread" }, h("h3", {}, title), tools), false, control);
+      row.element = frame(rowSlot, h("div", { class: "row spread" }, h("h3", {}, title), tools), false, control);
       row.element.classList.add("card");
       row.element.role = "group";
-      withAriaLabel(row.element, own.label);
+      withAriaLabel(row.element, rowSlot.label);
     }
     list.append(row.element);
     return row;
   }
 
-  const footer = h("div", { class: "row" }, adder, unused);
+  const footer = h("div", { class: "row" }, adder, emptyState);
   for (const [key, value] of Object.entries((slot.get() ?? {}) as Fields)) append(key, value);
   if (all.length === 0 && slot.primary?.example) append(undefined, undefined);
   refresh();

@@ -46,12 +46,12 @@ function choice(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
 }
 
 /** Parses the input. An invalid number stays a string, so that the gateway reports the error. */
-function parsed(typed: string, slot: Slot, { types = [], choices = [] }: Shape): unknown {
-  if (typed === "") return slot.isRequired ? "" : undefined;
+function parseInput(inputText: string, slot: Slot, { types = [], choices = [] }: Shape): unknown {
+  if (inputText === "") return slot.isRequired ? "" : undefined;
   const takesNumbers = types.includes("number") || types.includes("integer");
-  const isNumber = /^\s*-?(\d+\.?\d*|\.\d+)(e-?\d+)?\s*$/i.test(typed);
-  if (takesNumbers && isNumber && Math.abs(Number(typed)) <= Number.MAX_SAFE_INTEGER) return Number(typed);
-  return choices.find((option) => String(option) === typed) ?? typed;
+  const isNumber = /^\s*-?(\d+\.?\d*|\.\d+)(e-?\d+)?\s*$/i.test(inputText);
+  if (takesNumbers && isNumber && Math.abs(Number(inputText)) <= Number.MAX_SAFE_INTEGER) return Number(inputText);
+  return choices.find((option) => String(option) === inputText) ?? inputText;
 }
 
 function placeholder(slot: Slot, shape: Shape, schema: Schema): string | undefined {
@@ -74,11 +74,11 @@ async function suggestions(slot: Slot, shape: Shape): Promise<unknown[]> {
 function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
   const initial = String(slot.get() ?? "");
   const options = h("datalist", { id: newId() });
-  const control = (isLong: boolean, value: string) => {
-    const element: HTMLInputElement | HTMLTextAreaElement = h(isLong ? "textarea" : "input", {
+  const control = (isMultiline: boolean, value: string) => {
+    const element: HTMLInputElement | HTMLTextAreaElement = h(isMultiline ? "textarea" : "input", {
       class: schema.writeOnly && "secret",
       title: value === MASK && "The stored value is never shown. It is kept unless you replace or remove it.",
-      list: !isLong && options.id,
+      list: !isMultiline && options.id,
       placeholder: placeholder(slot, shape, schema),
       readonly: slot.context.fixed.includes(slot.pointer()),
       autocomplete: "off",
@@ -86,8 +86,8 @@ function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
       spellcheck: "false",
       oninput() {
         // A textarea turns all line breaks into `\n`.
-        const typed = initial.includes("\r\n") ? element.value.replaceAll("\n", "\r\n") : element.value;
-        slot.set(parsed(typed, slot, shape));
+        const inputText = initial.includes("\r\n") ? element.value.replaceAll("\n", "\r\n") : element.value;
+        slot.set(parseInput(inputText, slot, shape));
         element.placeholder = placeholder(slot, shape, schema) ?? "";
       },
       async onfocus() {
@@ -101,20 +101,20 @@ function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
       onpaste(event) {
         // Switch to a textarea for multi-line content, because an `input` replaces line breaks with spaces.
         const pasted = event.clipboardData?.getData("text") ?? "";
-        if (isLong || element.readOnly || !pasted.trim().includes("\n")) return;
+        if (isMultiline || element.readOnly || !pasted.trim().includes("\n")) return;
         event.preventDefault();
-        const long = control(true, element.value);
-        long.setRangeText(pasted, element.selectionStart ?? 0, element.selectionEnd ?? 0, "end");
-        long.id = element.id;
-        element.replaceWith(long);
-        long.focus();
-        long.dispatchEvent(new Event("input"));
+        const textarea = control(true, element.value);
+        textarea.setRangeText(pasted, element.selectionStart ?? 0, element.selectionEnd ?? 0, "end");
+        textarea.id = element.id;
+        element.replaceWith(textarea);
+        textarea.focus();
+        textarea.dispatchEvent(new Event("input"));
       },
     });
     element.value = value;
     return withAriaLabel(element, slot.label);
   };
   const isDocument = schema["x-multiline"] || /\/(body|users)$/.test(slot.pointer());
-  const isLong = isDocument || /[\r\n]/.test(initial);
-  return h("div", {}, control(isLong, initial), options);
+  const isMultiline = isDocument || /[\r\n]/.test(initial);
+  return h("div", {}, control(isMultiline, initial), options);
 }

@@ -59,15 +59,15 @@ function merged(base: Schema, more: Schema): Schema {
 
 /** Flattens references and unions into a list of alternative schemas. */
 function alternatives(schema: Schema, root: Schema, depth = 0): Schema[] {
-  // A custom plugin's schema can be recursive.
+  // Limit the depth, because a custom plugin's schema can be recursive.
   if (depth > 16) return [];
-  const { $ref, allOf, anyOf, oneOf, ...own } = schema;
+  const { $ref, allOf, anyOf, oneOf, ...keywords } = schema;
   const expand = (variant: Schema) => alternatives(variant, root, depth + 1);
   if ($ref) {
     const target = $ref === "#" ? root : root.$defs?.[$ref.replace("#/$defs/", "")];
-    return expand(merged(target ?? {}, own));
+    return expand(merged(target ?? {}, keywords));
   }
-  const base = (allOf ?? []).flatMap(expand).reduce((all, variant) => merged(variant, all), own);
+  const base = (allOf ?? []).flatMap(expand).reduce((all, variant) => merged(variant, all), keywords);
   const union = anyOf ?? oneOf;
   if (union) return union.flatMap((variant) => expand(merged(base, variant)));
   return [base.type ?? (base.properties && "object")].flat().map((type) => ({ ...base, type }));
@@ -108,14 +108,14 @@ export function titleOf(shape: Shape, all: Shape[]): string {
 export function shapeOf(value: unknown, shapes: Shape[]): Shape | undefined {
   if (value === undefined || value === null) return shapes[0];
   const type = Array.isArray(value) ? "array" : isObject(value) ? "object" : "scalar";
-  const possible = shapes.filter((shape) => shape.type === type);
+  const candidates = shapes.filter((shape) => shape.type === type);
   const matches = (shape: Shape) => {
     if (!isObject(value)) return shape.types?.includes(typeof value) || shape.choices?.includes(value);
     const hasTags = Object.entries(tagsOf(shape)).every(([name, tag]) => value[name] === tag);
     return hasTags && (shape.required ?? []).every((name) => name in value);
   };
   const declaresAllKeys = (shape: Shape) => Object.keys(value).every((name) => fieldOf(shape.properties, name));
-  return possible.find(matches) ?? possible.find(declaresAllKeys) ?? possible[0];
+  return candidates.find(matches) ?? candidates.find(declaresAllKeys) ?? candidates[0];
 }
 
 /** Returns the initial value for a new entry. */

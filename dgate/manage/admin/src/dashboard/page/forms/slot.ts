@@ -134,14 +134,14 @@ export function fillNotes(notes: Element, findings: FindingWithTone[]): void {
 export function showFindings(scope: Element, findings: FindingWithTone[]): FindingWithTone[] {
   const targets = findings.map(({ pointer }) => frameOf(scope, pointer));
   for (const element of scope.querySelectorAll(".slot")) {
-    const own = findings.filter((_, at) => targets[at] === element);
+    const fieldFindings = findings.filter((_, at) => targets[at] === element);
     const notes = frames.get(element)?.notes;
-    if (notes) fillNotes(notes, own);
+    if (notes) fillNotes(notes, fieldFindings);
     describe(
       element,
-      own.some(({ tone }) => tone === "bad"),
+      fieldFindings.some(({ tone }) => tone === "bad"),
     );
-    if (own.length > 0) expandAncestors(element);
+    if (fieldFindings.length > 0) expandAncestors(element);
   }
   return findings.filter((_, at) => !targets[at]);
 }

@@ -78,8 +78,8 @@ export async function show(view: View): Promise<void> {
     const query = { ...filters, limit: isScan ? 1000 : PAGE };
     const matches = (line: Line) => {
       const time = Date.parse(line.time);
-      const shown = `${line.namespace ?? ""}/${line.module ?? line.route ?? ""} ${line.host ?? ""}${line.path ?? ""}`;
-      const text = words.length ? [...Object.values(line), shown].join(" ").toLowerCase() : "";
+      const displayText = `${line.namespace ?? ""}/${line.module ?? line.route ?? ""} ${line.host ?? ""}${line.path ?? ""}`;
+      const text = words.length ? [...Object.values(line), displayText].join(" ").toLowerCase() : "";
       return !(time < from || time > to) && words.every((word) => text.includes(word));
     };
     // Log lines have no IDs, so deduplicate them by content.

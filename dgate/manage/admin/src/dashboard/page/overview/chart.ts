@@ -150,7 +150,7 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
   function render(): void {
     const last = points.at(-1);
     const current = selected();
-    const shown = current ?? last;
+    const legendPoint = current ?? last;
     fill(when, current && clock(current.time));
     update(
       legend,
@@ -160,7 +160,7 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
           { href: entry.href },
           h("i", { class: entry.tone }),
           `${entry.name} `,
-          h("b", {}, format(shown ? entry.value(shown) : null)),
+          h("b", {}, format(legendPoint ? entry.value(legendPoint) : null)),
         ),
       ),
     );

@@ -125,7 +125,7 @@ export async function show({ root, signal }: View): Promise<void> {
   // Stop re-rendering the welcome form once it is used, to preserve the input and the API key that is shown only once.
   let isStartInUse = false;
   start.addEventListener("input", () => (isStartInUse = true));
-  let welcomed = "";
+  let renderedWelcomeKey = "";
   await poll(signal, 2500, async () => {
     const [status, traffic] = await Promise.all([
       get<Status>("status", {}, signal),
@@ -139,10 +139,10 @@ export async function show({ root, signal }: View): Promise<void> {
     // Older nodes return no history to users who are restricted to namespaces.
     chartGrid.hidden = isIdle || (!!session.namespaces && traffic.history.length === 0);
     add.hidden = isEmpty || !mayWrite("route");
-    const wanted = isEmpty ? `${session.role} ${session.canWrite}` : "";
-    if (wanted !== welcomed && !isStartInUse) {
+    const welcomeKey = isEmpty ? `${session.role} ${session.canWrite}` : "";
+    if (welcomeKey !== renderedWelcomeKey && !isStartInUse) {
       fill(start, isEmpty && (await welcome(status, signal)));
-      welcomed = wanted;
+      renderedWelcomeKey = welcomeKey;
     }
     update(period, "Statistics for the last 5 minutes", status.cluster && ` on node ${status.cluster.node}`);
     update(state, health(status));

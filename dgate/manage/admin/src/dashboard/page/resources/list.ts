@@ -79,7 +79,7 @@ export async function showList(view: View, title: string, only?: string): Promis
   const status = await get<Status>("status", {}, view.signal);
   let kind = only ?? view.query.get("kind") ?? "";
   let searching: AbortController | undefined;
-  let wanted = PAGE;
+  let rowLimit = PAGE;
   let timer = 0;
   const input = h("input", {
     type: "search",
@@ -125,27 +125,27 @@ export async function showList(view: View, title: string, only?: string): Promis
 
   async function search(): Promise<void> {
     searching?.abort();
-    const own = new AbortController();
-    searching = own;
+    const controller = new AbortController();
+    searching = controller;
     const q = input.value.trim();
     view.setQuery({ q, kind: only ? "" : kind });
     try {
-      draw(await find({ q, kind }, wanted, AbortSignal.any([own.signal, view.signal])), q);
+      draw(await find({ q, kind }, rowLimit, AbortSignal.any([controller.signal, view.signal])), q);
     } catch (error) {
       if (!isAbort(error)) fill(results, problem(error));
     }
-    if (searching === own) searching = undefined;
+    if (searching === controller) searching = undefined;
   }
 
   async function showMore(): Promise<void> {
-    const firstNew = wanted;
-    wanted += PAGE;
+    const firstNew = rowLimit;
+    rowLimit += PAGE;
     await search();
     results.querySelectorAll<HTMLElement>("td:first-child > a")[firstNew]?.focus();
   }
 
   function refresh(): void {
-    wanted = PAGE;
+    rowLimit = PAGE;
     void search();
   }
 

@@ -27,9 +27,9 @@ export async function show(view: View): Promise<void> {
   if (!kind) return showList(view, "Resources");
   if (kind === "application") return showApplication(view);
   if (kind === "new") {
-    const wanted = view.query.get("kind") || "route";
-    if (!mayWrite(wanted)) throw new Error(`your access to ${wanted}s is read-only`);
-    return wanted === "module" ? location.replace(href(["modules", "new"])) : showEditor(view, wanted);
+    const requestedKind = view.query.get("kind") || "route";
+    if (!mayWrite(requestedKind)) throw new Error(`your access to ${requestedKind}s is read-only`);
+    return requestedKind === "module" ? location.replace(href(["modules", "new"])) : showEditor(view, requestedKind);
   }
   const key = names.slice(kind === "namespace" ? 1 : 0).join("/");
   if (kind === "module") return location.replace(resourceHref(kind, key));

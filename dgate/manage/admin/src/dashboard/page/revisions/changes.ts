@@ -105,6 +105,6 @@ export function differences(changes: Change[]): HTMLElement {
 
 /** Summarizes the first two changes on one line. */
 export function summary(changes: Change[], total = changes.length): string {
-  const named = changes.slice(0, 2).map((change) => `${change.op} ${nameOf(change)}`);
-  return named.join(", ") + (total > 2 ? ` and ${count(total - 2)} more` : "");
+  const descriptions = changes.slice(0, 2).map((change) => `${change.op} ${nameOf(change)}`);
+  return descriptions.join(", ") + (total > 2 ? ` and ${count(total - 2)} more` : "");
 }

@@ -33,9 +33,9 @@ async function loadCertificates(signal: AbortSignal): Promise<Certificate[]> {
 export function certificateOf(all: Certificate[], key: string, pattern: string): Certificate | undefined {
   const name = pattern.toLowerCase();
   const exact = all.filter((certificate) => certificate.name === name);
-  const own = exact.find(({ namespace, domain }) => `${namespace}/${domain}` === key);
+  const configuredOnDomain = exact.find(({ namespace, domain }) => `${namespace}/${domain}` === key);
   const wildcard = all.find((certificate) => certificate.name === name.replace(/^[^.]+/, "*"));
-  return own ?? exact[0] ?? wildcard ?? all.find((certificate) => certificate.name === "*");
+  return configuredOnDomain ?? exact[0] ?? wildcard ?? all.find((certificate) => certificate.name === "*");
 }
 
 const daysUntil = (when: string) => Math.floor((Date.parse(when) - now()) / 86_400_000);
@@ -54,8 +54,8 @@ function stateOf(certificate?: Certificate): CertificateState {
 /** Returns a badge with the worst state among a domain's certificates. */
 export function certificateBadge(all: Certificate[], key: string, patterns: string[]): Child {
   // Include all of the domain's certificates, because `patterns` may be truncated.
-  const own = all.filter(({ namespace, domain }) => `${namespace}/${domain}` === key);
-  const states = [...own, ...patterns.map((pattern) => certificateOf(all, key, pattern))].map(stateOf);
+  const configuredOnDomain = all.filter(({ namespace, domain }) => `${namespace}/${domain}` === key);
+  const states = [...configuredOnDomain, ...patterns.map((pattern) => certificateOf(all, key, pattern))].map(stateOf);
   return worstBadge(states);
 }
 
