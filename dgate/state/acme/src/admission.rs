@@ -5,7 +5,7 @@
 
 use super::Acme;
 use super::demand::{AdmissionRequest, record_outcome};
-use super::names::WantedName;
+use super::names::ManagedName;
 use super::records::Demand;
 use dgate_model::resource::Kind;
 use std::collections::HashMap;
@@ -54,7 +54,7 @@ struct Admissions {
     calls: u32,
     last_warning: Option<Instant>,
     /// Makes checking the limits and storing a new name atomic.
-    writing: Arc<Mutex<()>>,
+    write_lock: Arc<Mutex<()>>,
 }
 
 /// Processes admission requests until the queue closes.
@@ -67,7 +67,7 @@ pub(super) async fn run(acme: Arc<Acme>, mut queue: mpsc::Receiver<AdmissionRequ
         window_start: Instant::now(),
         calls: 0,
         last_warning: None,
-        writing: Arc::default(),
+        write_lock: Arc::default(),
     };
     loop {
         tokio::select! {
@@ -85,7 +85,7 @@ impl Admissions {
     fn begin(&mut self, request: AdmissionRequest) {
         let AdmissionRequest {
             name,
-            wanted,
+            managed_name,
             admitted,
         } = request;
         if let Some(pending) = self.pending.get_mut(&name) {
@@ -106,7 +106,7 @@ impl Admissions {
         {
             return;
         }
-        let calls_module = wanted.owner.kind == Kind::Module;
+        let calls_module = managed_name.owner.kind == Kind::Module;
         if calls_module && !self.may_call() {
             let reason =
                 format!("the module is called at most {MAX_CALLS_PER_SECOND} times a second");
@@ -115,8 +115,8 @@ impl Admissions {
         let decision = decide(
             self.acme.clone(),
             name.clone(),
-            wanted,
-            self.writing.clone(),
+            managed_name,
+            self.write_lock.clone(),
         );
         let pending = PendingDecision {
             task: self.tasks.spawn(decision).id(),
@@ -183,28 +183,28 @@ impl Admissions {
 async fn decide(
     acme: Arc<Acme>,
     name: String,
-    wanted: WantedName,
-    writing: Arc<Mutex<()>>,
+    managed_name: ManagedName,
+    write_lock: Arc<Mutex<()>>,
 ) -> Result<(), Rejection> {
     if !acme
-        .is_allowed(&wanted.owner, &name)
+        .is_allowed(&managed_name.owner, &name)
         .await
         .map_err(Rejection::Failed)?
     {
         return Err(Rejection::Denied);
     }
-    let _writing = writing.lock().await;
+    let _write_guard = write_lock.lock().await;
     let demand = Demand {
         since: dgate_control::clock::now(),
     };
     check_limits(&acme, &demand)?;
-    let expires_at = Demand::expiry(acme.certificate(&name, &wanted).as_deref());
-    let written = acme
+    let expires_at = Demand::expiry(acme.certificate(&name, &managed_name).as_deref());
+    let write_result = acme
         .records
         .demands
         .put(&name, &demand, Some(expires_at))
         .await;
-    written.map_err(|error| Rejection::Failed(format!("cannot write to the storage: {error}")))
+    write_result.map_err(|error| Rejection::Failed(format!("cannot write to the storage: {error}")))
 }
 
 /// Checks the total and hourly limits. They are computed from stored records, so they apply across

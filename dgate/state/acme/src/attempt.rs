@@ -3,7 +3,7 @@
 
 use super::authority::Authority;
 use super::failure::{Failure, FailureKind};
-use super::names::WantedName;
+use super::names::ManagedName;
 use super::records::{Certificate, Demand, FailedOrder, Renewal};
 use super::schedule::{RenewalPlan, default_renewal_time};
 use super::stored::RETENTION;
@@ -33,12 +33,12 @@ const PERMISSION_TTL: time::Duration = time::Duration::MINUTE;
 pub(super) async fn get_certificate(
     authority: &Authority,
     name: &str,
-    wanted: &WantedName,
+    managed_name: &ManagedName,
 ) -> Duration {
     let acme = &authority.acme;
-    let plan = acme.plan(name, wanted);
-    let result = match is_still_wanted(acme, name, wanted, &plan).await {
-        Ok(true) => issue(authority, name, wanted, &plan).await,
+    let plan = acme.plan(name, managed_name);
+    let result = match should_order(acme, name, managed_name, &plan).await {
+        Ok(true) => issue(authority, name, managed_name, &plan).await,
         Ok(false) => {
             write_until_stored(name, || withdraw(acme, name)).await;
             return CHECK_INTERVAL;
@@ -54,10 +54,14 @@ pub(super) async fn get_certificate(
             Duration::ZERO
         }
         Err(failure) => {
-            let failed =
-                plan.failure_record(failure, wanted, acme.settings.config.url(), clock::now());
+            let failed = plan.failure_record(
+                failure,
+                managed_name,
+                acme.settings.config.url(),
+                clock::now(),
+            );
             let next_try = rfc3339(failed.next_try);
-            let namespace = &*wanted.owner.namespace;
+            let namespace = &*managed_name.owner.namespace;
             tracing::error!(target: LOG_TARGET, namespace, name, error = failed.error, next_try, "cannot get a certificate");
             write_until_stored(name, || store_failure(acme, name, &failed)).await;
             CHECK_INTERVAL
@@ -66,13 +70,13 @@ pub(super) async fn get_certificate(
 }
 
 /// Returns whether to proceed with an order. On-demand names are reauthorized for each order.
-async fn is_still_wanted(
+async fn should_order(
     acme: &Acme,
     name: &str,
-    wanted: &WantedName,
+    managed_name: &ManagedName,
     plan: &RenewalPlan,
 ) -> Result<bool, Failure> {
-    if !wanted.is_on_demand() {
+    if !managed_name.is_on_demand() {
         return Ok(true);
     }
     let Some(demand) = acme.records.demands.get(name) else {
@@ -82,21 +86,21 @@ async fn is_still_wanted(
     if is_first && clock::now() - demand.since < PERMISSION_TTL {
         return Ok(true);
     }
-    let decision = acme.is_allowed(&wanted.owner, name).await;
+    let decision = acme.is_allowed(&managed_name.owner, name).await;
     decision.map_err(|reason| Failure::new(FailureKind::Outage, reason))
 }
 
 async fn issue(
     authority: &Authority,
     name: &str,
-    wanted: &WantedName,
+    managed_name: &ManagedName,
     plan: &RenewalPlan,
 ) -> Result<Certificate, Failure> {
-    if wanted.local {
+    if managed_name.local {
         return authority.acme.issue_local(name).await;
     }
     let renewal = authority.acme.records.renewals.get(name);
-    let mut certificate = order::obtain(authority, name, wanted, plan).await?;
+    let mut certificate = order::obtain(authority, name, managed_name, plan).await?;
     certificate.was_suggested = matches!(renewal.as_deref(), Some(Renewal::Suggested { .. }));
     Ok(certificate)
 }
@@ -159,16 +163,16 @@ async fn store_failure(acme: &Acme, name: &str, failed: &FailedOrder) -> Result<
 pub(super) async fn check_renewal(
     authority: &Authority,
     name: &str,
-    wanted: &WantedName,
+    managed_name: &ManagedName,
 ) -> Duration {
     let renewals = &authority.acme.records.renewals;
-    let Some(certificate) = &authority.acme.certificate(name, wanted) else {
+    let Some(certificate) = &authority.acme.certificate(name, managed_name) else {
         return CHECK_INTERVAL;
     };
     // RFC 9773 forbids requesting renewal information for an expired certificate.
-    let Some(facts) = certificate
-        .facts()
-        .filter(|facts| facts.not_after > clock::now())
+    let Some(cert_info) = certificate
+        .cert_info()
+        .filter(|cert_info| cert_info.not_after > clock::now())
     else {
         return CHECK_INTERVAL;
     };
@@ -185,29 +189,31 @@ pub(super) async fn check_renewal(
         }
     };
     let at = suggestion.renew_at;
-    let written = match renewals.get(name).as_deref() {
+    let write_result = match renewals.get(name).as_deref() {
         Some(Renewal::Requested) => Ok(()),
         Some(Renewal::Suggested {
             serial,
             at: stored_at,
-        }) if *serial == facts.serial && *stored_at == at => Ok(()),
-        _ if at >= default_renewal_time(facts, certificate.obtained) => renewals.delete(name).await,
+        }) if *serial == cert_info.serial && *stored_at == at => Ok(()),
+        _ if at >= default_renewal_time(cert_info, certificate.obtained) => {
+            renewals.delete(name).await
+        }
         _ => {
             if let Some(explanation) = &suggestion.explanation {
                 let renew_at = rfc3339(at);
-                tracing::info!(target: LOG_TARGET, name, renew_at, explanation, "the authority asks for an early renewal");
+                tracing::info!(target: LOG_TARGET, name, renew_at, explanation, "the authority recommends an early renewal");
             }
-            let serial = facts.serial.clone();
+            let serial = cert_info.serial.clone();
             renewals
                 .put(
                     name,
                     &Renewal::Suggested { serial, at },
-                    Some(facts.not_after),
+                    Some(cert_info.not_after),
                 )
                 .await
         }
     };
-    written.map_or(MIN_CHECK_INTERVAL, |()| {
+    write_result.map_or(MIN_CHECK_INTERVAL, |()| {
         suggestion.delay.max(MIN_CHECK_INTERVAL)
     })
 }

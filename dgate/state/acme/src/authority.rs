@@ -181,8 +181,8 @@ impl Authority {
                 credentials: json!(key),
                 sequence: 0,
             };
-            let written = accounts.put(&key_id, &record, None).await;
-            written.map_err(Failure::from_storage_error)?;
+            let write_result = accounts.put(&key_id, &record, None).await;
+            write_result.map_err(Failure::from_storage_error)?;
             None
         };
         let url = match existing {

@@ -35,12 +35,12 @@ impl Acme {
     /// pending challenge.
     pub fn tls_challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
         let challenge = self.records.challenges.get(name)?;
-        let make = || {
-            let made = config(name, &challenge.key_authorization);
-            made.inspect_err(|error| tracing::error!(target: LOG_TARGET, name, %error, "cannot respond to a challenge"))
+        let build_config = || {
+            let result = config(name, &challenge.key_authorization);
+            result.inspect_err(|error| tracing::error!(target: LOG_TARGET, name, %error, "cannot respond to a challenge"))
                 .ok()
         };
-        challenge.tls.get_or_init(make).clone()
+        challenge.tls.get_or_init(build_config).clone()
     }
 }
 

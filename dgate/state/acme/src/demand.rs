@@ -5,7 +5,7 @@
 //! the certificate becomes available.
 
 use super::Acme;
-use super::names::WantedName;
+use super::names::ManagedName;
 use dgate_core::BoxFuture;
 use dgate_model::config::{AcmeConfig, OnDemandConfig};
 use dgate_model::tls::Served;
@@ -26,7 +26,7 @@ pub(super) struct OnDemand {
 /// A handshake's request to admit its server name.
 pub(super) struct AdmissionRequest {
     pub(super) name: String,
-    pub(super) wanted: WantedName,
+    pub(super) managed_name: ManagedName,
     /// Signals admission. Dropping the sender rejects the request.
     pub(super) admitted: oneshot::Sender<()>,
 }
@@ -64,12 +64,13 @@ impl Acme {
             return None;
         }
         let snapshot = self.control.snapshot().load();
-        let wanted = self.view.load().names.on_demand(name, &snapshot)?;
+        let managed_name = self.view.load().names.on_demand(name, &snapshot)?;
         if default().is_some_and(|default| default.is_current() && default.is_for(name)) {
             return None;
         }
         Some(Box::pin(
-            self.clone().wait_within_limits(name.to_owned(), wanted),
+            self.clone()
+                .wait_within_limits(name.to_owned(), managed_name),
         ))
     }
 
@@ -78,7 +79,7 @@ impl Acme {
             .is_some_and(|served| served.is_current())
     }
 
-    async fn wait_within_limits(self: Arc<Self>, name: String, wanted: WantedName) {
+    async fn wait_within_limits(self: Arc<Self>, name: String, managed_name: ManagedName) {
         let Some(on_demand) = &self.on_demand else {
             return;
         };
@@ -87,7 +88,7 @@ impl Acme {
         };
         let wait_for_certificate = timeout(
             on_demand.config.timeout.get(),
-            self.wait_for_certificate(on_demand, &name, wanted),
+            self.wait_for_certificate(on_demand, &name, managed_name),
         );
         tokio::select! {
             biased;
@@ -98,14 +99,19 @@ impl Acme {
     }
 
     /// Waits until the certificate is available or can no longer be issued before the timeout.
-    async fn wait_for_certificate(&self, on_demand: &OnDemand, name: &str, wanted: WantedName) {
+    async fn wait_for_certificate(
+        &self,
+        on_demand: &OnDemand,
+        name: &str,
+        managed_name: ManagedName,
+    ) {
         let deadline = dgate_control::clock::now() + on_demand.config.timeout.get();
         let mut views = self.refreshed.subscribe();
         if self.records.demands.get(name).is_none() {
             let (admitted, decision) = oneshot::channel();
             let request = AdmissionRequest {
                 name: name.to_owned(),
-                wanted: wanted.clone(),
+                managed_name: managed_name.clone(),
                 admitted,
             };
             if on_demand.requests.try_send(request).is_err() {
@@ -117,7 +123,7 @@ impl Acme {
         }
         while !self.has_certificate(name) {
             let is_withdrawn = self.records.demands.get(name).is_none();
-            let plan = self.plan(name, &wanted);
+            let plan = self.plan(name, &managed_name);
             let is_paused = plan.failed.is_some() && plan.due > Some(deadline);
             if is_withdrawn || is_paused || views.changed().await.is_err() {
                 return;

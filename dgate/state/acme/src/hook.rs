@@ -72,7 +72,7 @@ impl Record {
             record_name = target.map_err(Failure::rejected)?;
             dns_locks::acquire(&record_name).await
         } else {
-            // The hook may follow aliases to one record, or rewrite a whole zone.
+            // A custom hook may follow CNAME records to a shared record, or rewrite a whole zone, so calls for different names could conflict. Serialize them all.
             dns_locks::acquire(CUSTOM_HOOK_LOCK_KEY).await
         };
         Ok(Self(Some(ActiveRecord {
@@ -195,8 +195,7 @@ async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> R
         }
     };
     let result = timeout(TIMEOUT, work).await;
-    let result =
-        result.unwrap_or_else(|_| Err(outage(format!("it has not ended within {TIMEOUT:?}"))));
+    let result = result.unwrap_or_else(|_| Err(outage(format!("timed out after {TIMEOUT:?}"))));
     result.map_err(|failure| Failure {
         retry_after: failure.retry_after,
         ..Failure::new(

@@ -6,7 +6,7 @@
 //! revision history.
 
 use super::Acme;
-use super::names::{self, CertificateNames, WantedName};
+use super::names::{self, CertificateNames, ManagedName};
 use dgate_model::resource::{Kind, Spec, State};
 use dgate_model::tls::Served;
 use std::collections::HashMap;
@@ -34,49 +34,54 @@ pub(super) fn collect(
     old_names: &CertificateNames,
     old: &InterimCertificates,
 ) -> InterimCertificates {
-    let mut all = names.own.clone();
+    let mut certificates = names.manual_certificates.clone();
     let mut removed_by_revision = HashMap::new();
-    for (name, wanted) in &names.wanted {
+    for (name, managed_name) in &names.managed_names {
         if let Some(served) = old.find(name) {
-            if is_waiting(acme, name, wanted) {
-                all.insert(name.clone(), served.clone());
+            if lacks_certificate(acme, name, managed_name) {
+                certificates.insert(name.clone(), served.clone());
             }
             continue;
         }
-        if wanted.owner.kind != Kind::Domain || old_names.wanted.contains_key(name) {
+        if managed_name.owner.kind != Kind::Domain || old_names.managed_names.contains_key(name) {
             continue;
         }
-        let Some(domain) = state.get(&wanted.owner) else {
+        let Some(domain) = state.get(&managed_name.owner) else {
             continue;
         };
-        if !is_waiting(acme, name, wanted) {
+        if !lacks_certificate(acme, name, managed_name) {
             continue;
         }
         let removed = removed_by_revision
             .entry(domain.revision)
             .or_insert_with(|| certificates_before(acme, domain.revision));
         let host = names::example_host(name);
-        let mut of_namespace = removed.get(&wanted.owner.namespace).into_iter().flatten();
+        let mut namespace_certificates = removed
+            .get(&managed_name.owner.namespace)
+            .into_iter()
+            .flatten();
         if let Some(served) =
-            of_namespace.find(|served| served.is_current() && served.is_for(&host))
+            namespace_certificates.find(|served| served.is_current() && served.is_for(&host))
         {
-            all.insert(name.clone(), served.clone());
+            certificates.insert(name.clone(), served.clone());
         }
     }
     for (host, served) in &old.0 {
         if let Some(wildcard) = names::wildcard_of(host)
-            && let Some(wanted) = names.wanted.get(&wildcard)
-            && is_waiting(acme, &wildcard, wanted)
+            && let Some(managed_name) = names.managed_names.get(&wildcard)
+            && lacks_certificate(acme, &wildcard, managed_name)
         {
-            all.entry(host.clone()).or_insert_with(|| served.clone());
+            certificates
+                .entry(host.clone())
+                .or_insert_with(|| served.clone());
         }
     }
-    InterimCertificates(all)
+    InterimCertificates(certificates)
 }
 
 /// Returns whether a name still lacks a valid automatic certificate.
-fn is_waiting(acme: &Acme, name: &str, wanted: &WantedName) -> bool {
-    let stored = acme.certificate(name, wanted);
+fn lacks_certificate(acme: &Acme, name: &str, managed_name: &ManagedName) -> bool {
+    let stored = acme.certificate(name, managed_name);
     !stored.is_some_and(|stored| stored.is_current())
 }
 
@@ -84,17 +89,18 @@ fn is_waiting(acme: &Acme, name: &str, wanted: &WantedName) -> bool {
 /// result is empty if the revision was pruned.
 fn certificates_before(acme: &Acme, revision: u64) -> HashMap<String, Vec<Served>> {
     let changes = acme.control.ledger().changes(revision, revision);
-    let mut all: HashMap<_, Vec<_>> = HashMap::new();
+    let mut certificates: HashMap<_, Vec<_>> = HashMap::new();
     for changed in changes.unwrap_or_default() {
         if let Some(Spec::Domain(domain)) = &changed.before
             && let Some(cert) = &domain.cert
             && let Some(key) = &domain.key
             && let Ok(served) = Served::from_pem(cert.as_bytes(), key.as_bytes())
         {
-            all.entry(domain.namespace.clone())
+            certificates
+                .entry(domain.namespace.clone())
                 .or_default()
                 .push(served);
         }
     }
-    all
+    certificates
 }

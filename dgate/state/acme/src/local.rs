@@ -56,16 +56,16 @@ impl Acme {
         let needed_until = dgate_control::clock::now() + LIFETIME;
         if let Some(root) = certificates.get(ROOT_ID)
             && root
-                .facts()
-                .is_some_and(|facts| facts.not_after > needed_until)
+                .cert_info()
+                .is_some_and(|cert_info| cert_info.not_after > needed_until)
         {
             return Ok(root);
         }
         let root = make_root().map_err(failure)?;
-        let written = certificates
+        let write_result = certificates
             .put_hidden_until_durable(ROOT_ID, &root, None)
             .await;
-        written.map_err(Failure::from_storage_error)?;
+        write_result.map_err(Failure::from_storage_error)?;
         Ok(Arc::new(root))
     }
 }
@@ -77,10 +77,10 @@ fn failure(error: rcgen::Error) -> Failure {
 fn make_root() -> Result<Certificate, rcgen::Error> {
     let key = KeyPair::generate()?;
     // Trust stores look up roots by subject, so each gateway needs a unique subject.
-    let mark = HEXLOWER.encode(&Sha256::digest(key.public_key_raw())[..4]);
+    let key_fingerprint = HEXLOWER.encode(&Sha256::digest(key.public_key_raw())[..4]);
     let mut params = parameters(
         Vec::new(),
-        &format!("DGate local authority {mark}"),
+        &format!("DGate local authority {key_fingerprint}"),
         ROOT_LIFETIME,
     )?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

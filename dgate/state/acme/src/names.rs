@@ -27,11 +27,11 @@ const PRIVATE_SUFFIXES: [&str; 10] = [
 /// The certificate names derived from the configured resources.
 #[derive(Default)]
 pub(super) struct CertificateNames {
-    pub(super) wanted: BTreeMap<String, WantedName>,
-    /// Pairs of a wanted name and another name whose certificate covers it.
+    pub(super) managed_names: BTreeMap<String, ManagedName>,
+    /// Pairs of a managed name and another name whose certificate covers it, such as `a.example.com` and `*.example.com`.
     pub(super) covered: Vec<(String, String)>,
     /// The names whose domain configures its own `cert`.
-    pub(super) own: HashMap<String, Served>,
+    pub(super) manual_certificates: HashMap<String, Served>,
     domain_policies: DomainTable<DomainPolicy>,
     /// The collection or module that authorizes on-demand names.
     demand_source: Option<Key>,
@@ -45,19 +45,19 @@ struct DomainPolicy {
     allows_orders: bool,
 }
 
-/// A name that needs a certificate.
+/// A host name whose certificate the gateway obtains and renews automatically.
 #[derive(Clone)]
-pub(super) struct WantedName {
+pub(super) struct ManagedName {
     /// The first domain or route that lists the name, or the `on_demand` source. Resources in the
     /// namespace that serves the name take precedence.
     pub(super) owner: Key,
     /// Whether the gateway signs the certificate itself, because the authority cannot.
     pub(super) local: bool,
-    /// A digest of everything that an operator may change after a failure.
+    /// A digest of the relevant configuration. If it changes after a failed order, the operator may have fixed the cause, so the order is retried early.
     pub(super) settings_digest: String,
 }
 
-impl WantedName {
+impl ManagedName {
     pub(super) fn is_on_demand(&self) -> bool {
         matches!(self.owner.kind, Kind::Collection | Kind::Module)
     }
@@ -96,7 +96,9 @@ impl CertificateNames {
                 let name = pattern.as_str();
                 let host = example_host(name);
                 if let Some(served) = snapshot.own_certificate(&host) {
-                    names.own.insert(name.to_owned(), served.clone());
+                    names
+                        .manual_certificates
+                        .insert(name.to_owned(), served.clone());
                     continue;
                 }
                 let may_order = match &stored.spec {
@@ -108,22 +110,22 @@ impl CertificateNames {
                 if !may_order || lacks_hook && names.source_for(&host).is_some() {
                     continue;
                 }
-                let is_assigned = names.wanted.get(name).is_some_and(|known| {
+                let is_assigned = names.managed_names.get(name).is_some_and(|existing| {
                     let serving = names.namespace_of(&host);
-                    known.owner.namespace == serving || key.namespace != serving
+                    existing.owner.namespace == serving || key.namespace != serving
                 });
                 if is_assigned {
                     continue;
                 }
-                let wanted = WantedName {
+                let managed_name = ManagedName {
                     owner: key.clone(),
                     local,
                     settings_digest: format!("{}-{}", names.settings_digest, stored.revision),
                 };
-                names.wanted.insert(name.to_owned(), wanted);
+                names.managed_names.insert(name.to_owned(), managed_name);
             }
         }
-        names.covered = covered(&names.wanted, settings);
+        names.covered = covered(&names.managed_names, settings);
         names
     }
 
@@ -151,15 +153,15 @@ impl CertificateNames {
 
     /// Describes an on-demand name. Returns `None` if the host is ineligible or gets its
     /// certificate another way.
-    pub(super) fn on_demand(&self, host: &str, snapshot: &Snapshot) -> Option<WantedName> {
+    pub(super) fn on_demand(&self, host: &str, snapshot: &Snapshot) -> Option<ManagedName> {
         let source = self.source_for(host)?;
-        let cover = covering_name(host).and_then(|cover| self.wanted.get(&cover));
-        let is_listed = self.wanted.contains_key(host)
+        let cover = covering_name(host).and_then(|cover| self.managed_names.get(&cover));
+        let is_listed = self.managed_names.contains_key(host)
             || cover.is_some_and(|cover| cover.may_cover(&source.namespace));
         if is_listed || !is_host_name(host) || snapshot.own_certificate(host).is_some() {
             return None;
         }
-        Some(WantedName {
+        Some(ManagedName {
             owner: source.clone(),
             local: is_local(host, self.is_public_authority),
             settings_digest: self.settings_digest.clone(),
@@ -179,12 +181,15 @@ fn is_host_name(text: &str) -> bool {
 }
 
 /// Pairs each covered name with the name whose certificate covers it.
-fn covered(wanted: &BTreeMap<String, WantedName>, settings: &Settings) -> Vec<(String, String)> {
+fn covered(
+    managed_names: &BTreeMap<String, ManagedName>,
+    settings: &Settings,
+) -> Vec<(String, String)> {
     let mut covered = Vec::new();
-    for (name, own) in wanted {
+    for (name, managed_name) in managed_names {
         if let Some(cover) = covering_name(name)
-            && let Some(certificate) = wanted.get(&cover)
-            && certificate.may_cover(&own.owner.namespace)
+            && let Some(certificate) = managed_names.get(&cover)
+            && certificate.may_cover(&managed_name.owner.namespace)
             && (certificate.local || settings.hook.is_some())
         {
             covered.push((name.clone(), cover));
@@ -206,7 +211,7 @@ fn covering_name(name: &str) -> Option<String> {
 /// have the lowest priority.
 fn domain_policies(state: &State) -> DomainTable<DomainPolicy> {
     let mut entries = Vec::new();
-    let mut certified = BTreeMap::new();
+    let mut certificate_only_entries = BTreeMap::new();
     for (key, stored) in state.of_kind(Kind::Domain) {
         let Spec::Domain(domain) = &stored.spec else {
             continue;
@@ -223,16 +228,16 @@ fn domain_policies(state: &State) -> DomainTable<DomainPolicy> {
             };
             if domain.certificate_only {
                 let text = pattern.as_str().to_owned();
-                certified.insert(text, (pattern, i32::MIN, key.path(), policy));
+                certificate_only_entries.insert(text, (pattern, i32::MIN, key.path(), policy));
             } else {
                 entries.push((pattern, domain.priority, key.path(), policy));
             }
         }
     }
     for (pattern, ..) in &entries {
-        certified.remove(pattern.as_str());
+        certificate_only_entries.remove(pattern.as_str());
     }
-    entries.extend(certified.into_values());
+    entries.extend(certificate_only_entries.into_values());
     DomainTable::build(entries).unwrap_or_default()
 }
 

@@ -4,7 +4,7 @@
 use super::authority::{Authority, identifier};
 use super::dns_locks::MAX_CACHE_TIME;
 use super::failure::{Failure, FailureKind};
-use super::names::{WantedName, example_host};
+use super::names::{ManagedName, example_host};
 use super::records::{Certificate, Challenge};
 use super::schedule::RenewalPlan;
 use super::transport::capture_retry_after;
@@ -71,11 +71,11 @@ fn methods(name: &str, may_use_hook: bool, plan: &RenewalPlan) -> Vec<Method> {
 pub(super) async fn obtain(
     authority: &Authority,
     name: &str,
-    wanted: &WantedName,
+    managed_name: &ManagedName,
     plan: &RenewalPlan,
 ) -> Result<Certificate, Failure> {
     // On-demand names belong to customers, whose DNS zones the hook cannot access.
-    let may_use_hook = authority.acme.settings.hook.is_some() && !wanted.is_on_demand();
+    let may_use_hook = authority.acme.settings.hook.is_some() && !managed_name.is_on_demand();
     let mut failures = Vec::new();
     for Method { kind, label } in methods(name, may_use_hook, plan) {
         match validated_order(authority, name, &kind, plan.certificate.as_deref()).await {
@@ -163,7 +163,7 @@ async fn validated_order(
         };
         tracing::warn!(
             target: LOG_TARGET, name, error = %failure, seconds = delay.as_secs(),
-            "the authority may have cached the previous value of the DNS record: trying again after a pause"
+            "the authority may have cached the previous value of the DNS record: retrying after a delay"
         );
         sleep(delay).await;
     }
@@ -313,7 +313,7 @@ async fn request_validation(
     let mut delay = POLL_BACKOFF.initial();
     loop {
         match capture_retry_after(challenge.set_ready()).await {
-            Ok(requested) => return Ok(requested),
+            Ok(retry_delay) => return Ok(retry_delay),
             // Some CAs reject a repeated request. Polling the order reveals the result.
             Err(failure)
                 if delay > POLL_BACKOFF.initial() && failure.kind == FailureKind::Rejected =>
@@ -351,18 +351,18 @@ async fn publish(
     Ok(())
 }
 
-/// Polls an order until it leaves `status`. `requested` is the last response's `Retry-After`. The
+/// Polls an order until it leaves `status`. `retry_delay` is the last response's `Retry-After`. The
 /// polling loop in instant-acme is not used because it fails on the first lost response.
 async fn wait_while(
     order: &mut Order,
     status: OrderStatus,
-    mut requested: Option<Duration>,
+    mut retry_delay: Option<Duration>,
 ) -> Result<(), Failure> {
     let start = Instant::now();
     let mut limit = STEP_TIMEOUT;
     let mut delay = POLL_BACKOFF.initial();
     while order.state().status == status {
-        if requested.is_some() && status == OrderStatus::Processing {
+        if retry_delay.is_some() && status == OrderStatus::Processing {
             limit = EXTENDED_SIGNING_TIMEOUT;
         }
         if start.elapsed() > limit {
@@ -375,11 +375,13 @@ async fn wait_while(
             return Err(Failure::rejected(text));
         }
         // Ignore a delay longer than the timeout, which would only make the order fail.
-        let usable = requested.take().filter(|requested| *requested <= limit);
+        let usable = retry_delay
+            .take()
+            .filter(|retry_delay| *retry_delay <= limit);
         sleep(delay.max(usable.unwrap_or_default())).await;
         delay = POLL_BACKOFF.after(delay);
         match capture_retry_after(order.refresh()).await {
-            Ok(next) => requested = next,
+            Ok(next) => retry_delay = next,
             Err(failure) => wait_if_transient(failure, start + limit).await?,
         }
     }
@@ -398,15 +400,15 @@ async fn wait_while(
 /// Sleeps for a transient failure's `Retry-After`. Returns the failure if it is permanent or the
 /// delay would exceed `deadline`.
 async fn wait_if_transient(failure: Failure, deadline: Instant) -> Result<(), Failure> {
-    let requested = failure
+    let retry_delay = failure
         .retry_after
         .map(|at| at - dgate_control::clock::now());
-    let delay = requested
+    let delay = retry_delay
         .and_then(|delay| delay.try_into().ok())
         .unwrap_or(Duration::ZERO);
     // Request rate limits reset within seconds, whereas a new order would count against other
     // limits.
-    let is_brief_limit = failure.kind == FailureKind::RateLimited && requested.is_some();
+    let is_brief_limit = failure.kind == FailureKind::RateLimited && retry_delay.is_some();
     let is_temporary = failure.kind == FailureKind::Outage || is_brief_limit;
     if !is_temporary || delay >= deadline - Instant::now() {
         return Err(failure);
@@ -439,8 +441,7 @@ async fn finalize(
 ) -> Result<Certificate, Failure> {
     let (key, request) = signing_request(name)
         .map_err(|error| Failure::rejected(format!("cannot generate a key: {error}")))?;
-    // The certificate may exist and count against the limits, so an outage must not lead to a new
-    // order soon.
+    // The CA may already have issued the certificate and counted it against its rate limits. Report an outage as a rejection, so that the longer backoff applies before the next order.
     let chain = fetch_chain(&mut order, &request)
         .await
         .map_err(|failure| match failure.kind {
@@ -452,7 +453,7 @@ async fn finalize(
         })?;
     let certificate = Certificate::new(chain, key, authority.acme.settings.config.url());
     match certificate.served() {
-        Some(served) if served.is_for(&example_host(name)) && certificate.facts().is_some() => {
+        Some(served) if served.is_for(&example_host(name)) && certificate.cert_info().is_some() => {
             Ok(certificate)
         }
         _ => Err(Failure::rejected(
@@ -480,18 +481,18 @@ async fn fetch_chain(order: &mut Order, request: &[u8]) -> Result<String, Failur
     let mut delay = POLL_BACKOFF.initial();
     let mut is_status_current = true;
     loop {
-        let rest = async {
-            let mut requested = None;
+        let remaining_steps = async {
+            let mut retry_delay = None;
             if !is_status_current {
-                requested = capture_retry_after(order.refresh()).await?;
+                retry_delay = capture_retry_after(order.refresh()).await?;
             }
             if order.state().status == OrderStatus::Ready {
-                requested = capture_retry_after(order.finalize_csr(request)).await?;
+                retry_delay = capture_retry_after(order.finalize_csr(request)).await?;
             }
-            wait_while(order, OrderStatus::Processing, requested).await?;
+            wait_while(order, OrderStatus::Processing, retry_delay).await?;
             Ok(order.certificate().await?.unwrap_or_default())
         };
-        match rest.await {
+        match remaining_steps.await {
             Ok(chain) => return Ok(chain),
             Err(failure) => wait_if_transient(failure, deadline).await?,
         }

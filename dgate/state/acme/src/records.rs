@@ -64,7 +64,7 @@ pub(super) struct Certificate {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_suggested: bool,
     #[serde(skip)]
-    facts: OnceLock<Option<CertificateInfo>>,
+    cert_info: OnceLock<Option<CertificateInfo>>,
     /// Initialized on the first handshake, so that thousands of certificates do not delay startup.
     #[serde(skip)]
     served: OnceLock<Option<Served>>,
@@ -91,8 +91,8 @@ impl Demand {
     /// handshake.
     pub(super) fn expiry(certificate: Option<&Certificate>) -> OffsetDateTime {
         let now = dgate_control::clock::now();
-        let facts = certificate.and_then(Certificate::facts);
-        let end = facts.map_or(now, |facts| facts.not_after.max(now));
+        let cert_info = certificate.and_then(Certificate::cert_info);
+        let end = cert_info.map_or(now, |cert_info| cert_info.not_after.max(now));
         end.saturating_add(time::Duration::hours(3))
     }
 }
@@ -124,7 +124,7 @@ pub(super) struct FailedOrder {
     /// The certificate's serial number at the time of the failure. The record is ignored once the
     /// certificate changes.
     pub(super) serial: Option<String>,
-    /// [`WantedName::settings_digest`](super::names::WantedName::settings_digest) at that time.
+    /// [`ManagedName::settings_digest`](super::names::ManagedName::settings_digest) at that time.
     pub(super) inputs: String,
 }
 
@@ -171,7 +171,7 @@ impl Certificate {
             obtained: dgate_control::clock::now(),
             proven_by: None,
             was_suggested: false,
-            facts: OnceLock::new(),
+            cert_info: OnceLock::new(),
             served: OnceLock::new(),
         }
     }
@@ -182,16 +182,16 @@ impl Certificate {
 
     /// Returns whether the certificate is within its validity period.
     pub(super) fn is_current(&self) -> bool {
-        self.facts().is_some_and(CertificateInfo::is_current)
+        self.cert_info().is_some_and(CertificateInfo::is_current)
     }
 
     /// Returns the leaf certificate's metadata, or `None` if the chain is invalid.
-    pub(super) fn facts(&self) -> Option<&CertificateInfo> {
+    pub(super) fn cert_info(&self) -> Option<&CertificateInfo> {
         let read = || {
             let chain = dgate_core::pem::certificates(self.chain.as_bytes()).ok()?;
             CertificateInfo::from_der(chain.first()?)
         };
-        self.facts.get_or_init(read).as_ref()
+        self.cert_info.get_or_init(read).as_ref()
     }
 
     /// Returns the certificate prepared for TLS handshakes, or `None` if the chain or key is
@@ -214,7 +214,7 @@ pub(super) struct Table<T> {
 struct Rows<T> {
     all: RwLock<HashMap<String, Row<T>>>,
     /// The previous values, which `get` returns while a [`PendingWrite`] exists.
-    held: RwLock<HashMap<String, Option<Arc<T>>>>,
+    previous_values: RwLock<HashMap<String, Option<Arc<T>>>>,
     version: AtomicU64,
 }
 
@@ -226,7 +226,7 @@ struct PendingWrite<'a, T> {
 
 impl<T> Drop for PendingWrite<'_, T> {
     fn drop(&mut self) {
-        self.rows.held.write().remove(self.id);
+        self.rows.previous_values.write().remove(self.id);
         self.rows.version.fetch_add(1, SeqCst);
     }
 }
@@ -249,15 +249,15 @@ impl<T: DeserializeOwned> Rows<T> {
     fn new() -> Self {
         Self {
             all: RwLock::default(),
-            held: RwLock::default(),
+            previous_values: RwLock::default(),
             version: AtomicU64::new(0),
         }
     }
 
     fn get(&self, id: &str) -> Option<Arc<T>> {
         // Keep the lock so that no write can begin between the two reads.
-        let held = self.held.read();
-        match held.get(id) {
+        let previous_values = self.previous_values.read();
+        match previous_values.get(id) {
             Some(previous) => previous.clone(),
             None => self.all.read().get(id)?.unexpired(),
         }
@@ -265,7 +265,7 @@ impl<T: DeserializeOwned> Rows<T> {
 
     fn hold<'a>(&'a self, id: &'a str) -> PendingWrite<'a, T> {
         let previous = self.get(id);
-        self.held.write().insert(id.to_owned(), previous);
+        self.previous_values.write().insert(id.to_owned(), previous);
         PendingWrite { rows: self, id }
     }
 

@@ -156,7 +156,7 @@ fn required_header(response: &Response<Bytes>, name: &str) -> Result<String, Fai
     let missing = || {
         Failure::new(
             FailureKind::Outage,
-            format!("the response of the authority has no header `{name}`"),
+            format!("the authority's response is missing the `{name}` header"),
         )
     };
     value.map(str::to_owned).ok_or_else(missing)

@@ -32,14 +32,14 @@ impl RestoreTarget {
     ) -> Result<Bundle, LedgerError> {
         let mut restored = Bundle::with_capacity(bundle.len());
         for (spec, pointer) in bundle {
-            let is_kept = if let Some(account) = record(&spec, ACCOUNTS) {
+            let is_protected = if let Some(account) = record(&spec, ACCOUNTS) {
                 self == Self::InUse && ledger.plugin_record(ACCOUNTS, &account.id)?.is_some()
             } else if let Some(certificate) = record(&spec, CERTIFICATES) {
                 self.skips_certificate(ledger, certificate)?
             } else {
                 false
             };
-            if !is_kept {
+            if !is_protected {
                 restored.push((spec, pointer));
             }
         }
@@ -69,7 +69,7 @@ impl RestoreTarget {
         Ok(match self {
             Self::Same => None,
             Self::New => Some(
-                "it replaces the root that this new gateway has made: clients that trust the backed-up gateway need no change",
+                "it replaces the root that this new gateway generated: clients that trust the backed-up gateway need no change",
             ),
             Self::InUse => Some(
                 "not restored, because this gateway is in use and keeps its own: clients of the backed-up gateway must trust this one",

@@ -2,7 +2,7 @@
 //! clock and do no I/O.
 
 use super::failure::{Failure, FailureKind};
-use super::names::WantedName;
+use super::names::ManagedName;
 use super::records::{Certificate, FailedOrder, Renewal};
 use super::{Acme, hook};
 use dgate_core::internal::backoff::ExponentialBackoff;
@@ -50,12 +50,12 @@ pub(super) struct RenewalPlan {
 }
 
 impl Acme {
-    pub(super) fn plan(&self, name: &str, wanted: &WantedName) -> RenewalPlan {
-        let directory = self.directory_for(wanted);
-        let certificate = self.certificate(name, wanted);
-        let facts = certificate
+    pub(super) fn plan(&self, name: &str, managed_name: &ManagedName) -> RenewalPlan {
+        let directory = self.directory_for(managed_name);
+        let certificate = self.certificate(name, managed_name);
+        let cert_info = certificate
             .as_ref()
-            .and_then(|certificate| certificate.facts());
+            .and_then(|certificate| certificate.cert_info());
         let renewal = self.records.renewals.get(name);
         let renew_at = match &certificate {
             Some(certificate)
@@ -66,13 +66,14 @@ impl Acme {
             _ => None,
         };
         let failed = self.records.failures.get(name);
-        let failed =
-            failed.filter(|failed| failed.serial.as_ref() == facts.map(|facts| &facts.serial));
+        let failed = failed.filter(|failed| {
+            failed.serial.as_ref() == cert_info.map(|cert_info| &cert_info.serial)
+        });
         let is_requested_now = matches!(renewal.as_deref(), Some(Renewal::Requested));
         let requested = is_requested_now || failed.as_ref().is_some_and(|failed| failed.requested);
         let retry_at = failed
             .as_ref()
-            .map(|failed| next_try(failed, wanted, directory));
+            .map(|failed| next_try(failed, managed_name, directory));
         let due = if is_requested_now {
             None
         } else if requested {
@@ -80,9 +81,10 @@ impl Acme {
         } else {
             retry_at.max(renew_at)
         };
-        let is_possible = wanted.local || !hook::is_needed(name) || self.settings.hook.is_some();
+        let is_possible =
+            managed_name.local || !hook::is_needed(name) || self.settings.hook.is_some();
         let only_dns_until = match &failed {
-            Some(failed) if !is_requested_now && failed.inputs == wanted.settings_digest => {
+            Some(failed) if !is_requested_now && failed.inputs == managed_name.settings_digest => {
                 failed.only_dns_until
             }
             _ => None,
@@ -100,10 +102,10 @@ impl Acme {
 
 /// Returns the default renewal time, or an earlier time suggested by the CA.
 fn renewal_time(certificate: &Certificate, renewal: Option<&Renewal>) -> Option<OffsetDateTime> {
-    let facts = certificate.facts()?;
-    let default_time = default_renewal_time(facts, certificate.obtained);
+    let cert_info = certificate.cert_info()?;
+    let default_time = default_renewal_time(cert_info, certificate.obtained);
     match renewal {
-        Some(Renewal::Suggested { serial, at }) if *serial == facts.serial => {
+        Some(Renewal::Suggested { serial, at }) if *serial == cert_info.serial => {
             let earliest = if certificate.was_suggested {
                 certificate.obtained + MIN_SUGGESTED_INTERVAL
             } else {
@@ -117,15 +119,17 @@ fn renewal_time(certificate: &Certificate, renewal: Option<&Renewal>) -> Option<
 
 /// Returns when to retry. A configuration change cancels the backoff, but triggers at most two
 /// attempts with failed validations per hour.
-fn next_try(failed: &FailedOrder, wanted: &WantedName, directory: &str) -> OffsetDateTime {
+fn next_try(failed: &FailedOrder, managed_name: &ManagedName, directory: &str) -> OffsetDateTime {
     let time = |seconds| OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds));
-    let scheduled = if failed.inputs == wanted.settings_digest {
+    let scheduled = if failed.inputs == managed_name.settings_digest {
         failed.next_try
     } else {
+        // `unproven[0]` is the time of the second most recent failed validation. Wait until it is an hour old.
         failed
             .next_try
             .min(time(failed.unproven[0].saturating_add(3600)))
     };
+    // `asked` is the CA's `Retry-After`, which applies as long as the same CA is configured.
     match &failed.asked {
         Some((authority, retry_at)) if authority == directory => scheduled.max(time(*retry_at)),
         _ => scheduled,
@@ -133,8 +137,8 @@ fn next_try(failed: &FailedOrder, wanted: &WantedName, directory: &str) -> Offse
 }
 
 impl RenewalPlan {
-    pub(super) fn facts(&self) -> Option<&CertificateInfo> {
-        self.certificate.as_ref()?.facts()
+    pub(super) fn cert_info(&self) -> Option<&CertificateInfo> {
+        self.certificate.as_ref()?.cert_info()
     }
 
     /// Returns whether an attempt at `now` skips HTTP-01 and TLS-ALPN-01, because their failures
@@ -144,12 +148,17 @@ impl RenewalPlan {
     }
 
     /// Caps a retry delay for on-demand names and for certificates that expire soon.
-    fn cap_delay(&self, mut delay: Duration, wanted: &WantedName, now: OffsetDateTime) -> Duration {
-        if wanted.is_on_demand() {
+    fn cap_delay(
+        &self,
+        mut delay: Duration,
+        managed_name: &ManagedName,
+        now: OffsetDateTime,
+    ) -> Duration {
+        if managed_name.is_on_demand() {
             delay = delay.min(MAX_ON_DEMAND_DELAY);
         }
-        match self.facts() {
-            Some(facts) => before_expiry(delay, facts.not_after - now),
+        match self.cert_info() {
+            Some(cert_info) => before_expiry(delay, cert_info.not_after - now),
             None => delay,
         }
     }
@@ -158,23 +167,24 @@ impl RenewalPlan {
     pub(super) fn failure_record(
         &self,
         failure: Failure,
-        wanted: &WantedName,
+        managed_name: &ManagedName,
         directory: &str,
         now: OffsetDateTime,
     ) -> FailedOrder {
         let failed_validation = failure.kind == FailureKind::ValidationFailed;
         let before = self.failed.as_ref();
         let unproven = before.map_or([i64::MIN; 2], |failed| failed.unproven);
-        let before =
-            before.filter(|failed| failed_validation || failed.inputs == wanted.settings_digest);
+        let before = before
+            .filter(|failed| failed_validation || failed.inputs == managed_name.settings_digest);
         let mut refusals = before.map_or(0, |failed| failed.refusals);
         let mut outages = before.map_or(0, |failed| failed.outages);
         // A rate limit with `Retry-After` does not need the long rejection backoff.
         let has_retry_after =
             failure.kind == FailureKind::RateLimited && failure.retry_after.is_some();
-        let after_outage = now + self.cap_delay(retry_delay(OUTAGE_BACKOFF, outages), wanted, now);
+        let after_outage =
+            now + self.cap_delay(retry_delay(OUTAGE_BACKOFF, outages), managed_name, now);
         let after_rejection =
-            now + self.cap_delay(retry_delay(REJECTION_BACKOFF, refusals), wanted, now);
+            now + self.cap_delay(retry_delay(REJECTION_BACKOFF, refusals), managed_name, now);
         let mut only_dns_until = None;
         let scheduled = if failure.kind.is_outage() || has_retry_after {
             outages = outages.saturating_add(1);
@@ -215,8 +225,8 @@ impl RenewalPlan {
             requested: self.requested,
             refusals,
             outages,
-            serial: self.facts().map(|facts| facts.serial.clone()),
-            inputs: wanted.settings_digest.clone(),
+            serial: self.cert_info().map(|cert_info| cert_info.serial.clone()),
+            inputs: managed_name.settings_digest.clone(),
         }
     }
 }
@@ -237,11 +247,11 @@ fn retry_delay(backoff: ExponentialBackoff, retries: u32) -> Duration {
 /// Returns the time at two thirds of the certificate's lifetime. A certificate obtained after that
 /// point is kept for up to an hour, to prevent a tight renewal loop.
 pub(super) fn default_renewal_time(
-    facts: &CertificateInfo,
+    cert_info: &CertificateInfo,
     obtained: OffsetDateTime,
 ) -> OffsetDateTime {
-    let third = (facts.not_after - facts.not_before) / 3_i32;
-    (facts.not_after - third).max(obtained + third.clamp(Duration::seconds(5), Duration::HOUR))
+    let third = (cert_info.not_after - cert_info.not_before) / 3_i32;
+    (cert_info.not_after - third).max(obtained + third.clamp(Duration::seconds(5), Duration::HOUR))
 }
 
 #[cfg(test)]
@@ -253,8 +263,8 @@ mod tests {
 
     const AUTHORITY: &str = "https://ca.test";
 
-    fn wanted(inputs: &str) -> WantedName {
-        WantedName {
+    fn managed_name(inputs: &str) -> ManagedName {
+        ManagedName {
             owner: Key::namespace("a"),
             local: false,
             settings_digest: inputs.to_owned(),
@@ -277,17 +287,20 @@ mod tests {
         let mut plan = plan();
         let mut minutes = Vec::new();
         for minute in 0..180 {
-            let wanted = wanted(&minute.to_string());
+            let managed_name = managed_name(&minute.to_string());
             let now = START + Duration::minutes(minute);
             if plan
                 .failed
                 .as_ref()
-                .is_none_or(|failed| next_try(failed, &wanted, AUTHORITY) <= now)
+                .is_none_or(|failed| next_try(failed, &managed_name, AUTHORITY) <= now)
             {
                 let failure = Failure::new(FailureKind::ValidationFailed, "");
-                plan.failed = Some(Arc::new(
-                    plan.failure_record(failure, &wanted, AUTHORITY, now),
-                ));
+                plan.failed = Some(Arc::new(plan.failure_record(
+                    failure,
+                    &managed_name,
+                    AUTHORITY,
+                    now,
+                )));
                 minutes.push(minute);
             }
         }
@@ -301,17 +314,17 @@ mod tests {
             retry_after: Some(at),
             ..Failure::rejected("")
         };
-        let failed = plan().failure_record(failure, &wanted("old"), AUTHORITY, START);
-        assert_eq!(next_try(&failed, &wanted("new"), AUTHORITY), at);
-        assert!(next_try(&failed, &wanted("new"), "https://other.test") <= START);
+        let failed = plan().failure_record(failure, &managed_name("old"), AUTHORITY, START);
+        assert_eq!(next_try(&failed, &managed_name("new"), AUTHORITY), at);
+        assert!(next_try(&failed, &managed_name("new"), "https://other.test") <= START);
     }
 
     /// Returns the retry delay after each consecutive failure, in seconds.
     fn delays(failures: impl IntoIterator<Item = Failure>) -> Vec<i64> {
-        let wanted = wanted("");
+        let managed_name = managed_name("");
         let mut plan = plan();
         let delay = |failure| {
-            let failed = plan.failure_record(failure, &wanted, AUTHORITY, START);
+            let failed = plan.failure_record(failure, &managed_name, AUTHORITY, START);
             plan.failed
                 .insert(Arc::new(failed))
                 .next_try
@@ -335,7 +348,7 @@ mod tests {
                 Failure::new(FailureKind::ValidationFailed, "ports and hook")
             };
             failure.is_dns_interrupted = true;
-            let failed = plan.failure_record(failure, &wanted(""), AUTHORITY, now);
+            let failed = plan.failure_record(failure, &managed_name(""), AUTHORITY, now);
             assert_eq!(failed.error, "ports and hook");
             now = failed.next_try;
             plan.only_dns_until = failed.only_dns_until;
@@ -397,15 +410,15 @@ mod tests {
     #[test]
     fn a_backdated_certificate_is_not_renewed_immediately() {
         let day = |n| START + Duration::days(n);
-        let facts = CertificateInfo {
+        let cert_info = CertificateInfo {
             issuer: String::new(),
             serial: String::new(),
             not_before: START,
             not_after: day(90),
         };
-        assert_eq!(default_renewal_time(&facts, START), day(60));
+        assert_eq!(default_renewal_time(&cert_info, START), day(60));
         assert_eq!(
-            default_renewal_time(&facts, day(80)),
+            default_renewal_time(&cert_info, day(80)),
             day(80) + Duration::HOUR
         );
     }

@@ -1,6 +1,6 @@
 //! Reports the status of automatic certificates and accepts renewal requests, on any node.
 
-use super::names::WantedName;
+use super::names::ManagedName;
 use super::records::Renewal;
 use super::{Acme, hook};
 use dgate_core::BoxError;
@@ -25,20 +25,20 @@ impl Acme {
     /// Returns the status of every name. The cost grows with the number of names.
     pub fn statuses(&self) -> Vec<Status> {
         let view = self.refresh();
-        view.wanted()
-            .map(|(name, wanted)| self.status(name, wanted))
+        view.managed_names()
+            .map(|(name, managed_name)| self.status(name, managed_name))
             .collect()
     }
 
-    fn status(&self, name: &str, wanted: &WantedName) -> Status {
-        let plan = self.plan(name, wanted);
+    fn status(&self, name: &str, managed_name: &ManagedName) -> Status {
+        let plan = self.plan(name, managed_name);
         let failed = plan.failed.as_ref();
         Status {
             name: name.to_owned(),
-            owner: wanted.owner.clone(),
-            local: wanted.local,
-            on_demand: wanted.is_on_demand(),
-            facts: plan.facts().cloned(),
+            owner: managed_name.owner.clone(),
+            local: managed_name.local,
+            on_demand: managed_name.is_on_demand(),
+            facts: plan.cert_info().cloned(),
             renew_at: plan.renew_at,
             error: match plan.due {
                 Some(_) => failed.map(|failed| failed.error.clone()),

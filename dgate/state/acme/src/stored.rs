@@ -4,7 +4,7 @@
 //! a spare. Switching back from a staging CA therefore needs no new order.
 
 use super::Acme;
-use super::names::WantedName;
+use super::names::ManagedName;
 use super::records::{Certificate, LOCAL};
 use data_encoding::HEXLOWER;
 use dgate_core::BoxError;
@@ -19,8 +19,8 @@ pub(super) const RETENTION: time::Duration = time::Duration::days(30);
 
 impl Acme {
     /// Returns the directory URL of the CA that should issue a name's certificate, or `LOCAL`.
-    pub(super) fn directory_for(&self, wanted: &WantedName) -> &str {
-        if wanted.local {
+    pub(super) fn directory_for(&self, managed_name: &ManagedName) -> &str {
+        if managed_name.local {
             LOCAL
         } else {
             self.settings.config.url()
@@ -29,8 +29,12 @@ impl Acme {
 
     /// Returns a name's certificate. Another CA's certificate is used until the configured CA has
     /// issued one.
-    pub(super) fn certificate(&self, name: &str, wanted: &WantedName) -> Option<Arc<Certificate>> {
-        let directory = self.directory_for(wanted);
+    pub(super) fn certificate(
+        &self,
+        name: &str,
+        managed_name: &ManagedName,
+    ) -> Option<Arc<Certificate>> {
+        let directory = self.directory_for(managed_name);
         let latest = self.records.certificates.get(name);
         if latest
             .as_ref()
@@ -51,23 +55,29 @@ impl Acme {
         certificate: &Certificate,
     ) -> Result<(), BoxError> {
         let certificates = &self.records.certificates;
-        let facts = certificate.facts().ok_or("the certificate is invalid")?;
+        let cert_info = certificate
+            .cert_info()
+            .ok_or("the certificate is invalid")?;
         if let Some(old) = certificates.get(name)
             && old.directory != certificate.directory
-            && let Some(old_facts) = old.facts().filter(|facts| facts.is_current())
+            && let Some(old_cert_info) = old.cert_info().filter(|cert_info| cert_info.is_current())
         {
             let id = spare_id(name, &old.directory);
             certificates
-                .put(&id, &old, Some(old_facts.not_after))
+                .put(&id, &old, Some(old_cert_info.not_after))
                 .await?;
         }
         // Do not serve the certificate until it is durable.
         certificates
-            .put_hidden_until_durable(name, certificate, facts.not_after.checked_add(RETENTION))
+            .put_hidden_until_durable(
+                name,
+                certificate,
+                cert_info.not_after.checked_add(RETENTION),
+            )
             .await?;
         self.records.changed.notify_one();
-        let issuer = &facts.issuer;
-        let not_after = rfc3339(facts.not_after);
+        let issuer = &cert_info.issuer;
+        let not_after = rfc3339(cert_info.not_after);
         if certificate.is_local() {
             tracing::info!(target: LOG_TARGET, name, not_after, "made a local certificate");
         } else {

@@ -3,7 +3,7 @@
 
 use super::attempt::{self, CHECK_INTERVAL, MIN_CHECK_INTERVAL};
 use super::authority::Authority;
-use super::names::WantedName;
+use super::names::ManagedName;
 use super::view::CertificateView;
 use super::{Acme, hook};
 use std::collections::{HashMap, HashSet};
@@ -59,9 +59,9 @@ struct Scan {
 
 /// A job that is ready to start.
 struct DueJob<'a> {
-    work: JobKind,
+    kind: JobKind,
     name: &'a str,
-    wanted: &'a WantedName,
+    managed_name: &'a ManagedName,
     has_failed: bool,
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn run(acme: Arc<Acme>) {
             // Under load, or while a node joins, the leader can be unknown for a moment. Running
             // orders continue then.
             Some(_) if leadership.is_none() => is_caught_up = false,
-            // ACME records cannot be written until every node runs a release that supports them.
+            // ACME records cannot be written until every node supports log entry kind `h`, which introduced them.
             Some(log) if leadership == Some(false) || !log.all_members_support('h') => {
                 leader = None;
                 is_caught_up = false;
@@ -109,8 +109,11 @@ pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
         return;
     }
     let view = acme.view.load_full();
-    for (name, wanted) in view.wanted().filter(|(_, wanted)| wanted.local) {
-        if acme.plan(name, wanted).due <= Some(dgate_control::clock::now())
+    for (name, managed_name) in view
+        .managed_names()
+        .filter(|(_, managed_name)| managed_name.local)
+    {
+        if acme.plan(name, managed_name).due <= Some(dgate_control::clock::now())
             && let Ok(certificate) = acme.issue_local(name).await
         {
             // On failure, the name remains due and the supervisor retries.
@@ -120,7 +123,7 @@ pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
             target: LOG_TARGET,
             name,
             "the authority cannot certify this name, so it has a local certificate that clients do not trust: \
-             `dgate certificate show {name}` prints what to trust"
+             `dgate certificate show {name}` prints the certificate to trust"
         );
     }
     acme.refresh();
@@ -171,39 +174,39 @@ impl Leader {
         self.reported.retain(|name| view.has_name(name));
         let mut next = now + MIN_CHECK_INTERVAL;
         let mut due = Vec::new();
-        for (name, wanted) in view
-            .wanted()
+        for (name, managed_name) in view
+            .managed_names()
             .filter(|(name, _)| !self.busy.contains_key(*name))
         {
-            let plan = acme.plan(name, wanted);
+            let plan = acme.plan(name, managed_name);
             let Some(at) = plan.due else {
                 if self.reported.insert(name.clone()) {
-                    let namespace = &*wanted.owner.namespace;
+                    let namespace = &*managed_name.owner.namespace;
                     tracing::error!(target: LOG_TARGET, namespace, name, error = hook::MISSING, "cannot get a certificate");
                 }
                 continue;
             };
-            let can_check = !wanted.local && plan.renew_at.is_some();
+            let can_check = !managed_name.local && plan.renew_at.is_some();
             let check_at = can_check.then(|| self.next_checks.get(name).copied().unwrap_or(now));
             if at <= now {
-                let work = if wanted.is_on_demand() {
+                let kind = if managed_name.is_on_demand() {
                     JobKind::OnDemand
-                } else if hook::is_needed(name) && !wanted.local {
+                } else if hook::is_needed(name) && !managed_name.local {
                     JobKind::Wildcard
                 } else {
                     JobKind::Order
                 };
                 due.push(DueJob {
-                    work,
+                    kind,
                     name,
-                    wanted,
+                    managed_name,
                     has_failed: plan.failed.is_some(),
                 });
             } else if check_at.is_some_and(|at| at <= now) {
                 due.push(DueJob {
-                    work: JobKind::RenewalCheck,
+                    kind: JobKind::RenewalCheck,
                     name,
-                    wanted,
+                    managed_name,
                     has_failed: false,
                 });
             } else {
@@ -213,37 +216,37 @@ impl Leader {
         // Names that have failed before come last, so that they do not delay the others.
         due.sort_by_key(|item| item.has_failed);
         for item in due {
-            self.begin(item.work, item.name, item.wanted);
+            self.begin(item.kind, item.name, item.managed_name);
         }
         next
     }
 
     /// Starts a job unless the concurrency limit for its kind is reached.
-    fn begin(&mut self, work: JobKind, name: &str, wanted: &WantedName) {
-        let limit = match work {
+    fn begin(&mut self, kind: JobKind, name: &str, managed_name: &ManagedName) {
+        let limit = match kind {
             JobKind::Order | JobKind::Wildcard => MAX_ORDERS,
             JobKind::OnDemand => MAX_ORDERS_ON_DEMAND,
             JobKind::RenewalCheck => MAX_RENEWAL_CHECKS,
         };
-        let running = self.busy.values().filter(|(other, _)| *other == work);
+        let running = self.busy.values().filter(|(other, _)| *other == kind);
         if running.count() >= limit {
             return;
         }
         let authority = self.authority.clone();
         let task_name = name.to_owned();
-        let wanted = wanted.clone();
+        let managed_name = managed_name.clone();
         let task = self.tasks.spawn(async move {
-            let delay = match work {
+            let delay = match kind {
                 JobKind::RenewalCheck => {
-                    attempt::check_renewal(&authority, &task_name, &wanted).await
+                    attempt::check_renewal(&authority, &task_name, &managed_name).await
                 }
                 JobKind::Order | JobKind::OnDemand | JobKind::Wildcard => {
-                    attempt::get_certificate(&authority, &task_name, &wanted).await
+                    attempt::get_certificate(&authority, &task_name, &managed_name).await
                 }
             };
             authority.acme.records.changed.notify_one();
             delay
         });
-        self.busy.insert(name.to_owned(), (work, task));
+        self.busy.insert(name.to_owned(), (kind, task));
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Acme;
 use super::interim::{self, InterimCertificates};
-use super::names::{self, CertificateNames, WantedName};
+use super::names::{self, CertificateNames, ManagedName};
 use super::records::Certificate;
 use dgate_model::resource::State;
 use dgate_model::tls::Served;
@@ -19,7 +19,7 @@ pub(super) struct CertificateView {
     version: u64,
     pub(super) names: Arc<CertificateNames>,
     /// The admitted on-demand names.
-    demanded: BTreeMap<String, WantedName>,
+    on_demand_names: BTreeMap<String, ManagedName>,
     /// The names that another name's certificate currently covers.
     covered: HashSet<String>,
     /// Certificates by name. The empty name is for clients that connect to an IP address.
@@ -32,13 +32,13 @@ pub(super) struct CertificateView {
 
 impl CertificateView {
     /// Returns the names that need a certificate, with on-demand names last.
-    pub(super) fn wanted(&self) -> impl Iterator<Item = (&String, &WantedName)> {
-        let all = self.names.wanted.iter().chain(&self.demanded);
+    pub(super) fn managed_names(&self) -> impl Iterator<Item = (&String, &ManagedName)> {
+        let all = self.names.managed_names.iter().chain(&self.on_demand_names);
         all.filter(|(name, _)| !self.covered.contains(*name))
     }
 
     pub(super) fn has_name(&self, name: &str) -> bool {
-        self.names.wanted.contains_key(name) || self.demanded.contains_key(name)
+        self.names.managed_names.contains_key(name) || self.on_demand_names.contains_key(name)
     }
 
     fn has_current_certificate(&self, name: &str) -> bool {
@@ -97,9 +97,9 @@ impl Acme {
     /// recorded at least daily, which triggers a re-evaluation.
     fn is_reliable(&self, wildcard: &str, certificate: Option<&Arc<Certificate>>) -> bool {
         let soon = dgate_control::clock::now() + Duration::days(2);
-        let facts = || certificate?.facts();
+        let cert_info = || certificate?.cert_info();
         self.records.failures.get(wildcard).is_none()
-            || facts().is_some_and(|facts| facts.not_after > soon)
+            || cert_info().is_some_and(|cert_info| cert_info.not_after > soon)
     }
 
     pub(super) fn is_current(&self, view: &CertificateView) -> bool {
@@ -134,8 +134,8 @@ impl Acme {
             view.names = Arc::new(names);
         }
         for name in self.records.demands.ids() {
-            if let Some(wanted) = view.names.on_demand(&name, &snapshot) {
-                view.demanded.insert(name, wanted);
+            if let Some(managed_name) = view.names.on_demand(&name, &snapshot) {
+                view.on_demand_names.insert(name, managed_name);
             }
         }
         view.served = self.certificates_of(&view);
@@ -143,7 +143,7 @@ impl Acme {
         view.predecessors = self.predecessors_of(&view);
         let mut address_names = view
             .names
-            .wanted
+            .managed_names
             .keys()
             .filter(|name| names::serves_addresses(name));
         if let Some(first) = address_names.find_map(|name| view.served.get(name).cloned()) {
@@ -157,13 +157,13 @@ impl Acme {
 
     fn certificates_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut served = HashMap::new();
-        for (name, wanted) in view.wanted() {
-            if let Some(certificate) = self.certificate(name, wanted) {
+        for (name, managed_name) in view.managed_names() {
+            if let Some(certificate) = self.certificate(name, managed_name) {
                 served.insert(name.clone(), certificate);
             }
         }
         // Stored automatic certificates are the fallback when a domain's `cert` expires.
-        for name in view.names.own.keys() {
+        for name in view.names.manual_certificates.keys() {
             if let Some(certificate) = self.records.certificates.get(name) {
                 served.insert(name.clone(), certificate);
             }
@@ -171,19 +171,18 @@ impl Acme {
         served
     }
 
-    /// Collects fallbacks: stored wildcard certificates that cover wanted hosts, and stored host
-    /// certificates under wildcards that have not been issued yet.
+    /// Collects fallbacks: stored wildcard certificates that cover managed hosts, and stored host certificates under wildcards that have not been issued yet.
     fn predecessors_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut predecessors = HashMap::new();
         let mut waiting_wildcards = HashMap::new();
-        for (name, wanted) in view.wanted() {
+        for (name, managed_name) in view.managed_names() {
             if name.starts_with("*.") {
                 if !view.has_current_certificate(name) {
-                    waiting_wildcards.insert(name, wanted);
+                    waiting_wildcards.insert(name, managed_name);
                 }
             } else if let Some(wildcard) = names::wildcard_of(name)
                 && self.records.certificates.get(&wildcard).is_some()
-                && let Some(certificate) = self.certificate(&wildcard, wanted)
+                && let Some(certificate) = self.certificate(&wildcard, managed_name)
             {
                 predecessors.insert(name.clone(), certificate);
             }
@@ -193,9 +192,9 @@ impl Acme {
         }
         for host in self.records.certificates.ids() {
             if let Some(wildcard) = names::wildcard_of(&host)
-                && let Some(wanted) = waiting_wildcards.get(&wildcard)
-                && view.names.may_order(&wanted.owner.namespace, &host)
-                && let Some(certificate) = self.certificate(&host, wanted)
+                && let Some(managed_name) = waiting_wildcards.get(&wildcard)
+                && view.names.may_order(&managed_name.owner.namespace, &host)
+                && let Some(certificate) = self.certificate(&host, managed_name)
             {
                 predecessors.insert(host, certificate);
             }

@@ -42,37 +42,42 @@ pub(super) async fn resolve_seed(
 ) -> io::Result<Vec<SocketAddr>> {
     let mut found = resolve(seed).await?;
     let listen = config.listen.get();
-    if found.iter().any(|address| accepts(listen, address.ip())) {
-        found.retain(|address| accepts(listen, address.ip()));
+    if found
+        .iter()
+        .any(|address| supports_ip_version(listen, address.ip()))
+    {
+        found.retain(|address| supports_ip_version(listen, address.ip()));
     }
     Ok(found)
 }
 
 /// Returns whether a listener on `listen` supports the IP version of `ip`.
-fn accepts(listen: SocketAddr, ip: IpAddr) -> bool {
+fn supports_ip_version(listen: SocketAddr, ip: IpAddr) -> bool {
     listen.is_ipv4() == ip.is_ipv4() || listen.ip() == Ipv6Addr::UNSPECIFIED
 }
 
 /// Returns whether `address` refers to this node's own listener.
 pub(super) fn is_own(listen: SocketAddr, address: SocketAddr) -> bool {
-    let is_local = || address.ip().is_loopback() || source_for(address.ip()) == Some(address.ip());
+    let is_local =
+        || address.ip().is_loopback() || source_ip_for(address.ip()) == Some(address.ip());
     if address == listen {
         return true;
     }
     listen.ip().is_unspecified()
         && address.port() == listen.port()
-        && accepts(listen, address.ip())
+        && supports_ip_version(listen, address.ip())
         && is_local()
 }
 
 /// Returns the local IP address that the kernel would use to reach `target`. Connecting a UDP
 /// socket sends no packets.
-fn source_for(target: IpAddr) -> Option<IpAddr> {
+fn source_ip_for(target: IpAddr) -> Option<IpAddr> {
     let any = match target {
         IpAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0)).ok()?;
+    // The port does not affect routing. Port 9 is the discard service.
     socket.connect((target, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
@@ -89,10 +94,11 @@ pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
     let ips = async |name: &str| {
         let found = resolve(name).await.into_iter().flatten();
         let ips = found.map(|address| address.ip());
-        ips.filter(|ip| accepts(listen, *ip)).collect::<Vec<_>>()
+        ips.filter(|ip| supports_ip_version(listen, *ip))
+            .collect::<Vec<_>>()
     };
     let best_source = |ips: &[IpAddr]| {
-        let sources = ips.iter().filter_map(|ip| source_for(*ip));
+        let sources = ips.iter().filter_map(|ip| source_ip_for(*ip));
         sources.min_by_key(IpAddr::is_loopback)
     };
     let mut seeds = Vec::new();
@@ -102,13 +108,14 @@ pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
     let mut found = best_source(&seeds);
     // Debian maps the local host name to a loopback address, which other machines cannot reach.
     let host = host_name();
-    let is_own_name = |seed: &String| seed.split([':', '.']).next() == host.split('.').next();
-    if found.is_none_or(|ip| ip.is_loopback() && config.seeds.iter().any(is_own_name)) {
+    let is_local_host_name =
+        |seed: &String| seed.split([':', '.']).next() == host.split('.').next();
+    if found.is_none_or(|ip| ip.is_loopback() && config.seeds.iter().any(is_local_host_name)) {
         let mut targets = ips(&format!("{host}:{}", listen.port())).await;
         targets.extend(
             DOCUMENTATION_IPS
                 .into_iter()
-                .filter(|ip| accepts(listen, *ip)),
+                .filter(|ip| supports_ip_version(listen, *ip)),
         );
         found = best_source(&targets).or(found);
     }
@@ -124,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_node_recognizes_its_own_addresses() {
-        for (listen, address, own) in [
+        for (listen, address, expected) in [
             ("127.0.0.1:9090", "127.0.0.1:9090", true),
             ("127.0.0.1:9090", "127.0.0.2:9090", false),
             ("0.0.0.0:9090", "127.0.0.2:9090", true),
@@ -133,7 +140,7 @@ mod tests {
             ("[::]:9090", "127.0.0.1:9090", true),
         ] {
             let found = is_own(listen.parse().unwrap(), address.parse().unwrap());
-            assert_eq!(found, own, "{address} for {listen}");
+            assert_eq!(found, expected, "{address} for {listen}");
         }
     }
 

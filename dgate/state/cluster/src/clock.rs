@@ -58,24 +58,24 @@ impl PeerClock {
         }
     }
 
-    /// Returns how many milliseconds the peer is ahead of `own`, the local time at `read_at`.
+    /// Returns how many milliseconds the peer is ahead of `local_time`, the local time at `read_at`.
     ///
     /// The peer read its clock at an unknown point during the round trip. The result is the
     /// smallest possible offset, so a slow response never makes an accurate clock appear skewed.
-    fn offset(&self, own: i64, read_at: Instant) -> i64 {
+    fn offset(&self, local_time: i64, read_at: Instant) -> i64 {
         let since_request = read_at.duration_since(self.requested_at).as_millis() as i64;
-        let highest = self.time.saturating_add(since_request - own);
+        let highest = self.time.saturating_add(since_request - local_time);
         let lowest = highest.saturating_sub(self.round_trip.as_millis() as i64);
         0.clamp(lowest, highest)
     }
 }
 
-/// Returns the median clock offset in milliseconds, counting the local clock as 0. `others`
+/// Returns the median clock offset in milliseconds, counting the local clock as 0. `peer_offsets`
 /// contains the peers' offsets, and `previous` is the last correction that was based on a majority
 /// of the clocks.
-pub(super) fn correction(mut others: Vec<i64>, previous: Option<i64>) -> i64 {
-    others.push(0);
-    median(others, previous)
+pub(super) fn correction(mut peer_offsets: Vec<i64>, previous: Option<i64>) -> i64 {
+    peer_offsets.push(0);
+    median(peer_offsets, previous)
 }
 
 /// Returns the median offset, or 0 if it is too small to correct. `offsets` must not be empty.
@@ -101,13 +101,13 @@ fn is_majority(voters: &[u64], has_clock: impl Fn(u64) -> bool) -> bool {
     2 * clock_count > voters.len()
 }
 
-/// How many milliseconds each clock is ahead of `own`.
-fn offsets(clocks: &[PeerClock], own: SystemTime) -> Vec<i64> {
-    let own = millis(own);
+/// How many milliseconds each clock is ahead of `local_time`.
+fn offsets(clocks: &[PeerClock], local_time: SystemTime) -> Vec<i64> {
+    let local_time = millis(local_time);
     let read_at = Instant::now();
     clocks
         .iter()
-        .map(|clock| clock.offset(own, read_at))
+        .map(|clock| clock.offset(local_time, read_at))
         .collect()
 }
 
@@ -116,14 +116,14 @@ impl Cluster {
     pub(super) fn correct_clock(&self) {
         let has_read_clocks = self.has_read_clocks();
         let members = self.members();
-        clock::correct(|own| {
+        clock::correct(|local_time| {
             let voters = members.voter_ids().filter_map(|id| self.statuses.clock(id));
             let voters: Vec<_> = voters.map(PeerClock::corrected).collect();
             let mut previous = self.clock_correction.lock();
             let millis = if members.has_voter(self.id) || !has_read_clocks || voters.is_empty() {
-                correction(offsets(&self.statuses.clocks(), own), *previous)
+                correction(offsets(&self.statuses.clocks(), local_time), *previous)
             } else {
-                median(offsets(&voters, own), *previous)
+                median(offsets(&voters, local_time), *previous)
             };
             if has_read_clocks {
                 *previous = Some(millis);
@@ -161,11 +161,11 @@ mod tests {
 
     #[test]
     fn the_local_clock_is_a_majority_only_on_a_sole_voter() {
-        let is_own = |id| id == 2;
-        assert!(is_majority(&[2], is_own));
-        assert!(!is_majority(&[], is_own));
-        assert!(!is_majority(&[1], is_own));
-        assert!(!is_majority(&[1, 2], is_own));
+        let is_local = |id| id == 2;
+        assert!(is_majority(&[2], is_local));
+        assert!(!is_majority(&[], is_local));
+        assert!(!is_majority(&[1], is_local));
+        assert!(!is_majority(&[1, 2], is_local));
         assert!(is_majority(&[1, 2, 3], |id| id < 3));
     }
 
@@ -173,7 +173,7 @@ mod tests {
     fn a_slow_response_is_not_mistaken_for_clock_skew() {
         let requested_at = Instant::now();
         let round_trip = Duration::from_secs(5);
-        let own = 1_800_000_000_000;
+        let local_time = 1_800_000_000_000;
         let offset = |time| {
             let clock = PeerClock {
                 time,
@@ -181,11 +181,11 @@ mod tests {
                 requested_at,
                 round_trip,
             };
-            clock.offset(own, requested_at + round_trip)
+            clock.offset(local_time, requested_at + round_trip)
         };
-        assert_eq!(offset(own - 2500), 0);
-        assert_eq!(offset(own + 60_000), 60_000);
-        assert_eq!(offset(own - 60_000), -55_000);
+        assert_eq!(offset(local_time - 2500), 0);
+        assert_eq!(offset(local_time + 60_000), 60_000);
+        assert_eq!(offset(local_time - 60_000), -55_000);
         assert!(offset(i64::MIN) < 0 && offset(i64::MAX) > 0);
     }
 }

@@ -159,10 +159,10 @@ fn unprobed_leader(contacts: &[Contact]) -> Option<String> {
     if contacts.iter().any(Contact::leads_majority) {
         return None;
     }
-    let mut named = contacts
+    let mut reported_leaders = contacts
         .iter()
         .filter_map(|contact| contact.status_if_in_cluster()?.leader.clone());
-    named.find(|leader| contacts.iter().all(|contact| contact.address != *leader))
+    reported_leaders.find(|leader| contacts.iter().all(|contact| contact.address != *leader))
 }
 
 /// Candidate peer addresses and the state of the search among them.
@@ -248,41 +248,47 @@ impl Cluster {
                 learners.extend(addresses);
             }
         }
-        let mut known = self.contact_addresses.lock().recent();
-        known.extend(always_probed.union(&learners).cloned());
+        let mut known_addresses = self.contact_addresses.lock().recent();
+        known_addresses.extend(always_probed.union(&learners).cloned());
         if self.polls_all_members() {
-            return probe_nodes(&self.config, &self.peers, known).await;
+            return probe_nodes(&self.config, &self.peers, known_addresses).await;
         }
         let had_state = self.machine.has_state();
-        let (mut rest, mut contacts) = resolve(&self.config, &self.peers, known).await;
-        let mut first: Addresses = always_probed
+        let (mut unprobed, mut contacts) =
+            resolve(&self.config, &self.peers, known_addresses).await;
+        let mut first_batch: Addresses = always_probed
             .iter()
-            .filter_map(|address| rest.remove_entry(address))
+            .filter_map(|address| unprobed.remove_entry(address))
             .collect();
         if had_state && self.has_leader() {
             // Only a seed outside this cluster can provide new information.
-            rest.retain(|address, is_seed| *is_seed && !learners.contains(address));
+            unprobed.retain(|address, is_seed| *is_seed && !learners.contains(address));
         }
-        first.extend(
+        first_batch.extend(
             self.contact_addresses
                 .lock()
-                .take_sample(&mut rest, self.id),
+                .take_sample(&mut unprobed, self.id),
         );
-        contacts.extend(probe_all(&self.peers, first).await);
+        contacts.extend(probe_all(&self.peers, first_batch).await);
         if let Some(leader) = unprobed_leader(&contacts) {
-            let is_seed = rest.remove(&leader).unwrap_or(false);
+            let is_seed = unprobed.remove(&leader).unwrap_or(false);
             contacts.extend(probe_all(&self.peers, [(leader, is_seed)].into()).await);
         }
         if contacts.iter().any(Contact::leads_majority) {
             return contacts;
         }
         // A node must probe every address before it helps to bootstrap a cluster.
-        let may_found = !had_state
+        let may_bootstrap = !had_state
             && contacts
                 .iter()
                 .all(|contact| contact.status_if_in_cluster().is_none());
-        if may_found || self.contact_addresses.lock().start_full_search(rest.len()) {
-            contacts.extend(probe_all(&self.peers, rest).await);
+        if may_bootstrap
+            || self
+                .contact_addresses
+                .lock()
+                .start_full_search(unprobed.len())
+        {
+            contacts.extend(probe_all(&self.peers, unprobed).await);
         }
         contacts
     }

@@ -39,7 +39,7 @@ pub(super) enum LogDefect {
 #[derive(Default)]
 pub(super) struct DefectState {
     defect: OnceLock<LogDefect>,
-    found: Notify,
+    detected: Notify,
     conflict: Mutex<Option<Conflict>>,
 }
 
@@ -68,7 +68,7 @@ impl DefectState {
 
     pub(super) fn set(&self, defect: LogDefect) {
         if self.defect.set(defect).is_ok() {
-            self.found.notify_one();
+            self.detected.notify_one();
         }
     }
 }
@@ -126,14 +126,14 @@ impl Cluster {
         known_commit.wait_for_initial_poll().await;
         let applied = self.machine.read_applied_state(|at| at.applied);
         let entries = request.entries.iter().map(|entry| entry.log_id);
-        let mut sent = request.prev_log_id.into_iter().chain(entries);
+        let mut leader_log_ids = request.prev_log_id.into_iter().chain(entries);
         let has_diverged =
-            applied.is_some_and(|applied| sent.any(|id| contradict(id, applied.into())));
+            applied.is_some_and(|applied| leader_log_ids.any(|id| contradict(id, applied.into())));
         if !has_diverged && !known_commit.supersedes(&request.vote) {
             return Ok(());
         }
         let own_vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-        let is_accepted = own_vote.is_ok_and(|own| request.vote >= own);
+        let is_accepted = own_vote.is_ok_and(|vote| request.vote >= vote);
         if !is_accepted {
             // openraft's own response notifies the sender that it is no longer the leader.
             return Ok(());
@@ -157,12 +157,12 @@ impl Cluster {
         match response {
             AppendEntriesResponse::Conflict => {
                 let now = Instant::now();
-                let same =
+                let repeated_conflict =
                     conflict.filter(|last| last.leader == leader && last.expected == expected);
                 *conflict = Some(Conflict {
                     leader,
                     expected,
-                    first_seen: same.map_or(now, |last| last.first_seen),
+                    first_seen: repeated_conflict.map_or(now, |last| last.first_seen),
                     last_seen: now,
                 });
             }
@@ -178,13 +178,13 @@ impl Cluster {
         let Some(conflict) = *self.defect.conflict.lock() else {
             return false;
         };
-        let has_lasted = conflict.last_seen - conflict.first_seen > self.timeouts.grace_period();
-        has_lasted && self.raft.metrics().borrow().vote == conflict.leader
+        let is_persistent = conflict.last_seen - conflict.first_seen > self.timeouts.grace_period();
+        is_persistent && self.raft.metrics().borrow().vote == conflict.leader
     }
 
     /// Withdraws this node from the cluster when a log defect is detected.
     pub(super) async fn withdraw_on_defect(self: Arc<Self>) {
-        self.defect.found.notified().await;
+        self.defect.detected.notified().await;
         let _ = self.raft.shutdown().await;
         if let Err(error) = self.store_defect().await {
             tracing::error!(target: LOG_TARGET, %error, "cannot record that this storage is unusable: do not start it again");

@@ -32,10 +32,10 @@ impl Cluster {
     async fn lease(&self) -> Option<Lease> {
         let election_timeout = self.config.election_timeout[1].get();
         let lease = self.raft.with_raft_state(move |state| {
-            let silence = state.vote_last_modified().map(|at| at.elapsed());
+            let since_last_contact = state.vote_last_modified().map(|at| at.elapsed());
             Lease {
                 follows_leader: state.vote_ref().is_committed(),
-                remaining: election_timeout.saturating_sub(silence.unwrap_or_default()),
+                remaining: election_timeout.saturating_sub(since_last_contact.unwrap_or_default()),
             }
         });
         lease.await.ok()
@@ -70,15 +70,19 @@ impl Cluster {
     /// that majority.
     async fn is_best_candidate(&self) -> bool {
         let voters: Vec<u64> = self.members().voter_ids().collect();
-        let own = self.election_stance().await;
-        if !voters.contains(&self.id) || !matches!(own, ElectionStance::Votes { .. }) {
+        let local_stance = self.election_stance().await;
+        if !voters.contains(&self.id) || !matches!(local_stance, ElectionStance::Votes { .. }) {
             return false;
         }
         let others = voters.iter().filter(|id| **id != self.id);
         let requests: Vec<_> = others.map(|id| self.query_election_stance(*id)).collect();
         let responses = futures_util::future::join_all(requests).await;
         let mut logs = Vec::new();
-        for (id, stance) in responses.into_iter().flatten().chain([(self.id, own)]) {
+        for (id, stance) in responses
+            .into_iter()
+            .flatten()
+            .chain([(self.id, local_stance)])
+        {
             match stance {
                 // The leader is only slow, or is transferring leadership to a specific node.
                 ElectionStance::Leads => return false,

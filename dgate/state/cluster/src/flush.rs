@@ -53,18 +53,20 @@ impl LogSyncer {
 
     /// Waits until the log is durable up to `index`.
     pub(super) async fn sync_up_to(&self, index: u64) -> io::Result<()> {
-        let is_due = || {
+        let needs_sync = || {
             self.unsynced
                 .lock()
                 .iter()
-                .any(|(at, written)| *at <= index || written.elapsed() > MAX_UNSYNCED_AGE)
+                .any(|(entry_index, written_at)| {
+                    *entry_index <= index || written_at.elapsed() > MAX_UNSYNCED_AGE
+                })
         };
-        if !is_due() {
+        if !needs_sync() {
             return Ok(());
         }
         let _guard = self.sync_lock.lock().await;
         // Another caller's sync may have covered the index.
-        if !is_due() {
+        if !needs_sync() {
             return Ok(());
         }
         let covered = self.unsynced.lock().len();

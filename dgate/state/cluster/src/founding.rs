@@ -57,16 +57,16 @@ impl FoundingProposal {
 /// This node's bootstrap state before the cluster exists.
 pub(super) struct Founding {
     /// The nodes found by the last discovery, or the reason they cannot form a cluster.
-    found: Result<FoundingProposal, String>,
-    agreed: Option<(FoundingProposal, Instant)>,
+    discovered: Result<FoundingProposal, String>,
+    agreement: Option<(FoundingProposal, Instant)>,
 }
 
 impl Founding {
     pub(super) fn load(ledger: &dgate_ledger::Ledger) -> io::Result<Self> {
-        let agreed = start::read(ledger, AGREEMENT_KEY)?;
+        let agreement = start::read(ledger, AGREEMENT_KEY)?;
         Ok(Self {
-            found: Err("it is still looking for the other nodes".to_owned()),
-            agreed: agreed.map(|proposal| (proposal, Instant::now())),
+            discovered: Err("it is still looking for the other nodes".to_owned()),
+            agreement: agreement.map(|proposal| (proposal, Instant::now())),
         })
     }
 }
@@ -74,7 +74,7 @@ impl Founding {
 impl Cluster {
     /// Records that this node has found a cluster to join, so that it rejects further proposals.
     pub(super) async fn stop_founding(&self) {
-        self.founding.lock().await.found = Err("it joins an existing cluster".to_owned());
+        self.founding.lock().await.discovered = Err("it is joining an existing cluster".to_owned());
     }
 
     /// Performs the next bootstrap step. None of the `contacts` may have cluster state.
@@ -86,15 +86,15 @@ impl Cluster {
         expect: u64,
         contacts: &[Contact],
     ) -> Result<(), String> {
-        let found = self.founders(expect, contacts);
-        self.founding.lock().await.found = found.clone();
-        let proposal = found?;
+        let discovered = self.founders(expect, contacts);
+        self.founding.lock().await.discovered = discovered.clone();
+        let proposal = discovered?;
         let ((founder_id, founder), others) = proposal
             .nodes
             .split_first()
             .expect("this node is among them");
         if *founder_id != self.id {
-            return Err(format!("{} creates it", founder.address));
+            return Err(format!("{} is creating the cluster", founder.address));
         }
         self.agree_to_founding(proposal.clone()).await?;
         let requests: Vec<_> = others
@@ -107,11 +107,11 @@ impl Cluster {
             .collect::<Result<(), _>>()?;
         let founding = self.founding.lock().await;
         let is_still_agreed = founding
-            .agreed
+            .agreement
             .as_ref()
-            .is_some_and(|(agreed, _)| *agreed == proposal);
+            .is_some_and(|(agreement, _)| *agreement == proposal);
         if !is_still_agreed || self.machine.has_state() {
-            return Err("another node creates it".to_owned());
+            return Err("another node is creating the cluster".to_owned());
         }
         let voters = proposal.nodes.into_iter().take(expect as usize).collect();
         self.create(voters).await.map_err(|error| error.to_string())
@@ -159,7 +159,7 @@ impl Cluster {
         }
         let mut reason = format!("{count} of {expect} expected nodes respond");
         if count < nodes.len() {
-            reason += ", apart from those with `voter: false`";
+            reason += ", not counting nodes with `voter: false`";
         }
         Err(reason)
     }
@@ -177,9 +177,9 @@ impl Cluster {
             .call_to(&to, "found", message, self.timeouts.response_timeout)
             .await;
         let frames = response.map_err(|error| error.to_string())?;
-        let agreed: Result<(), String> =
+        let agreement: Result<(), String> =
             wire::parse_head(&frames).map_err(|error| error.to_string())?;
-        agreed.map_err(|reason| format!("{} does not agree yet: {reason}", node.address))
+        agreement.map_err(|reason| format!("{} does not agree yet: {reason}", node.address))
     }
 
     /// Agrees to a proposal if it includes every node that this node has discovered.
@@ -188,14 +188,18 @@ impl Cluster {
         if self.machine.has_state() {
             return Err("it belongs to a cluster".to_owned());
         }
-        let found = founding.found.as_ref().map_err(Clone::clone)?;
-        if !found.nodes.iter().all(|node| proposal.nodes.contains(node)) {
+        let discovered = founding.discovered.as_ref().map_err(Clone::clone)?;
+        if !discovered
+            .nodes
+            .iter()
+            .all(|node| proposal.nodes.contains(node))
+        {
             return Err("it has found other nodes".to_owned());
         }
-        match &founding.agreed {
-            Some((agreed, _)) if *agreed == proposal => {}
-            Some((agreed, since))
-                if !proposal.replaces(agreed) && since.elapsed() < AGREEMENT_TTL =>
+        match &founding.agreement {
+            Some((agreement, _)) if *agreement == proposal => {}
+            Some((agreement, since))
+                if !proposal.replaces(agreement) && since.elapsed() < AGREEMENT_TTL =>
             {
                 return Err(
                     "it has agreed with a node that no longer responds, and that agreement expires after a minute"
@@ -219,7 +223,7 @@ impl Cluster {
                     .map_err(|e| e.to_string())?;
             }
         }
-        founding.agreed = Some((proposal, Instant::now()));
+        founding.agreement = Some((proposal, Instant::now()));
         Ok(())
     }
 

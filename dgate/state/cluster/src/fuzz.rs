@@ -45,7 +45,10 @@ fn check(input: &[u8]) {
     check_frames(input);
     let lines = input.split(|b| *b == b'\n');
     let frames: Vec<_> = lines.map(Bytes::copy_from_slice).collect();
-    assert_eq!(wire::frames(joined(&frames)).ok().as_ref(), Some(&frames));
+    assert_eq!(
+        wire::frames(encode_frames(&frames)).ok().as_ref(),
+        Some(&frames)
+    );
     check_append(&frames);
     check_head::<wire::AppendResponse>(&frames);
     check_head::<wire::VoteMessage>(&frames);
@@ -60,13 +63,16 @@ fn check(input: &[u8]) {
     check_head::<Vec<Grant>>(&frames);
     check_head::<AppliedState>(&frames);
     for text in frames.iter().filter_map(|frame| str::from_utf8(frame).ok()) {
-        if let Some(once) = rewritten(&Command(text.into())) {
-            assert_eq!(rewritten(&once).map(|twice| twice.0), Some(once.0));
+        if let Some(first_encoding) = round_trip(&Command(text.into())) {
+            assert_eq!(
+                round_trip(&first_encoding).map(|twice| twice.0),
+                Some(first_encoding.0)
+            );
         }
     }
 }
 
-fn joined(frames: &[Bytes]) -> Bytes {
+fn encode_frames(frames: &[Bytes]) -> Bytes {
     let mut bytes = BytesMut::new();
     frames
         .iter()
@@ -77,8 +83,12 @@ fn joined(frames: &[Bytes]) -> Bytes {
 /// Checks that framing is independent of read boundaries, and that re-encoding the frames
 /// reproduces the input.
 fn check_frames(input: &[u8]) {
-    let whole = wire::frames(Bytes::copy_from_slice(input)).ok();
-    assert!(whole.as_ref().is_none_or(|frames| joined(frames) == input));
+    let expected_frames = wire::frames(Bytes::copy_from_slice(input)).ok();
+    assert!(
+        expected_frames
+            .as_ref()
+            .is_none_or(|frames| encode_frames(frames) == input)
+    );
     let streamed = |reads: Vec<&[u8]>| {
         let mut rest = BytesMut::new();
         let mut frames = Vec::new();
@@ -93,17 +103,17 @@ fn check_frames(input: &[u8]) {
         rest.is_empty().then_some(frames)
     };
     for reads in cuts(input) {
-        assert_eq!(streamed(reads), whole);
+        assert_eq!(streamed(reads), expected_frames);
     }
 }
 
 /// Checks that a serialized message head round-trips unchanged.
 fn check_head<T: Serialize + DeserializeOwned>(frames: &[Bytes]) {
-    let rewritten =
+    let round_trip =
         |frames: &[Bytes]| wire::parse_head::<T>(frames).map(|head| wire::message(&head));
-    if let Ok(once) = rewritten(frames) {
-        let frames = wire::frames(once.clone()).expect("its own message");
-        assert_eq!(rewritten(&frames).ok(), Some(once));
+    if let Ok(first_encoding) = round_trip(frames) {
+        let frames = wire::frames(first_encoding.clone()).expect("its own message");
+        assert_eq!(round_trip(&frames).ok(), Some(first_encoding));
     }
 }
 
@@ -116,15 +126,15 @@ fn check_append(frames: &[Bytes]) {
     for (at, entry) in request.entries.iter().enumerate() {
         assert_eq!(entry.log_id.index, first + at as u64);
     }
-    let once = wire::encode_append(&request);
-    let again = wire::frames(once.clone()).and_then(|frames| wire::read_append(&frames));
+    let first_encoding = wire::encode_append(&request);
+    let again = wire::frames(first_encoding.clone()).and_then(|frames| wire::read_append(&frames));
     assert_eq!(
         again.map(|request| wire::encode_append(&request)).ok(),
-        Some(once)
+        Some(first_encoding)
     );
 }
 
-fn rewritten(command: &Command) -> Option<Command> {
+fn round_trip(command: &Command) -> Option<Command> {
     Some(match command.read().ok()? {
         (id, CommandAction::Change(entry)) => Command::change(id, &entry),
         (id, CommandAction::Id(change)) => Command::id_change(id, change),

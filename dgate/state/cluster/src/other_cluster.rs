@@ -67,6 +67,7 @@ impl<'a> Precedence<'a> {
     /// Returns whether this cluster yields to any working multi-node cluster regardless of age, so
     /// that a wrong clock cannot take such a cluster down.
     fn is_disposable(self) -> bool {
+        // `unwritten` means that the cluster contains only data from configuration files.
         self.origin.unwritten && (self.members == 1 || self.applied == 0)
     }
 
@@ -98,25 +99,27 @@ impl Cluster {
         if !self.machine.has_state() {
             return;
         }
-        let own = self.full_status();
-        let suspects = self.reported_other_cluster_addresses();
-        let found = contacts.iter().find_map(|contact| match &contact.response {
+        let local_status = self.full_status();
+        let reported_addresses = self.reported_other_cluster_addresses();
+        let new_conflict = contacts.iter().find_map(|contact| match &contact.response {
             ProbeResult::Foreign(other) => {
-                let is_configured = contact.is_seed || suspects.contains(&contact.address);
-                self.as_other_cluster(&own, other, &contact.address, is_configured)
+                let is_configured =
+                    contact.is_seed || reported_addresses.contains(&contact.address);
+                self.as_other_cluster(&local_status, other, &contact.address, is_configured)
             }
             _ => None,
         });
-        let is_older = matches!(found, Some(OtherCluster::Older(_)));
+        let is_older = matches!(new_conflict, Some(OtherCluster::Older(_)));
         // Assume that a conflicting cluster still exists while it is unreachable.
-        let is_unreachable = |known: &OtherCluster| {
+        let is_unreachable = |previous_conflict: &OtherCluster| {
             let contact = contacts
                 .iter()
-                .find(|contact| contact.address == known.address());
+                .find(|contact| contact.address == previous_conflict.address());
             contact.is_none_or(|contact| matches!(contact.response, ProbeResult::Failed(_)))
         };
-        let known = self.membership.other_cluster().filter(is_unreachable);
-        self.membership.set_other_cluster(found.or(known));
+        let previous_conflict = self.membership.other_cluster().filter(is_unreachable);
+        self.membership
+            .set_other_cluster(new_conflict.or(previous_conflict));
         if is_older && self.has_only_file_changes().await {
             self.leave_signal.notify_one();
         }
@@ -127,16 +130,16 @@ impl Cluster {
     /// node.
     fn as_other_cluster(
         &self,
-        own: &NodeStatus,
+        local_status: &NodeStatus,
         other: &NodeStatus,
         address: &str,
         is_configured: bool,
     ) -> Option<OtherCluster> {
-        let ours = Precedence::from_status(own);
+        let ours = Precedence::from_status(local_status);
         let theirs = Precedence::from_status(other);
         if theirs.replaces(ours) {
             // Recovering a copy of a member that is still running must not stop a working cluster.
-            let has_left = own
+            let has_left = local_status
                 .members
                 .contains(&(other.id, other.member.storage_id.clone()))
                 && self.statuses.is_unreachable(other.id);

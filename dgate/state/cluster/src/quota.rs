@@ -1,8 +1,7 @@
 //! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory,
 //! bypassing the Raft log.
 //!
-//! Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take
-//! them over. A node without a leader grants its share of the limit from its local copy.
+//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take them over. A node without a leader grants its share of the limit from its local copy.
 
 use super::peers::Recipient;
 use super::{Cluster, Node, tasks, wire};
@@ -43,41 +42,44 @@ impl Buckets {
         self.started.elapsed().as_nanos() as u64
     }
 
-    /// Grants up to `wanted` tokens. Each costs `price` tokens from the bucket, and the last one
-    /// may overdraw it.
-    fn take(&mut self, claim: &Claim, wanted: u64, price: u64) -> Grant {
+    /// Grants up to `requested_tokens` tokens. Each removes `cost_per_token` tokens from the bucket, and the last one may overdraw it. `cost_per_token` is 1 on the leader. Without a leader it is the number of nodes, which limits each node to an equal share.
+    fn take(&mut self, claim: &Claim, requested_tokens: u64, cost_per_token: u64) -> Grant {
         let now = self.now();
         let interval = claim.interval.max(1);
         if let Some(returned) = claim.returned
             && let Some(full) = self.full.get_mut(&claim.bucket)
         {
-            *full = full.saturating_sub(returned.saturating_mul(interval).saturating_mul(price));
+            *full = full.saturating_sub(
+                returned
+                    .saturating_mul(interval)
+                    .saturating_mul(cost_per_token),
+            );
         }
         let available =
-            |used: u64| (claim.capacity.saturating_sub(used) / interval).div_ceil(price);
+            |used: u64| (claim.capacity.saturating_sub(used) / interval).div_ceil(cost_per_token);
         let used = self
             .full
             .get(&claim.bucket)
             .map_or(0, |full| full.saturating_sub(now));
         let mut grant = Grant::default();
-        grant.tokens = available(used).min(wanted);
-        grant.full = used.saturating_add((grant.tokens * interval).saturating_mul(price));
+        grant.tokens = available(used).min(requested_tokens);
+        grant.full = used.saturating_add((grant.tokens * interval).saturating_mul(cost_per_token));
         grant.remaining = available(grant.full);
         grant.wait = grant
             .full
             .saturating_sub(claim.capacity.saturating_sub(interval));
         if grant.tokens > 0 {
-            self.raise(claim.bucket, now.saturating_add(grant.full));
-            // A higher price limits this node to its own share. Replicating that usage would
-            // consume the other nodes' shares.
-            if price == 1 {
+            self.postpone_full_time(claim.bucket, now.saturating_add(grant.full));
+            // Replicate only the leader's grants. Local grants are multiplied by the number of nodes, so replicating them would consume the other nodes' shares.
+            if cost_per_token == 1 {
                 self.changed.insert(claim.bucket);
             }
         }
         grant
     }
 
-    fn raise(&mut self, bucket: u128, full: u64) {
+    /// Postpones the time at which a bucket is full, unless it is already later.
+    fn postpone_full_time(&mut self, bucket: u128, full: u64) {
         if self.full.len() >= MAX_BUCKETS {
             // Evict at least the quarter of the buckets that will be full soonest.
             let mut times: Vec<u64> = self.full.values().copied().collect();
@@ -86,8 +88,8 @@ impl Buckets {
                 .max(*times.select_nth_unstable(MAX_BUCKETS / 4).1);
             self.full.retain(|_, full| *full > limit);
         }
-        let known = self.full.entry(bucket).or_default();
-        *known = full.max(*known);
+        let previous = self.full.entry(bucket).or_default();
+        *previous = full.max(*previous);
     }
 
     /// The buckets that have changed since the last call, with the time until each is full.
@@ -104,7 +106,7 @@ impl Buckets {
     pub(super) fn merge(&mut self, changes: Vec<(u128, u64)>) {
         let now = self.now();
         for (bucket, full) in changes {
-            self.raise(bucket, now.saturating_add(full));
+            self.postpone_full_time(bucket, now.saturating_add(full));
         }
     }
 }
@@ -155,7 +157,7 @@ impl Node {
                 Some((id, address))
                     if unresponsive_leader
                         .as_ref()
-                        .is_none_or(|(known, _)| *known != id) =>
+                        .is_none_or(|(previous, _)| *previous != id) =>
                 {
                     let grants = cluster.claim_at(&address, &claims).await;
                     unresponsive_leader = grants

@@ -125,10 +125,10 @@ impl Recovery {
                     .contains(node.id, &node.member.storage_id)
         });
         let running: BTreeSet<u64> = running.map(|node| node.id).chain([id]).collect();
-        let is_enough =
+        let has_quorum =
             |voters: &BTreeSet<u64>| 2 * voters.intersection(&running).count() > voters.len();
         let has_majority = contacts.iter().any(Contact::leads_majority)
-            || running.len() > 1 && applied_state.roster.voter_groups().iter().all(is_enough);
+            || running.len() > 1 && applied_state.roster.voter_groups().iter().all(has_quorum);
         // The tail of the local log may be uncommitted. Older releases do not report a term.
         let is_ahead = |node: &NodeStatus| match node.applied_term {
             0 => node.applied > applied.index,
@@ -202,10 +202,11 @@ impl Recovery {
             node: self.id,
             index: self.last.index + 1,
         };
-        let alone = Members::new(vec![[self.id].into()], BTreeMap::from([(self.id, self.me)]));
+        let single_node_membership =
+            Members::new(vec![[self.id].into()], BTreeMap::from([(self.id, self.me)]));
         let entry = LogEntry {
             log_id: position.into(),
-            payload: EntryPayload::Membership(alone),
+            payload: EntryPayload::Membership(single_node_membership),
         };
         self.log
             .blocking_append([entry])

@@ -50,7 +50,7 @@ fn resources(state: &State) -> impl Iterator<Item = &Spec> {
 
 /// Finds a feature that module code uses but `member` does not support. Modules are parsed only if
 /// the member runs an older release.
-fn unknown_code<'a>(
+fn unsupported_module_feature<'a>(
     member: &Member,
     specs: impl Iterator<Item = &'a Spec>,
 ) -> Option<ReleaseRequirement> {
@@ -76,16 +76,16 @@ impl OtherBuilds {
     /// slow for large entries.
     pub(super) fn check(&self, entry: &Entry, state: &State) -> Result<(), Rejection> {
         for (id, member) in &self.members {
-            let written = entry.change.ops.iter().filter_map(|op| match op {
+            let new_specs = entry.change.ops.iter().filter_map(|op| match op {
                 Op::Put(spec, _) | Op::Restore(spec) => Some(&**spec),
                 Op::Write(_) | Op::Delete(_) => None,
             });
-            let changed = written.clone().filter(|spec| {
+            let changed = new_specs.clone().filter(|spec| {
                 state
                     .get(&spec.key())
                     .is_none_or(|stored| stored.spec != **spec)
             });
-            if let Some(value) = unknown_code(member, changed) {
+            if let Some(value) = unsupported_module_feature(member, changed) {
                 let reason = format!(
                     "{OlderNode} {id} does not know {}: upgrade or remove that node",
                     value.description
@@ -93,7 +93,7 @@ impl OtherBuilds {
                 return Err(Rejection::invalid("", reason));
             }
             self.vocabularies
-                .check((*id, member), written, Some(state))
+                .check((*id, member), new_specs, Some(state))
                 .map_err(|reason| Rejection::invalid("", reason))?;
         }
         Ok(())
@@ -123,7 +123,9 @@ impl Cluster {
         let checked = tasks::blocking(move || {
             let mut values = resources(&state).filter_map(newest_value);
             let unknown = values.find(|value| !member.commands.contains(value.kind));
-            if let Some(value) = unknown.or_else(|| unknown_code(&member, resources(&state))) {
+            if let Some(value) =
+                unknown.or_else(|| unsupported_module_feature(&member, resources(&state)))
+            {
                 return Err(format!(
                     "{OlderNode} {id} does not know {}: upgrade that node first",
                     value.description

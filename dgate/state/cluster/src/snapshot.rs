@@ -128,11 +128,12 @@ async fn store(
     first: Bytes,
     mut body: Body,
 ) -> io::Result<(Ballot, Snapshot<Types>)> {
-    let own = machine.clone();
+    let task_machine = machine.clone();
     let mut bytes = first.len();
     let mut last_report = Instant::now();
     tracing::info!(target: LOG_TARGET, "receiving the state of the cluster");
-    let mut incoming = tasks::blocking(move || Incoming::new(&own)?.write(&first)).await??;
+    let mut incoming =
+        tasks::blocking(move || Incoming::new(&task_machine)?.write(&first)).await??;
     while let Some(chunk) = next_chunk(&mut body).await? {
         machine.record_snapshot_progress();
         bytes += chunk.len();
@@ -220,9 +221,9 @@ impl Incoming {
 /// snapshot.
 fn rejected(error: LedgerError) -> io::Error {
     match error {
-        LedgerError::Unreadable(why) => {
-            io::Error::other(format!("{why}; give this node the release of the leader"))
-        }
+        LedgerError::Unreadable(why) => io::Error::other(format!(
+            "{why}; run the same release as the leader on this node"
+        )),
         other => io::Error::other(other),
     }
 }

@@ -26,13 +26,13 @@ impl Cluster {
             .statuses
             .find(|status| status.leads_majority() && status.applied > applied);
         let is_behind = leader_ahead.is_some() && self.has_state();
-        // Disks tend to fill up together, and that must not take all their nodes out of service.
+        // A full disk does not count as a stall. All nodes store the same data, so their disks tend to fill up together, and marking them as stalled would take them all out of service.
         let lacks_space = self.machine.disk().write_error().is_some()
             || self.machine.snapshot_space().problem().is_some();
         // One failed status request must not make a stalled node ready again.
         let has_quorum = self.quorum_problem().is_none();
         let mut standstill = self.stall.0.lock();
-        standstill.take_if(|known| known.applied != applied);
+        standstill.take_if(|previous| previous.applied != applied);
         if lacks_space || !has_quorum {
             *standstill = None;
         } else if is_behind && standstill.is_none() {

@@ -93,6 +93,7 @@ pub(super) fn reset_storage(ledger: &Ledger) -> io::Result<()> {
         batch.delete(key);
         true
     };
+    // `0` follows `/` in ASCII, so this range covers all keys with the prefix `raft/`.
     let scanned = ledger
         .storage()
         .0

@@ -204,14 +204,14 @@ impl Cluster {
     fn responding_voter_counts(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let is_halted = self.is_halted();
-        let works = |id: &&u64| {
+        let is_working = |id: &&u64| {
             if **id == self.id {
                 !is_halted
             } else {
                 !self.statuses.is_failing(**id)
             }
         };
-        (voters.iter().filter(works).count(), voters.len())
+        (voters.iter().filter(is_working).count(), voters.len())
     }
 
     pub(super) fn lacks_majority(&self) -> bool {
@@ -239,7 +239,7 @@ impl Cluster {
         (self.lacks_majority() && !self.has_leader()).then(|| {
             format!(
                 "changes are refused, because {} of {all} voters are unreachable or cannot write: `dgate cluster status` \
-                 says why; only if they are lost for good, see `dgate cluster recover`",
+                 shows the cause; only if they are permanently lost, see `dgate cluster recover`",
                 all - working
             )
         })
@@ -252,10 +252,10 @@ impl Cluster {
 
     /// The number of committed entries after `applied`, as far as this node knows.
     pub(super) fn lag(&self, applied: u64) -> u64 {
-        let own = self.applied_index().unwrap_or(0);
+        let local = self.applied_index().unwrap_or(0);
         self.statuses
             .commit_index()
-            .max(own)
+            .max(local)
             .saturating_sub(applied)
     }
 
@@ -297,12 +297,12 @@ impl Cluster {
 
     /// Returns a summary of this node for `/readyz`.
     pub fn summary(&self) -> Json {
-        let own = self.own_status();
+        let local = self.own_status();
         json!({
-            "role": own.role,
-            "applied_revision": own.applied_revision,
-            "state_hash": own.state_hash,
-            "lag": self.lag(own.applied),
+            "role": local.role,
+            "applied_revision": local.applied_revision,
+            "state_hash": local.state_hash,
+            "lag": self.lag(local.applied),
         })
     }
 
@@ -315,21 +315,21 @@ impl Cluster {
 
     /// Updates the metrics of this node.
     pub fn publish_metrics(&self) {
-        let own = self.own_status();
-        let has_role = |role| f64::from(u8::from(own.role == role));
+        let local = self.own_status();
+        let has_role = |role| f64::from(u8::from(local.role == role));
         for role in ["leader", "follower", "learner", "new", "removed"] {
             metrics::gauge!("dgate_cluster_role", "role" => role).set(has_role(role));
         }
         // A label would create a series per revision, so export 48 bits of the hash, which fit into
         // an `f64`.
-        let hash = own
+        let hash = local
             .state_hash
             .get(..12)
             .and_then(|digits| u64::from_str_radix(digits, 16).ok());
         metrics::gauge!("dgate_cluster_state_hash").set(hash.unwrap_or(0) as f64);
-        metrics::gauge!("dgate_cluster_applied_revision").set(own.applied_revision as f64);
+        metrics::gauge!("dgate_cluster_applied_revision").set(local.applied_revision as f64);
         metrics::gauge!("dgate_cluster_leader").set(has_role("leader"));
-        metrics::gauge!("dgate_cluster_lag_entries").set(self.lag(own.applied) as f64);
+        metrics::gauge!("dgate_cluster_lag_entries").set(self.lag(local.applied) as f64);
         metrics::gauge!("dgate_cluster_nodes").set(self.node_count() as f64);
         let (working, all) = self.voter_counts();
         metrics::gauge!("dgate_cluster_voters").set(all as f64);
@@ -349,10 +349,10 @@ impl Cluster {
     /// Returns the cluster status as `{nodes: […], stopped: […], leader, problem, warning}`.
     /// Stopped learners are listed separately, because clients wait for every entry in `nodes`.
     pub async fn status(&self) -> Json {
-        let mut known = self.poll_active_members().await;
-        known.entry(self.id).or_default().status = Some(self.own_status().into());
+        let mut views = self.poll_active_members().await;
+        views.entry(self.id).or_default().status = Some(self.own_status().into());
         let members = self.members();
-        let nodes = known.iter().filter_map(|(id, view)| {
+        let nodes = views.iter().filter_map(|(id, view)| {
             let member = if *id == self.id {
                 &self.me
             } else {
@@ -384,7 +384,7 @@ impl Cluster {
         });
         let mut stopped = Vec::new();
         for (id, Member { address, host, .. }) in members.nodes() {
-            if members.is_stopped(*id) && !known.contains_key(id) {
+            if members.is_stopped(*id) && !views.contains_key(id) {
                 let host = (!host.is_empty()).then_some(host);
                 stopped
                     .push(json!({"id": id, "role": "stopped", "address": address, "host": host}));
@@ -417,13 +417,13 @@ impl Cluster {
     /// know of a node with newer changes.
     fn why_no_leader(&self) -> String {
         let applied = self.machine.read_applied_state(|at| at.applied);
-        let own = applied.map_or_else(Commit::default, |position| Commit {
+        let local = applied.map_or_else(Commit::default, |position| Commit {
             term: position.term,
             index: position.index,
         });
-        match self.peers.known_commit().node_ahead_of(own) {
+        match self.peers.known_commit().node_ahead_of(local) {
             Some(id) if !self.is_voter(id) || self.statuses.is_unreachable(id) => format!(
-                "the cluster has no leader, and node {id} has newer changes than this node: if that lasts, start node \
+                "the cluster has no leader, and node {id} has newer changes than this node: if this persists, start node \
                  {id}, or stop all nodes and run `dgate cluster recover` on it"
             ),
             _ => "the cluster has no leader".to_owned(),

@@ -135,7 +135,7 @@ fn expiries(
     let issuers = authorities.iter().filter(|authority| {
         chain
             .iter()
-            .any(|own| own.issuer.as_raw() == authority.subject.as_raw())
+            .any(|certificate| certificate.issuer.as_raw() == authority.subject.as_raw())
     });
     let node = chain.iter().map(expiry).min().map(|time| ("node", time));
     let authority = issuers.map(expiry).max().map(|time| ("authority", time));

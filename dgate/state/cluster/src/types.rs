@@ -53,6 +53,7 @@ pub struct Member {
 /// Returns the command kinds that this release supports, one letter each. A command needs a new
 /// letter if the previous release would apply it differently.
 pub(super) fn known_command_kinds() -> String {
+    // `r` retires a node ID, and `n` renews one.
     [Entry::KINDS, "rn"].concat()
 }
 
@@ -113,7 +114,7 @@ impl Command {
             }
             Some(("r", text)) => CommandAction::Id(IdChange::Retire(node(text)?)),
             Some(("n", text)) => CommandAction::Id(IdChange::Renew(node(text)?)),
-            _ => return Err("a command of a later release: update this node".to_owned()),
+            _ => return Err("this command is from a later release: update this node".to_owned()),
         };
         Ok((id, action))
     }

@@ -54,7 +54,7 @@ pub(super) struct FileComparison {
 
 impl FileComparison {
     pub(super) fn new(items: Vec<FileResource>, current: &State, ops: &[Op]) -> Self {
-        let written: BTreeMap<Key, &Spec> = ops
+        let new_specs: BTreeMap<Key, &Spec> = ops
             .iter()
             .filter_map(put_spec)
             .map(|spec| (spec.key(), spec))
@@ -66,7 +66,7 @@ impl FileComparison {
         {
             let stored = current.get(&item.key);
             let is_owned_by_pipeline = stored.is_some_and(|stored| stored.owner.is_some());
-            let next = match written.get(&item.key) {
+            let next = match new_specs.get(&item.key) {
                 Some(spec) if !is_owned_by_pipeline => Some(*spec),
                 _ => stored.map(|stored| &stored.spec),
             };

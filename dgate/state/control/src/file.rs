@@ -132,20 +132,26 @@ impl Control {
         if !state.keys().has_others() {
             return Ok(result);
         }
-        let forms: Vec<_> = state
+        let digests_per_key: Vec<_> = state
             .keys()
             .all()
             .map(|state_key| digest(state_key, key.kind, item))
             .collect();
-        let listed = self.ledger.file().get(key).cloned();
+        let local_digest = self.ledger.file().get(key).cloned();
         let stored = self.stored_digest(state, key)?.flatten();
         // The stored digest comes last and takes precedence, because it is the same on all nodes.
-        for known in listed.into_iter().chain(stored) {
-            if forms.iter().any(|form| form.fields == known.fields) {
-                result.fields = known.fields;
+        for recorded_digest in local_digest.into_iter().chain(stored) {
+            if digests_per_key
+                .iter()
+                .any(|candidate| candidate.fields == recorded_digest.fields)
+            {
+                result.fields = recorded_digest.fields;
             }
-            if forms.iter().any(|form| form.sensitive == known.sensitive) {
-                result.sensitive = known.sensitive;
+            if digests_per_key
+                .iter()
+                .any(|candidate| candidate.sensitive == recorded_digest.sensitive)
+            {
+                result.sensitive = recorded_digest.sensitive;
             }
         }
         Ok(result)
@@ -170,21 +176,23 @@ impl Control {
             let FileContent {
                 items, withheld, ..
             } = self.read_file(bundle, &current)?;
-            let former = self.ledger.former_file();
+            let legacy_file = self.ledger.former_file();
             let mut outdated = match log {
-                Some(_) if former.is_none() => {
+                Some(_) if legacy_file.is_none() => {
                     self.outdated(&current, &items, globals.is_none() && !dry_run)?
                 }
                 _ => Outdated::default(),
             };
-            let (ops, dropped) = match &former {
+            let (ops, dropped) = match &legacy_file {
                 None => {
                     self.changes_since_last_file(&current, &items, globals.as_ref(), &mut outdated)?
                 }
-                Some(former) if former.digest == current.digest(&bundle.to_json().to_string()) => {
+                Some(legacy_file)
+                    if legacy_file.digest == current.digest(&bundle.to_json().to_string()) =>
+                {
                     (Vec::new(), Vec::new())
                 }
-                Some(_) => (self.after_upgrade(&current, &items)?, Vec::new()),
+                Some(_) => (self.operations_after_upgrade(&current, &items)?, Vec::new()),
             };
             let owned_by_pipelines = self.find_owned_by_pipelines(&current, &ops)?;
             let declares = Arc::new(digests_by_key(&items));
@@ -193,7 +201,7 @@ impl Control {
                 declares: declares.clone(),
                 dropped,
             };
-            if log.is_some() && former.is_none() {
+            if log.is_some() && legacy_file.is_none() {
                 declaration = self.reduce_to_edits(&current, declaration, &ops, &outdated)?;
             }
             let change = ChangeSet {
@@ -215,8 +223,8 @@ impl Control {
             let entry = Entry::with_command(command, change, options);
             // In a cluster, the file's resource list and the global settings are node-local, so
             // they are updated after the change is committed.
-            let proposes = log.is_some() && !dry_run;
-            let entry_globals = if proposes { None } else { globals.clone() };
+            let is_replicated = log.is_some() && !dry_run;
+            let entry_globals = if is_replicated { None } else { globals.clone() };
             let mut applied = match self.apply_entry(entry, entry_globals) {
                 Err(Rejection::Revision { .. }) if attempts < MAX_ATTEMPTS => {
                     attempts += 1;
@@ -240,10 +248,10 @@ impl Control {
                 withheld.log();
                 owned_by_pipelines.log();
             }
-            if !dry_run && let Some(former) = former {
-                log_undeclared(&self.committed(), &former, &declares);
+            if !dry_run && let Some(legacy_file) = legacy_file {
+                log_undeclared(&self.committed(), &legacy_file, &declares);
             }
-            if proposes {
+            if is_replicated {
                 outdated.log();
                 let last_change = LastFileChange {
                     revision: applied.revision,
@@ -299,9 +307,9 @@ impl Control {
         let mut deleted = BTreeMap::new();
         for item in items {
             let key = item.key.clone();
-            let listed = before.get(&key);
+            let local_digest = before.get(&key);
             let outdated_parts = outdated.parts(&key);
-            let unchanged = listed == Some(&item.digest);
+            let unchanged = local_digest == Some(&item.digest);
             match self.stored_digest(current, &key)? {
                 // Deleted through the Admin API or by a newer file.
                 None if unchanged || outdated_parts.fields => {
@@ -311,25 +319,26 @@ impl Control {
                 Some(_) if unchanged => {}
                 Some(stored_digest) => {
                     let stored = current.get(&key).map(|stored| &stored.spec);
-                    let last_applied: Vec<_> = stored_digest.iter().chain(listed).collect();
+                    let last_applied: Vec<_> = stored_digest.iter().chain(local_digest).collect();
                     ops.extend(item.changed_since(&last_applied, outdated_parts, stored));
                 }
             }
         }
         // Recreate deleted resources that the written resources depend on.
-        let mut needed: Vec<Key> = ops
+        let mut dependencies: Vec<Key> = ops
             .iter()
             .filter_map(put_spec)
             .flat_map(|spec| references_among(spec, |key| deleted.contains_key(key)))
             .collect();
         for plugin in globals.iter().flat_map(|globals| &globals.plugins) {
             let config = plugin.settings().to_string();
-            needed.extend(secrets(&config).map(|name| Key::new(Kind::Secret, "default", name)));
+            dependencies
+                .extend(secrets(&config).map(|name| Key::new(Kind::Secret, "default", name)));
         }
-        while let Some(key) = needed.pop() {
+        while let Some(key) = dependencies.pop() {
             if let Some(item) = deleted.remove(&key) {
                 outdated.release(&key);
-                needed.extend(references_among(&item.spec, |key| {
+                dependencies.extend(references_among(&item.spec, |key| {
                     deleted.contains_key(key)
                 }));
                 ops.push(item.put_operation(item.spec.clone()));
@@ -343,7 +352,7 @@ impl Control {
     /// Returns the operations for the first file after an upgrade from storage format 1, which had
     /// no per-resource digests. Stored credentials, secrets and documents are preserved, because
     /// they may be newer than the file.
-    fn after_upgrade(
+    fn operations_after_upgrade(
         &self,
         current: &State,
         items: &[FileResource],
@@ -467,9 +476,9 @@ fn digest(state_key: &StateKey, kind: Kind, item: Option<&Node>) -> FileDigest {
 
 /// Logs undeclared resources in the file's namespaces. The first startup after an upgrade does not
 /// delete them.
-fn log_undeclared(state: &State, former: &FormerFile, declares: &BTreeMap<Key, FileDigest>) {
+fn log_undeclared(state: &State, legacy_file: &FormerFile, declares: &BTreeMap<Key, FileDigest>) {
     let is_in_file_namespace = |key: &Key| {
-        former.namespaces.contains(&key.namespace)
+        legacy_file.namespaces.contains(&key.namespace)
             || declares.contains_key(&Key::namespace(&key.namespace))
     };
     let undeclared: Vec<_> = state

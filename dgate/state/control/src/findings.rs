@@ -1,12 +1,15 @@
-//! Looks up the history that a change needs for ownership, `unchanged_since` and upgrade checks.
-//! The results are stored in the entry, so all nodes reach the same decision regardless of how many
-//! revisions they retain.
+//! Computes an entry's *findings*: facts that the planner needs for ownership, `unchanged_since` and upgrade checks, but that depend on node-local data such as the revision history or plugin schemas.
+//!
+//! The node that receives a change stores the findings in the log entry, so all nodes reach the same decision regardless of how many revisions they retain. An *owner* is the configuration file or a pipeline (`dgate apply --owner`) that manages a resource.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
 use dgate_ledger::{BackupDocument, BackupError, Entry, Ledger, Ownership, Part};
 use dgate_model::config::{Node, PluginUse};
 use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
+
+/// The entry kind that introduced resource owners and `null` values in plugin configurations.
+const OWNERSHIP_ENTRY_KIND: char = 'w';
 
 impl Control {
     /// Records digests of the `credentials` and `data` in an owner's files. This must precede
@@ -39,7 +42,7 @@ impl Control {
         if self
             .ledger
             .log()
-            .is_some_and(|log| !log.all_members_support('w'))
+            .is_some_and(|log| !log.all_members_support(OWNERSHIP_ENTRY_KIND))
         {
             let mut plugins = entry.change.ops.iter().flat_map(plugins_of);
             entry.options.findings.has_nulls =
@@ -73,12 +76,12 @@ impl Control {
                 expected: since,
             });
         }
-        let written = entry
+        let writes = entry
             .change
             .ops
             .iter()
             .filter(|op| !matches!(op, Op::Delete(_)));
-        let missing: Vec<Key> = written
+        let missing: Vec<Key> = writes
             .map(Op::key)
             .filter(|key| key.kind != Kind::Document && state.get(key).is_none())
             .filter(|key| scope.is_none_or(|scope| scope.may_access(key).is_ok()))
@@ -113,40 +116,40 @@ impl Control {
         options: &mut Options,
         current: &State,
         key: &Key,
-        earlier_holder: Ownership,
+        earlier_owner: Ownership,
     ) -> bool {
         let stored = current.get(key);
-        let current_holder = stored.map(|stored| stored.ownership()).unwrap_or_default();
-        let mut earlier_holder = match earlier_holder {
+        let current_owner = stored.map(|stored| stored.ownership()).unwrap_or_default();
+        let mut earlier_owner = match earlier_owner {
             // The file no longer declares the resource, so it would never prune it.
             Ownership::File(_) if !self.ledger.file().contains_key(key) => Ownership::Nobody,
-            earlier_holder => earlier_holder,
+            earlier_owner => earlier_owner,
         };
         if key.kind == Kind::Secret
-            && let Ownership::Pipeline(owner) = &mut earlier_holder
+            && let Ownership::Pipeline(owner) = &mut earlier_owner
         {
             // A secret's data is not restored, so its digest must not be either.
-            owner.declared = current_holder.declared(key.kind).map(Box::from);
+            owner.declared = current_owner.declared(key.kind).map(Box::from);
         }
-        let restores = match (&earlier_holder, &current_holder) {
+        let should_restore = match (&earlier_owner, &current_owner) {
             (Ownership::Pipeline(_), _) | (_, Ownership::Pipeline(_)) => {
-                earlier_holder != current_holder
+                earlier_owner != current_owner
             }
-            // A rollback must work while a cluster is upgraded.
+            // Older nodes cannot restore ownership. During a cluster upgrade, restore the resource without its owner instead of failing the rollback.
             (Ownership::File(_), _) if stored.is_none() => self
                 .ledger
                 .log()
-                .is_none_or(|log| log.all_members_support('w')),
+                .is_none_or(|log| log.all_members_support(OWNERSHIP_ENTRY_KIND)),
             // The file can gain or lose resources without a revision, so the history is
             // inconclusive.
             _ => false,
         };
-        let owner_changes = restores && earlier_holder.name() != current_holder.name();
-        if restores {
+        let owner_changes = should_restore && earlier_owner.name() != current_owner.name();
+        if should_restore {
             options
                 .findings
                 .holders
-                .insert(key.to_string(), earlier_holder);
+                .insert(key.to_string(), earlier_owner);
         }
         owner_changes
     }
@@ -170,10 +173,10 @@ pub fn has_own_writes(ledger: &Ledger) -> bool {
 }
 
 fn has_own_documents(ledger: &Ledger) -> Result<bool, BackupError> {
-    let is_own = |held: &BackupDocument| {
+    let is_user_data = |document: &BackupDocument| {
         let is_as_declared =
-            matches!(held.ownership, Ownership::File(_)) && held.stored.version == 1;
-        !is_as_declared && !is_plugin_record(&held.stored.key)
+            matches!(document.ownership, Ownership::File(_)) && document.stored.version == 1;
+        !is_as_declared && !is_plugin_record(&document.stored.key)
     };
     let mut backup_snapshot = ledger.backup_snapshot()?;
     loop {
@@ -181,7 +184,7 @@ fn has_own_documents(ledger: &Ledger) -> Result<bool, BackupError> {
         if page.is_empty() {
             return Ok(false);
         }
-        if page.iter().any(is_own) {
+        if page.iter().any(is_user_data) {
             return Ok(true);
         }
     }
@@ -212,9 +215,9 @@ fn plugins_of(op: &Op) -> &[PluginUse] {
 fn has_nulls(usage: &PluginUse, registry: &Registry) -> bool {
     registry.get(&usage.name).is_some_and(|plugin| {
         let mut node = Node::from_json(&usage.settings());
-        let written = node.to_json();
+        let original = node.to_json();
         dgate_model::input::drop_nulls(&mut node, plugin.schema());
-        node.to_json() != written
+        node.to_json() != writes
     })
 }
 

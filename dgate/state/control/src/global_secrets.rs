@@ -82,7 +82,7 @@ fn changes_nothing(spec: &Spec, state: &State, options: &Options) -> bool {
 
 fn admin_only_error(key: &Key) -> Rejection {
     Rejection::Forbidden(format!(
-        "only the role `admin` changes {key}, because a global plugin (proxy.plugins) uses it for the routes of all \
+        "only the role `admin` can change {key}, because a global plugin (proxy.plugins) uses it for the routes of all \
          namespaces: ask an admin"
     ))
 }

@@ -8,14 +8,13 @@ use dgate_model::resource::{Key, Kind, Spec};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the dependencies of `spec` that satisfy `is_wanted`. A module is parsed only if its
-/// source contains the path of a wanted module. Blocks the thread.
-pub fn references_among(spec: &Spec, is_wanted: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
+/// Returns the dependencies of `spec` that satisfy `filter`. A module is parsed only if its source contains the path of a module that satisfies `filter`. Blocks the thread.
+pub fn references_among(spec: &Spec, filter: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
     let imports = LazyCell::new(|| imported_names(spec));
     let mut found = references_with(spec, |module| {
-        is_wanted(module) && imports.iter().any(|name| refers_to(name, &module.name))
+        filter(module) && imports.iter().any(|name| refers_to(name, &module.name))
     });
-    found.retain(is_wanted);
+    found.retain(filter);
     found
 }
 
@@ -73,9 +72,9 @@ impl Control {
             return;
         }
         let state = self.committed();
-        let written = entry.change.ops.iter().filter_map(put_spec);
-        let written = written.filter(|spec| matches!(spec, Spec::Module(_)));
-        let mut modules: BTreeMap<Key, &Spec> = written.map(|spec| (spec.key(), spec)).collect();
+        let new_specs = entry.change.ops.iter().filter_map(put_spec);
+        let new_specs = new_specs.filter(|spec| matches!(spec, Spec::Module(_)));
+        let mut modules: BTreeMap<Key, &Spec> = new_specs.map(|spec| (spec.key(), spec)).collect();
         let mut prunable = BTreeSet::new();
         for (key, stored) in state.of_kind(Kind::Module) {
             if modules.contains_key(key) {
@@ -95,9 +94,9 @@ impl Control {
         }
         let mut not_imported = BTreeMap::<String, BTreeSet<String>>::new();
         for (key, spec) in modules {
-            let needed = references_among(spec, |other| prunable.contains(other));
+            let imported_keys = references_among(spec, |other| prunable.contains(other));
             let mentioned = &references(spec) & &prunable;
-            for other in mentioned.difference(&needed) {
+            for other in mentioned.difference(&imported_keys) {
                 let names = not_imported.entry(key.to_string()).or_default();
                 names.insert(other.name.clone());
             }

@@ -168,7 +168,7 @@ impl Control {
         globals: Option<Globals>,
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
-        let is_run = entry.applying_owner().is_some();
+        let is_owner_apply = entry.applying_owner().is_some();
         let dry_run = entry.options.dry_run;
         let missing = self.fill_masks(&mut entry)?;
         let credential_check = CredentialCheck::begin(&self.ledger, &mut entry)?;
@@ -185,7 +185,7 @@ impl Control {
         }
         applied.warnings.append(&mut applied.owner_warnings);
         // The change is already committed, so an unreadable history must not fail it.
-        if is_run && let Err(error) = self.ledger.find_manual_deletions(&mut applied) {
+        if is_owner_apply && let Err(error) = self.ledger.find_manual_deletions(&mut applied) {
             log::unreadable_history(&error);
         }
         if !dry_run {
@@ -361,9 +361,9 @@ impl Control {
         if entry.only_documents() {
             return write_documents(&self.ledger, entry);
         }
-        let named = self.keys_if_rollout_active(&entry.change);
+        let input_keys = self.keys_if_rollout_active(&entry.change);
         let mut applied = self.apply_entry_and_inspect(entry, None, inspect)?;
-        overlap::warn_of_rollouts(&mut applied, &named, options.prune);
+        overlap::warn_of_rollouts(&mut applied, &input_keys, options.prune);
         Ok(applied)
     }
 

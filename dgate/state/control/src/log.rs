@@ -26,8 +26,9 @@ pub(super) fn applied(applied: &Applied, author: &str) {
             "configuration changed"
         );
     }
-    let (kept, compiler_warnings) = applied.warnings.split_at(applied.undeleted_count);
-    for Warning { key, detail, .. } in kept {
+    let (undeleted_warnings, compiler_warnings) =
+        applied.warnings.split_at(applied.undeleted_count);
+    for Warning { key, detail, .. } in undeleted_warnings {
         let namespace = &key.namespace;
         let kind = key.kind;
         let name = &key.name;

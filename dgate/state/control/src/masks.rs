@@ -24,10 +24,10 @@ impl Control {
 
     /// Replaces the masks in the resources of an entry.
     pub(super) fn fill_masks(&self, entry: &mut Entry) -> Result<MissingValues, Rejection> {
-        let mut all = MissingValues::default();
+        let mut missing_values = MissingValues::default();
         let mut specs = entry.change.ops.iter().filter_map(file_resource::put_spec);
         if !specs.any(has_masks) {
-            return Ok(all);
+            return Ok(missing_values);
         }
         // A lagging node could restore a value that has since been replaced.
         if let Some(log) = self.ledger.log()
@@ -50,10 +50,10 @@ impl Control {
             };
             **spec = filled.spec;
             for missing in filled.missing {
-                all.0.push((key.clone(), missing.below(pointer)));
+                missing_values.0.push((key.clone(), missing.below(pointer)));
             }
         }
-        Ok(all)
+        Ok(missing_values)
     }
 
     /// Returns `spec` with its masks replaced, or `None` if it has no masks. `pointer` is its
@@ -97,8 +97,9 @@ impl MissingValues {
     pub(super) fn explain(&self, mut rejection: Rejection) -> Rejection {
         if let Rejection::Invalid(errors) = &mut rejection {
             for (key, missing) in &self.0 {
-                let is_effect = |error: &Diagnostic| missing.pointer.starts_with(&error.pointer);
-                if errors.iter().any(is_effect) {
+                let is_caused_by_mask =
+                    |error: &Diagnostic| missing.pointer.starts_with(&error.pointer);
+                if errors.iter().any(is_caused_by_mask) {
                     errors.push(with_resource_name(key, missing.clone()));
                 }
             }

@@ -46,31 +46,31 @@ impl Control {
         planned: &mut Planned,
         outcome: &CompileOutcome,
     ) -> Vec<AdminRoute> {
-        let mut opened = Vec::new();
+        let mut exposed_routes = Vec::new();
         let Some(admin) = self.open_admin() else {
-            return opened;
+            return exposed_routes;
         };
         let CompileOutcome::Compiled(snapshot, _) = outcome else {
-            return opened;
+            return exposed_routes;
         };
         let routes = snapshot.admin_routes(admin);
         if routes.is_empty() {
-            return opened;
+            return exposed_routes;
         }
         let before = writer.compiled.admin_routes(admin);
         for route in routes {
-            let is_named = planned.input_pointers.contains_key(&route.warning.key)
+            let is_in_input = planned.input_pointers.contains_key(&route.warning.key)
                 || planned.input_pointers.contains_key(&route.service);
             let is_new = !before.iter().any(|known| known.covers(&route));
-            if is_new || is_named {
+            if is_new || is_in_input {
                 planned.warnings.push(route.warning.clone());
             }
             // A stale snapshot may be missing a stored route, which then only appears to be new.
-            if is_new && (is_named || self.stale().is_none()) {
-                opened.push(route);
+            if is_new && (is_in_input || self.stale().is_none()) {
+                exposed_routes.push(route);
             }
         }
-        opened
+        exposed_routes
     }
 
     /// Like [`Self::warn_of_admin_routes`], but rejects a new write that exposes the Admin API.
@@ -80,12 +80,12 @@ impl Control {
         planned: &mut Planned,
         outcome: &CompileOutcome,
     ) -> Result<(), Rejection> {
-        let mut opened = self.warn_of_admin_routes(writer, planned, outcome);
-        opened.retain(|route| !route.may_authenticate);
-        if opened.is_empty() || !planned.is_new_write() {
+        let mut exposed_routes = self.warn_of_admin_routes(writer, planned, outcome);
+        exposed_routes.retain(|route| !route.may_authenticate);
+        if exposed_routes.is_empty() || !planned.is_new_write() {
             return Ok(());
         }
-        let problems = opened.into_iter().map(|route| Problem {
+        let problems = exposed_routes.into_iter().map(|route| Problem {
             other: Some(route.service),
             ..Problem::invalid(&route.warning.key, "", &route.warning.detail)
         });
@@ -109,7 +109,7 @@ impl Control {
                 .any(|endpoint| endpoint.url().contains(&port)),
             _ => false,
         };
-        let mut written = entry.change.ops.iter().filter_map(file_resource::put_spec);
-        written.any(has_port) || self.snapshot.load().has_service_at(admin)
+        let mut new_specs = entry.change.ops.iter().filter_map(file_resource::put_spec);
+        new_specs.any(has_port) || self.snapshot.load().has_service_at(admin)
     }
 }

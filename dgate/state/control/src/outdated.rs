@@ -50,13 +50,13 @@ pub(super) struct Outdated {
     /// Resources that are not deleted, although the file no longer declares them.
     not_deleted: BTreeSet<Key>,
     /// The resources to warn about.
-    warned: BTreeSet<Key>,
+    warning_keys: BTreeSet<Key>,
 }
 
 /// The configuration file that this node applied last.
 struct PreviousFile {
-    listed: Arc<BTreeMap<Key, FileDigest>>,
-    mark: LastFileChange,
+    digests: Arc<BTreeMap<Key, FileDigest>>,
+    last_change: LastFileChange,
     /// The last revision that this node applied while running with that file.
     last_revision: u64,
 }
@@ -64,43 +64,46 @@ struct PreviousFile {
 impl PreviousFile {
     /// Returns whether the file was still in effect when `revision` was applied.
     fn was_in_effect_after(&self, revision: u64) -> bool {
-        revision <= self.mark.revision.max(self.last_revision)
+        revision <= self.last_change.revision.max(self.last_revision)
     }
 
     /// The parts of a declaration that would restore a replaced value without being a revert.
     fn outdated_parts(
         &self,
         item: &FileResource,
-        present: Option<&FileDigest>,
+        current_digest: Option<&FileDigest>,
         history: &DeclarationHistory,
     ) -> OutdatedParts {
-        let listed = self.listed.get(&item.key);
-        let gives_access =
-            present.is_none() && matches!(item.key.kind, Kind::Consumer | Kind::Secret);
+        let previous_digest = self.digests.get(&item.key);
+        let restores_access =
+            current_digest.is_none() && matches!(item.key.kind, Kind::Consumer | Kind::Secret);
         let was_in_effect_after = |revision: u64| {
-            if gives_access {
-                revision <= self.mark.revision
+            if restores_access {
+                revision <= self.last_change.revision
             } else {
                 self.was_in_effect_after(revision)
             }
         };
-        let outdated = |same: fn(&FileDigest, &FileDigest) -> bool| {
-            if present.is_some_and(|present| same(present, &item.digest)) {
+        let outdated = |same_part: fn(&FileDigest, &FileDigest) -> bool| {
+            if current_digest.is_some_and(|current_digest| same_part(current_digest, &item.digest))
+            {
                 return false;
             }
-            let had_present = match (listed, present) {
-                (Some(listed), Some(present)) => same(listed, present),
+            let declared_current_value = match (previous_digest, current_digest) {
+                (Some(previous_digest), Some(current_digest)) => {
+                    same_part(previous_digest, current_digest)
+                }
                 // A file without the resource may either predate its creation or follow its
                 // removal.
-                (None, None) => self.mark.was_up_to_date,
+                (None, None) => self.last_change.was_up_to_date,
                 _ => false,
             };
             let mut earlier = history.digests.iter().rev();
-            let replaced = earlier.find(|(_, digest)| same(digest, &item.digest));
+            let replaced = earlier.find(|(_, digest)| same_part(digest, &item.digest));
             let Some((replaced_at, _)) = replaced else {
                 return false;
             };
-            let is_revert = had_present && was_in_effect_after(*replaced_at);
+            let is_revert = declared_current_value && was_in_effect_after(*replaced_at);
             !is_revert
         };
         OutdatedParts {
@@ -117,28 +120,28 @@ impl Control {
         &self,
         current: &State,
         items: &[FileResource],
-        is_start: bool,
+        is_startup: bool,
     ) -> Result<Outdated, LedgerError> {
         let previous = PreviousFile {
-            listed: self.ledger.file(),
-            mark: self.ledger.last_file_change()?,
-            last_revision: if is_start {
+            digests: self.ledger.file(),
+            last_change: self.ledger.last_file_change()?,
+            last_revision: if is_startup {
                 self.ledger.revision_at_start()
             } else {
                 current.revision()
             },
         };
-        let present = |key: &Key| current.get(key).and_then(|stored| stored.file.as_ref());
+        let current_digest = |key: &Key| current.get(key).and_then(|stored| stored.file.as_ref());
         let declared: BTreeSet<_> = items.iter().map(|item| &item.key).collect();
         let dropped = previous
-            .listed
+            .digests
             .keys()
-            .filter(|key| !declared.contains(key) && present(key).is_some());
+            .filter(|key| !declared.contains(key) && current_digest(key).is_some());
         let (documents, resources): (Vec<_>, Vec<_>) = items
             .iter()
             .partition(|item| item.key.kind == Kind::Document);
         let differing = resources.into_iter().filter(|item| {
-            present(&item.key) != Some(&item.digest) && !current.has_named_owner(&item.key)
+            current_digest(&item.key) != Some(&item.digest) && !current.has_named_owner(&item.key)
         });
         let keys = differing
             .clone()
@@ -151,7 +154,7 @@ impl Control {
             let Some(history) = histories.get(&item.key) else {
                 continue;
             };
-            let parts = previous.outdated_parts(item, present(&item.key), history);
+            let parts = previous.outdated_parts(item, current_digest(&item.key), history);
             let needs_warning = match current.get(&item.key).filter(|stored| stored.revision > 0) {
                 Some(stored) if parts.fields || parts.sensitive => stored.spec != item.spec,
                 None if parts.fields && parts.sensitive => {
@@ -159,13 +162,15 @@ impl Control {
                 }
                 _ => continue,
             };
-            outdated.hold_back(&item.key, parts, needs_warning);
+            outdated.mark_outdated(&item.key, parts, needs_warning);
         }
         for key in dropped {
             let created = histories.get(key).map_or(0, |history| history.created);
-            if previous.listed.get(key) != present(key) || !previous.was_in_effect_after(created) {
+            if previous.digests.get(key) != current_digest(key)
+                || !previous.was_in_effect_after(created)
+            {
                 outdated.not_deleted.insert(key.clone());
-                outdated.warned.insert(key.clone());
+                outdated.warning_keys.insert(key.clone());
             }
         }
         self.check_documents(&previous, &documents, &mut outdated)?;
@@ -199,16 +204,18 @@ impl Control {
     ) -> Result<(), LedgerError> {
         let mut missing = Vec::new();
         for item in documents {
-            let listed = previous.listed.get(&item.key);
+            let previous_digest = previous.digests.get(&item.key);
             match self.document_digest(&item.key)? {
-                None if listed != Some(&item.digest) => missing.push(&item.key),
-                Some(Some(present))
-                    if present.fields != item.digest.fields
-                        && replaced(&present)
-                            .any(|short| item.digest.fields.starts_with(short))
-                        && listed.is_none_or(|listed| listed.fields != present.fields) =>
+                None if previous_digest != Some(&item.digest) => missing.push(&item.key),
+                Some(Some(current_digest))
+                    if current_digest.fields != item.digest.fields
+                        && replaced(&current_digest)
+                            .any(|prefix| item.digest.fields.starts_with(prefix))
+                        && previous_digest.is_none_or(|previous_digest| {
+                            previous_digest.fields != current_digest.fields
+                        }) =>
                 {
-                    outdated.hold_back(&item.key, OutdatedParts::ALL, true);
+                    outdated.mark_outdated(&item.key, OutdatedParts::ALL, true);
                 }
                 _ => {}
             }
@@ -219,9 +226,9 @@ impl Control {
             let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
             let deleted = outdated.parts.contains_key(&collection)
                 && self.committed().get(&collection).is_none()
-                && !previous.listed.contains_key(key);
+                && !previous.digests.contains_key(key);
             if file_is_outdated || deleted {
-                outdated.hold_back(key, OutdatedParts::ALL, file_is_outdated);
+                outdated.mark_outdated(key, OutdatedParts::ALL, file_is_outdated);
             }
         }
         Ok(())
@@ -236,25 +243,25 @@ impl Control {
         ops: &[Op],
         outdated: &Outdated,
     ) -> Result<FileDeclarations, LedgerError> {
-        let list = self.ledger.file();
+        let previous_digests = self.ledger.file();
         let written = super::file_resource::written(ops);
         let mut declares = BTreeMap::new();
         for (key, digest) in file.declares.iter() {
-            let listed = list.get(key);
+            let previous_digest = previous_digests.get(key);
             let outdated_parts = outdated.parts(key);
             let mut digest = digest.clone();
             let stored = current.get(key);
             match stored.and_then(|stored| stored.file.as_ref()) {
-                Some(present) => {
+                Some(current_digest) => {
                     if outdated_parts.fields
-                        || listed.is_some_and(|old| old.fields == digest.fields)
+                        || previous_digest.is_some_and(|old| old.fields == digest.fields)
                     {
-                        digest.fields.clone_from(&present.fields);
+                        digest.fields.clone_from(&current_digest.fields);
                     }
                     if outdated_parts.sensitive
-                        || listed.is_some_and(|old| old.sensitive == digest.sensitive)
+                        || previous_digest.is_some_and(|old| old.sensitive == digest.sensitive)
                     {
-                        digest.sensitive.clone_from(&present.sensitive);
+                        digest.sensitive.clone_from(&current_digest.sensitive);
                     }
                 }
                 None if written.contains(key) && key.kind == Kind::Document => {
@@ -276,10 +283,10 @@ impl Control {
 }
 
 impl Outdated {
-    fn hold_back(&mut self, key: &Key, parts: OutdatedParts, needs_warning: bool) {
+    fn mark_outdated(&mut self, key: &Key, parts: OutdatedParts, needs_warning: bool) {
         self.parts.insert(key.clone(), parts);
         if needs_warning {
-            self.warned.insert(key.clone());
+            self.warning_keys.insert(key.clone());
         }
     }
 
@@ -290,17 +297,17 @@ impl Outdated {
     /// Allows a deleted resource to be recreated, because a new declaration depends on it.
     pub(super) fn release(&mut self, key: &Key) {
         self.parts.remove(key);
-        self.warned.remove(key);
+        self.warning_keys.remove(key);
     }
 
     /// Whether nothing in the file is known to be outdated.
     pub(super) fn is_current(&self) -> bool {
-        self.warned.is_empty()
+        self.warning_keys.is_empty()
     }
 
     /// One warning for each resource that was not changed.
     pub(super) fn warnings(&self) -> impl Iterator<Item = Warning> {
-        self.warned.iter().map(|key| Warning {
+        self.warning_keys.iter().map(|key| Warning {
             key: key.clone(),
             detail: "not changed, because a newer configuration file has replaced this declaration"
                 .to_owned(),
@@ -313,8 +320,8 @@ impl Outdated {
         }
         tracing::warn!(
             target: LOG_TARGET,
-            resources = self.warned.len(),
-            named = super::file_resource::list_for_log(&self.warned),
+            resources = self.warning_keys.len(),
+            named = super::file_resource::list_for_log(&self.warning_keys),
             "the configuration file of this node is older than the state of the cluster, so these resources were not \
              restored or deleted: give this node the current file; if this file is the right one, apply it with `dgate \
              apply -f`"
@@ -332,14 +339,14 @@ fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
 
 /// Adds the replaced declarations to a document's new digest. They are stored in the `sensitive`
 /// field, which documents do not otherwise use and which every release treats as opaque.
-fn with_replaced(mut new: FileDigest, present: Option<FileDigest>) -> FileDigest {
-    if let Some(present) = present {
-        let all = present
+fn with_replaced(mut new: FileDigest, current_digest: Option<FileDigest>) -> FileDigest {
+    if let Some(current_digest) = current_digest {
+        let all = current_digest
             .fields
             .get(..SHORT_DIGEST_LENGTH)
             .into_iter()
-            .chain(replaced(&present));
-        let others = all.filter(|short| !new.fields.starts_with(short));
+            .chain(replaced(&current_digest));
+        let others = all.filter(|prefix| !new.fields.starts_with(prefix));
         new.sensitive = Some(
             others
                 .take(MAX_REPLACED)

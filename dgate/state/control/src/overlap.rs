@@ -7,6 +7,9 @@ use dgate_model::resource::Key;
 use std::collections::BTreeSet;
 
 impl Control {
+    /// The entry kind that lets a direct change complete a rollout.
+    const ROLLOUT_COMPLETION_KIND: char = 'o';
+
     /// Returns the keys in a changeset, or an empty set if no rollout is active.
     pub(super) fn keys_if_rollout_active(&self, change: &ChangeSet) -> BTreeSet<Key> {
         if self.committed().active_rollouts().next().is_none() {
@@ -23,7 +26,7 @@ impl Control {
     /// Lets an entry complete the rollouts whose candidates it applies, unless an older node of the
     /// cluster would report them as rolled back.
     pub(super) fn allow_completion(&self, entry: &mut Entry) {
-        let named = self.keys_if_rollout_active(&entry.change);
+        let input_keys = self.keys_if_rollout_active(&entry.change);
         let prune = entry.options.prune;
         let state = self.committed();
         let mut rollouts = state.active_rollouts();
@@ -31,27 +34,28 @@ impl Control {
             completes_rollouts, ..
         } = &mut entry.command
         {
-            *completes_rollouts = rollouts.any(|r| r.first_affected_key(&named, prune).is_some())
+            *completes_rollouts = rollouts
+                .any(|r| r.first_affected_key(&input_keys, prune).is_some())
                 && self
                     .ledger
                     .log()
-                    .is_none_or(|log| log.all_members_support('o'));
+                    .is_none_or(|log| log.all_members_support(Self::ROLLOUT_COMPLETION_KIND));
         }
     }
 }
 
 /// Warns about each active rollout that will later overwrite a resource that the changeset declared
 /// unchanged.
-pub(super) fn warn_of_rollouts(applied: &mut Applied, named: &BTreeSet<Key>, prune: bool) {
+pub(super) fn warn_of_rollouts(applied: &mut Applied, input_keys: &BTreeSet<Key>, prune: bool) {
     let changed = |key: Key| applied.changes.iter().any(|change| change.key == key);
     for rollout in applied.state.active_rollouts() {
         // After a dry run, the state still contains the rollouts that the change would end.
-        if let Some(key) = rollout.first_affected_key(named, prune)
+        if let Some(key) = rollout.first_affected_key(input_keys, prune)
             && !rollout.keys().any(changed)
         {
             let id = rollout.id;
             let detail = format!(
-                "rollout {id} goes on, and will change it: `dgate rollout abort {id}` keeps the live version"
+                "rollout {id} is still running and will overwrite this resource: `dgate rollout abort {id}` keeps the live version"
             );
             applied.warnings.push(Warning { key, detail });
         }

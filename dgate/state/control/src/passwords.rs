@@ -79,7 +79,7 @@ impl Hasher {
         if failed.into_inner() {
             Err(Rejection::invalid(
                 "",
-                "a password cannot be hashed: the system has no random numbers or no memory",
+                "cannot hash a password: the random number generator failed or memory is exhausted",
             ))
         } else {
             Ok(())

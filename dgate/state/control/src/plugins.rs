@@ -76,7 +76,9 @@ fn put_record(plugin: &str, record: Record) -> Result<ChangeSet, BoxError> {
     // Replication and restores validate the plugin name as a collection name.
     let names = json!({"collection": plugin, "id": "id", "data": 0});
     Spec::stored(Kind::Document, &Node::from_json(&names)).map_err(|_| {
-        format!("plugin `{plugin}` cannot have records: name it in lower case with dashes")
+        format!(
+            "plugin `{plugin}` cannot store records: its name must be in lower case with dashes"
+        )
     })?;
     let mut document = Document::new(PLUGIN_RECORDS, plugin, record.id, record.data);
     document.expires_at = record

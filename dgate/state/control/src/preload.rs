@@ -34,8 +34,8 @@ impl Control {
     /// have been fixed.
     pub fn preload(&self, entry: &Entry) -> Preloaded {
         let keys = entry.change.ops.iter().map(Op::key);
-        let written: Vec<_> = keys.filter(|key| key.kind == Kind::Module).collect();
-        self.preload_with_retries(entry, &written)
+        let module_keys: Vec<_> = keys.filter(|key| key.kind == Kind::Module).collect();
+        self.preload_with_retries(entry, &module_keys)
     }
 
     /// Like [`Self::preload`], but reruns a module that previously timed out only if it is in

@@ -43,7 +43,7 @@ impl<'a> CredentialCheck<'a> {
         {
             return Ok(None);
         }
-        // Clients of earlier releases mark a backup only with the second option.
+        // Older clients send no `identity` with a backup, and only set `bypass_document_validation`.
         let is_restore =
             entry.options.identity.is_some() || entry.options.bypass_document_validation;
         let must_be_current = is_restore && !entry.options.dry_run;
@@ -238,7 +238,8 @@ fn consumer_in<'a>(state: &'a State, key: &Key) -> Option<&'a Consumer> {
 }
 
 fn reactivation_warning(key: &Key, id: &CredentialId, cause: &str) -> Warning {
-    let outcome = format!("{cause}: if it must not work, revoke it with `dgate credential remove`");
+    let outcome =
+        format!("{cause}: if that is unintended, revoke it with `dgate credential remove`");
     warning(key, id, &outcome)
 }
 

@@ -13,7 +13,7 @@ pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, delete
         return;
     };
     let mut warnings = Vec::new();
-    let is_named = |key: &Key| planned.input_pointers.contains_key(key) || deleted == Some(key);
+    let is_in_input = |key: &Key| planned.input_pointers.contains_key(key) || deleted == Some(key);
     let site_key = |kind| Key::new(kind, NAME, NAME);
     if KINDS
         .iter()
@@ -21,7 +21,7 @@ pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, delete
     {
         for kind in KINDS {
             let key = Key::new(kind, DEFAULT, NAME);
-            if is_named(&key) && !is_named(&site_key(kind)) {
+            if is_in_input(&key) && !is_in_input(&site_key(kind)) {
                 let detail = format!(
                     "this is not the site of `serve --domain`, which is in the namespace `{NAME}`: to change the site, name the {kind} `{NAME}/{NAME}`"
                 );
@@ -34,9 +34,9 @@ pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, delete
         && site::in_default(next, Kind::Domain).is_some()
         && !site::has_alias(next);
     let has_domain = next.of_kind_in(Kind::Domain, NAME).next().is_some();
-    if misses_site && (site::has_alias(current) || is_named(&key) && !has_domain) {
+    if misses_site && (site::has_alias(current) || is_in_input(&key) && !has_domain) {
         let detail = format!(
-            "this namespace does not have the site of `serve --domain`, so its plugins do not protect the site, and `{NAME}/{NAME}` no longer means the site: to change the site, name `{DEFAULT}/{NAME}`"
+            "this namespace does not contain the site created by `serve --domain`, so its plugins do not protect the site, and `{NAME}/{NAME}` no longer means the site: to change the site, use `{DEFAULT}/{NAME}`"
         );
         warnings.push(Warning { key, detail });
     }
@@ -45,7 +45,7 @@ pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, delete
         && next.get(&key).is_none()
         && next.get(&site_key(Kind::Route)).is_none()
     {
-        let detail = "this deletes the site of `serve --domain`: the next start with that flag creates it again, without its plugins".to_owned();
+        let detail = "this deletes the site of `serve --domain`: the next startup with that flag recreates it, without its plugins".to_owned();
         warnings.push(Warning { key, detail });
     }
     planned.warnings.extend(warnings);

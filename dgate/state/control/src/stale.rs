@@ -52,8 +52,8 @@ pub(super) fn last_good(
     let reason = Rejection::from_problems(problems, &|_| None);
     let mut older = state.clone();
     let newest = state.revision();
-    // These times are never shown.
-    let never = OffsetDateTime::UNIX_EPOCH;
+    // The fallback state is only compiled and never shown to users, so its timestamps do not matter.
+    let timestamp = OffsetDateTime::UNIX_EPOCH;
     let mut found = None;
     for id in (newest.saturating_sub(MAX_REVISIONS).max(1)..=newest).rev() {
         let changes = ledger.changes(id, id)?;
@@ -63,7 +63,7 @@ pub(super) fn last_good(
         }
         for changed in changes.into_iter().rev() {
             match changed.before {
-                Some(spec) => older.insert(spec, id - 1, never, never),
+                Some(spec) => older.insert(spec, id - 1, timestamp, timestamp),
                 None => {
                     older.delete(&changed.change.key);
                 }

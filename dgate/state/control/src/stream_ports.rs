@@ -27,16 +27,16 @@ impl StreamPorts {
                  `proxy.streams.listen`"
             ));
         }
-        let (open, settings) = if stream.hosts.is_empty() {
+        let (listening_ports, settings) = if stream.hosts.is_empty() {
             (self.plain.clone(), "`proxy.streams.listen`")
         } else {
             let settings = "`proxy.streams.listen` or `proxy.tls.listen`";
             (&self.plain | &self.tls, settings)
         };
-        if open.contains(&0) {
+        if listening_ports.contains(&0) {
             return None;
         }
-        if open.is_empty() {
+        if listening_ports.is_empty() {
             return Some(format!(
                 "this node has no listener for the stream: add an address to {settings}, and restart"
             ));
@@ -44,7 +44,7 @@ impl StreamPorts {
         let missing: Vec<_> = stream
             .ports
             .iter()
-            .filter(|port| !open.contains(port))
+            .filter(|port| !listening_ports.contains(port))
             .collect();
         if missing.is_empty() {
             return None;
@@ -53,7 +53,7 @@ impl StreamPorts {
             "this node has no listener for the stream on port {}, only on {}: correct `ports`, or add an address to \
              {settings} and restart",
             list(missing),
-            list(&open)
+            list(&listening_ports)
         ))
     }
 }

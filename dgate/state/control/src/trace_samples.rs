@@ -16,8 +16,8 @@ impl Control {
     /// Sets whether this node exports traces, and logs the affected routes when exporting becomes
     /// disabled.
     pub fn set_exports_traces(&self, exports: bool) {
-        let has_lacked_export = self.lacks_trace_export.swap(!exports, Relaxed);
-        if !has_lacked_export {
+        let was_disabled = self.lacks_trace_export.swap(!exports, Relaxed);
+        if !was_disabled {
             log::possible_errors(&self.trace_sample_warnings());
         }
     }

@@ -33,8 +33,8 @@ impl Control {
         if current.rollouts().is_empty() {
             return Ok(WithheldEdits::default());
         }
-        let listed = self.ledger.file();
-        let mut edits: Edits<'_> = listed
+        let previous_digests = self.ledger.file();
+        let mut edits: Edits<'_> = previous_digests
             .keys()
             .filter(|key| current.get(key).is_some())
             .map(|key| (key, None))
@@ -43,7 +43,7 @@ impl Control {
             let is_live = current.get(&item.key).is_some_and(|stored| {
                 stored.file.as_ref() == Some(&item.digest) || stored.spec == item.complete(current)
             });
-            if is_live || listed.get(&item.key) == Some(&item.digest) {
+            if is_live || previous_digests.get(&item.key) == Some(&item.digest) {
                 edits.remove(&item.key);
             } else {
                 edits.insert(&item.key, Some(item));
@@ -65,7 +65,7 @@ impl Control {
                 key: key.clone(),
                 spec: stored.spec.clone(),
                 pointer: String::new(),
-                digest: listed.get(key).or(stored.file.as_ref())?.clone(),
+                digest: previous_digests.get(key).or(stored.file.as_ref())?.clone(),
             })
         }));
         Ok(withheld)
@@ -114,11 +114,11 @@ impl Control {
             .map(|(_, rollout)| last_revision(rollout))
             .min()
         {
-            let written = self.written_by_files(since)?;
+            let last_writes = self.last_writes_by_files(since)?;
             for (key, rollout) in dropped {
                 // If a file wrote the resource after the rollout, this deletion is unrelated to the
                 // rollout's.
-                if written
+                if last_writes
                     .get(key)
                     .is_none_or(|at| *at <= last_revision(rollout))
                 {
@@ -147,19 +147,19 @@ impl Control {
 
     /// Returns the last revision in which a configuration file changed each resource. Revisions up
     /// to `since` may be omitted.
-    fn written_by_files(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
-        let mut written = BTreeMap::new();
+    fn last_writes_by_files(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
+        let mut last_writes = BTreeMap::new();
         let mut before = None;
         loop {
             let (page, more) = self.ledger.revisions(before, 100)?;
             before = page.last().map(|revision| revision.id);
             for revision in page.into_iter().filter(|r| r.author == AUTHOR) {
                 for change in revision.changes {
-                    written.entry(change.key).or_insert(revision.id);
+                    last_writes.entry(change.key).or_insert(revision.id);
                 }
             }
             if !more || before.is_none_or(|id| id <= since) {
-                return Ok(written);
+                return Ok(last_writes);
             }
         }
     }
@@ -174,17 +174,17 @@ fn last_revision(rollout: &Rollout) -> u64 {
 /// depend on.
 fn keys_to_withhold(current: &State, rollout: &Rollout, edits: &Edits<'_>) -> BTreeSet<Key> {
     let mut pending: Vec<_> = rollout.keys().filter(|k| edits.contains_key(k)).collect();
-    let mut all = BTreeSet::new();
+    let mut withheld_keys = BTreeSet::new();
     while let Some(key) = pending.pop() {
         let stored = current.get(&key);
-        if all.insert(key)
+        if withheld_keys.insert(key)
             && let Some(stored) = stored
         {
             let is_deleted = |key: &Key| edits.get(key).is_some_and(Option::is_none);
             pending.extend(references_among(&stored.spec, is_deleted));
         }
     }
-    all
+    withheld_keys
 }
 
 impl WithheldEdits {
@@ -213,12 +213,13 @@ impl WithheldEdits {
 }
 
 fn reason(rollout: &Rollout) -> String {
-    let again = "correct the file, or roll it out again with `dgate apply --rollout -f FILE`";
+    let retry_advice =
+        "correct the file, or roll it out again with `dgate apply --rollout -f FILE`";
     let (state, advice) = match rollout.status {
         Status::Running | Status::Paused => ("is in progress", "wait until it ends"),
-        Status::Completed => ("a later change has undone", again),
-        Status::RolledBack => ("was rolled back", again),
-        Status::Aborted => ("was aborted", again),
+        Status::Completed => ("a later change has undone", retry_advice),
+        Status::RolledBack => ("was rolled back", retry_advice),
+        Status::Aborted => ("was aborted", retry_advice),
     };
     let has_deletions = rollout.deletes().next().is_some();
     let prune = if has_deletions { " --prune" } else { "" };

@@ -302,9 +302,9 @@ fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
         if let Some(stored) = next.get(&key)
             && seen.insert(key)
         {
-            // Every resource needs its namespace.
-            let needed = references(&stored.spec).into_iter();
-            waiting.extend(needed.filter(|key| key.kind != Kind::Namespace));
+            // Skip namespaces: every resource depends on its namespace, so that dependency does not identify the cause.
+            let dependencies = references(&stored.spec).into_iter();
+            waiting.extend(dependencies.filter(|key| key.kind != Kind::Namespace));
         }
     }
     None
@@ -367,7 +367,7 @@ fn check_module_sizes(planned: &Planned, current: &State, next: &State) -> Resul
         .input_pointers
         .keys()
         .filter(|key| key.kind == Kind::Module && planned.is_strict_about(key));
-    let written = written_keys.filter_map(|key| Some(&next.get(key)?.spec));
+    let written_specs = written_keys.filter_map(|key| Some(&next.get(key)?.spec));
     let new_rollout = planned
         .rollout
         .filter(|id| !current.rollouts().contains_key(id));
@@ -375,7 +375,7 @@ fn check_module_sizes(planned: &Planned, current: &State, next: &State) -> Resul
     let candidates = rollout
         .into_iter()
         .flat_map(|rollout| rollout.candidate.0.iter());
-    for spec in written.chain(candidates) {
+    for spec in written_specs.chain(candidates) {
         if let dgate_model::resource::Spec::Module(module) = spec
             && let Some(detail) = dgate_js::size_problem(module)
         {

@@ -46,7 +46,7 @@ impl Entry {
     /// documents from the configuration file count as configuration instead, because the gateway
     /// needs them to operate.
     fn written_documents(&self) -> Vec<(Key, u64)> {
-        let mut written = match &self.command {
+        let mut documents = match &self.command {
             Command::Change { file: Some(_), .. } => Vec::new(),
             Command::Increment(counter) => vec![(counter.0.clone(), 0)],
             _ => self
@@ -56,8 +56,8 @@ impl Entry {
                 .filter_map(|op| Some((op.key(), data_size(document(op)?))))
                 .collect(),
         };
-        written.retain(|(key, _)| !is_plugin_record(key));
-        written
+        documents.retain(|(key, _)| !is_plugin_record(key));
+        documents
     }
 }
 
@@ -130,18 +130,18 @@ impl Ledger {
         let data: u64 = documents.iter().map(|(_, size)| size).sum();
         // The cluster log stores a second copy.
         let bytes = if is_in_cluster { 2 * data } else { data };
-        let mut checked = self.store.check_room(bytes, priority);
+        let mut space_check = self.store.check_room(bytes, priority);
         // In a cluster even a replacement grows the log, so it is exempt from the quota but not
         // from the disk space check.
         let allows_replacements =
-            !is_in_cluster || matches!(checked, Err(StoreError::Quota { .. }));
-        if checked.is_err() && allows_replacements && self.only_replaces(documents) {
+            !is_in_cluster || matches!(space_check, Err(StoreError::Quota { .. }));
+        if space_check.is_err() && allows_replacements && self.only_replaces(documents) {
             if !is_in_cluster {
                 return None;
             }
-            checked = self.store.check_room(bytes, Priority::Normal);
+            space_check = self.store.check_room(bytes, Priority::Normal);
         }
-        checked
+        space_check
             .err()
             .filter(|error| matches!(error, StoreError::Full { .. } | StoreError::Quota { .. }))
     }

@@ -402,12 +402,12 @@ impl Applied {
             .filter(|c| c.op == "delete")
             .map(|c| c.key.to_string())
             .collect();
-        let named = deleted[..deleted.len().min(MAX_LISTED)].join(", ");
+        let names = deleted[..deleted.len().min(MAX_LISTED)].join(", ");
         match deleted.len() {
             0 => None,
-            _ if self.has_unlisted_deletions => Some(format!("{named} and more")),
-            n if n > MAX_LISTED => Some(format!("{named} and {} more", n - MAX_LISTED)),
-            _ => Some(named),
+            _ if self.has_unlisted_deletions => Some(format!("{names} and more")),
+            n if n > MAX_LISTED => Some(format!("{names} and {} more", n - MAX_LISTED)),
+            _ => Some(names),
         }
     }
 

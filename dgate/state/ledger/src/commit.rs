@@ -97,7 +97,7 @@ impl Ledger {
             });
         }
         let mut batch = Batch::new();
-        // A node must apply what its cluster has committed.
+        // A node must apply what its cluster has committed, so replicated entries may use the reserved disk space.
         if is_replicated || planned.is_urgent {
             batch.set_urgent();
         }
@@ -108,7 +108,7 @@ impl Ledger {
             meta.digest_key = self.seal_keys(after.keys().clone());
         }
         if let Some(file) = &file {
-            // The stored list is read only at the next startup.
+            // The stored list of declarations is read only at the next startup, so an in-memory ledger does not need it.
             if !self.is_in_memory {
                 super::file::write(&mut batch, &inner.file, file);
             }
@@ -116,16 +116,16 @@ impl Ledger {
         }
         let resource_changes = &applied.changes[..resource_count];
         let changed = resource_changes.iter().map(|change| &change.key);
-        let mut written: BTreeSet<&Key> = changed.chain(&planned.redeclared).collect();
+        let mut written_keys: BTreeSet<&Key> = changed.chain(&planned.redeclared).collect();
         let default_namespace = Key::namespace("default");
         if !resource_changes.is_empty()
             && before.revision() == 0
             && after.get(&default_namespace).is_some()
         {
             // The gateway itself created this namespace, so no changeset contains it.
-            written.insert(&default_namespace);
+            written_keys.insert(&default_namespace);
         }
-        for key in written {
+        for key in written_keys {
             self.write_resource(&mut batch, &mut sources, key, &after)?;
         }
         if !resource_changes.is_empty() {
@@ -210,8 +210,7 @@ impl Ledger {
         key: &Key,
         after: &State,
     ) -> Result<(), LedgerError> {
-        // These records are read only at the next startup, but module records also keep their
-        // sources alive.
+        // Resource records are read only at the next startup, so an in-memory ledger skips them. Module records are still needed, because they hold references to the stored sources.
         if self.is_in_memory && key.kind != Kind::Module {
             return Ok(());
         }

@@ -155,9 +155,9 @@ impl Ledger {
         // A scan blocks writers, so restart it after each batch of tombstoned documents.
         while let Some(from) = next.take() {
             let tombstones = self.removal.tombstones();
-            let mut dead = RemovalBatch::default();
+            let mut skipped_batch = RemovalBatch::default();
             super::scan(&*self.store, &from, end, &mut |store_key, bytes| {
-                if dead.is_full() {
+                if skipped_batch.is_full() {
                     next = Some(store_key.to_vec());
                     return Ok(false);
                 }
@@ -166,7 +166,7 @@ impl Ledger {
                 };
                 let record = DocumentRecord::read_head(&key, bytes)?;
                 if tombstones.is_tombstoned(store_key, &record.head) {
-                    dead.add(bytes);
+                    skipped_batch.add(bytes);
                     return Ok(true);
                 }
                 visit(key, record, bytes)
@@ -226,10 +226,10 @@ impl Ledger {
         let mut page = DocumentPage::default();
         let mut page_bytes = 0;
         self.scan_documents(&from, &end, &mut |key, record, bytes| {
-            let is_foreign = |owner| record.head.ownership().name() != owner;
+            let has_other_owner = |owner| record.head.ownership().name() != owner;
             if !record.is_live(now)
                 || query.except == Some(&*key.namespace)
-                || query.owner.is_some_and(is_foreign)
+                || query.owner.is_some_and(has_other_owner)
             {
                 return Ok(true);
             }

@@ -46,15 +46,15 @@ pub fn propose(ledger: &Ledger, log: &dyn Log, mut entry: Entry) -> Result<Appli
         ids: Vec::new(),
     };
     let lines = ops.iter().map(|op| to_bytes(&SerializedOp::encode(op)));
-    let sent = upload.send_if_large(once(entry.to_bytes()).chain(lines));
-    if sent.is_ok() && upload.ids.is_empty() {
+    let upload_result = upload.send_if_large(once(entry.to_bytes()).chain(lines));
+    if upload_result.is_ok() && upload.ids.is_empty() {
         entry.change.ops = ops;
         return log.propose(entry);
     }
     drop(ops);
     let command = Command::Assemble(upload.ids.clone());
-    let last = Entry::with_command(command, entry.change, Options::default());
-    let outcome = sent.and_then(|()| log.propose(last));
+    let final_entry = Entry::with_command(command, entry.change, Options::default());
+    let outcome = upload_result.and_then(|()| log.propose(final_entry));
     // An unconfirmed entry may still need its pieces.
     if !matches!(outcome, Err(Rejection::Unconfirmed)) {
         upload.delete_pieces();
@@ -81,8 +81,8 @@ impl Upload<'_> {
             while rest.len() > ENTRY_BYTES {
                 rest = self.send_next_entry(rest)?;
             }
-            let sent = unsent.len() - rest.len();
-            unsent.drain(..sent);
+            let sent_bytes = unsent.len() - rest.len();
+            unsent.drain(..sent_bytes);
         }
         let mut rest = unsent.as_str();
         while !self.ids.is_empty() && !rest.is_empty() {
@@ -136,14 +136,14 @@ impl Upload<'_> {
 /// # Errors
 /// Fails if the store cannot be read, or if a piece is missing or modified, which every node
 /// detects identically.
-pub fn assemble(ledger: &Ledger, last: Entry) -> Result<Entry, Rejection> {
-    let Command::Assemble(ids) = &last.command else {
-        return Ok(last);
+pub fn assemble(ledger: &Ledger, final_entry: Entry) -> Result<Entry, Rejection> {
+    let Command::Assemble(ids) = &final_entry.command else {
+        return Ok(final_entry);
     };
     let mut assembled: Option<Entry> = None;
     let mut line = String::new();
     for id in ids {
-        for part in read_piece(ledger, id, last.at)?.split_inclusive('\n') {
+        for part in read_piece(ledger, id, final_entry.at)?.split_inclusive('\n') {
             line += part;
             if !line.ends_with('\n') {
                 continue;
@@ -158,17 +158,17 @@ pub fn assemble(ledger: &Ledger, last: Entry) -> Result<Entry, Rejection> {
         }
     }
     Ok(Entry {
-        index: last.index,
-        at: last.at,
-        position: last.position,
+        index: final_entry.index,
+        at: final_entry.at,
+        position: final_entry.position,
         ..assembled.ok_or_else(incomplete)?
     })
 }
 
 fn read_operation(line: &str) -> Result<Op, LedgerError> {
-    let written: SerializedOp =
+    let serialized_op: SerializedOp =
         serde_json::from_str(line).map_err(|error| Unreadable::new("entry", error))?;
-    Ok(written.decode()?)
+    Ok(serialized_op.decode()?)
 }
 
 fn read_piece(ledger: &Ledger, id: &str, now: OffsetDateTime) -> Result<String, Rejection> {

@@ -25,27 +25,29 @@ pub(super) fn referrers_by_key(
     keys: &BTreeSet<Key>,
     findings: &Findings,
 ) -> BTreeMap<Key, Vec<Key>> {
-    let mut users = BTreeMap::<Key, Vec<Key>>::new();
-    let mut usable = Vec::from_iter(keys);
-    usable.retain(|key| !referring_kinds(key.kind).is_empty());
+    let mut dependents = BTreeMap::<Key, Vec<Key>>::new();
+    let mut referenceable_keys = Vec::from_iter(keys);
+    referenceable_keys.retain(|key| !referring_kinds(key.kind).is_empty());
     // Modules need the full pass, because `referrers` does not detect imports.
-    let has_modules = usable.iter().any(|key| key.kind == Kind::Module);
-    if usable.len() <= MAX_SINGLE_SEARCHES && !has_modules {
-        users.extend(
-            usable
+    let has_modules = referenceable_keys
+        .iter()
+        .any(|key| key.kind == Kind::Module);
+    if referenceable_keys.len() <= MAX_SINGLE_SEARCHES && !has_modules {
+        dependents.extend(
+            referenceable_keys
                 .into_iter()
                 .map(|key| (key.clone(), referrers(state, key))),
         );
-        return users;
+        return dependents;
     }
-    for (user, stored) in state.all() {
-        let mut needed = confirmed_references(&stored.spec, findings);
-        needed.retain(|key| keys.contains(key));
-        for key in needed {
-            users.entry(key).or_default().push(user.clone());
+    for (dependent, stored) in state.all() {
+        let mut dependencies = confirmed_references(&stored.spec, findings);
+        dependencies.retain(|key| keys.contains(key));
+        for key in dependencies {
+            dependents.entry(key).or_default().push(dependent.clone());
         }
     }
-    users
+    dependents
 }
 
 /// The resources that prevent the deletion of another one. Documents are not included.
@@ -69,12 +71,14 @@ fn refers(spec: &Spec, key: &Key) -> bool {
         (Kind::Module, _) if modules_in_plugins(spec).any(|name| name == key.name) => true,
         (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
         (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
-        (Kind::Collection | Kind::Secret, _) if env_references(spec).any(|named| named == *key) => {
+        (Kind::Collection | Kind::Secret, _)
+            if env_references(spec).any(|reference| reference == *key) =>
+        {
             true
         }
         (Kind::Secret, spec) => {
-            let named = format!("${{secret:{}}}", key.name);
-            secret_bearing_values(spec).any(|text| text.contains(&named))
+            let reference = format!("${{secret:{}}}", key.name);
+            secret_bearing_values(spec).any(|text| text.contains(&reference))
         }
         _ => false,
     }
@@ -93,7 +97,7 @@ fn env_references(spec: &Spec) -> impl Iterator<Item = Key> {
         _ => ("", Vec::new()),
     };
     let values = lists.into_iter().flat_map(|env| env.values());
-    values.filter_map(move |value| value.needs(namespace))
+    values.filter_map(move |value| value.dependencies(namespace))
 }
 
 /// The service that gets the requests while the circuit breaker is open.
@@ -122,46 +126,46 @@ pub(super) fn confirmed_references(spec: &Spec, findings: &Findings) -> BTreeSet
 pub fn references_with(spec: &Spec, is_imported: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
     let from = spec.key();
     let key = |kind, name: &str| Key::new(kind, &*from.namespace, name);
-    let mut needs = BTreeSet::new();
+    let mut dependencies = BTreeSet::new();
     if from.kind != Kind::Namespace {
-        needs.insert(Key::namespace(&from.namespace));
+        dependencies.insert(Key::namespace(&from.namespace));
     }
     match spec {
         Spec::Route(route) => {
-            needs.extend(route.service.iter().map(|name| key(Kind::Service, name)));
-            needs.extend(route.modules.iter().map(|name| key(Kind::Module, name)));
+            dependencies.extend(route.service.iter().map(|name| key(Kind::Service, name)));
+            dependencies.extend(route.modules.iter().map(|name| key(Kind::Module, name)));
         }
         Spec::Service(service) => {
-            needs.extend(fallback(service).map(|name| key(Kind::Service, name)));
+            dependencies.extend(fallback(service).map(|name| key(Kind::Service, name)));
         }
         Spec::Stream(stream) => {
-            needs.insert(key(Kind::Service, &stream.service));
+            dependencies.insert(key(Kind::Service, &stream.service));
         }
         Spec::Module(module) => {
             for import in module.source.split("./").skip(1) {
                 let end = import.find(['"', '\'', '`', '\n']).unwrap_or(0);
                 let name = &import[..end];
-                let plain = name
+                let without_extension = name
                     .strip_suffix(".ts")
                     .or_else(|| name.strip_suffix(".js"));
-                let candidate = key(Kind::Module, plain.unwrap_or(name));
+                let candidate = key(Kind::Module, without_extension.unwrap_or(name));
                 if is_imported(&candidate) {
-                    needs.insert(candidate);
+                    dependencies.insert(candidate);
                 }
             }
         }
         Spec::Document(document) => {
-            needs.insert(key(Kind::Collection, &document.collection));
+            dependencies.insert(key(Kind::Collection, &document.collection));
         }
         _ => {}
     }
     for text in secret_bearing_values(spec) {
-        needs.extend(secrets(&text).map(|name| key(Kind::Secret, name)));
+        dependencies.extend(secrets(&text).map(|name| key(Kind::Secret, name)));
     }
-    needs.extend(env_references(spec));
-    needs.extend(modules_in_plugins(spec).map(|name| key(Kind::Module, name)));
-    needs.remove(&from);
-    needs
+    dependencies.extend(env_references(spec));
+    dependencies.extend(modules_in_plugins(spec).map(|name| key(Kind::Module, name)));
+    dependencies.remove(&from);
+    dependencies
 }
 
 /// Returns the name in each `${secret:NAME}` reference.

@@ -172,12 +172,12 @@ fn lines(diagnostics: &[Diagnostic]) -> String {
 pub(super) fn names(keys: &[Key]) -> String {
     // The total number of documents is unknown, because the scan stops once it exceeds the limit.
     let documents = keys.iter().all(|key| key.kind == Kind::Document);
-    let named = keys.iter().take(MAX_LISTED).map(ToString::to_string);
-    let named = named.collect::<Vec<_>>().join(", ");
+    let descriptions = keys.iter().take(MAX_LISTED).map(ToString::to_string);
+    let descriptions = descriptions.collect::<Vec<_>>().join(", ");
     match keys.len().saturating_sub(MAX_LISTED) {
-        0 => named,
-        _ if documents => format!("{named} and more"),
-        more => format!("{named} and {more} more"),
+        0 => descriptions,
+        _ if documents => format!("{descriptions} and more"),
+        more => format!("{descriptions} and {more} more"),
     }
 }
 
@@ -196,17 +196,17 @@ impl Rejection {
     /// Creates the error for resources or documents that belong to other owners.
     pub(super) fn owned(all: &[OwnershipConflict]) -> Self {
         let errors: Vec<_> = all.iter().map(OwnershipConflict::to_diagnostic).collect();
-        let named = errors.iter().take(MAX_LISTED);
-        let mut named: Vec<_> = named.map(|error| error.detail.clone()).collect();
+        let descriptions = errors.iter().take(MAX_LISTED);
+        let mut descriptions: Vec<_> = descriptions.map(|error| error.detail.clone()).collect();
         if all.len() > MAX_LISTED {
-            named.push(format!(
+            descriptions.push(format!(
                 "and {} more have other owners",
                 all.len() - MAX_LISTED
             ));
         }
         let detail = format!(
             "{}: correct the files, or take over with `--take` (`take=true`)",
-            named.join(", ")
+            descriptions.join(", ")
         );
         Self::OwnedByOthers(detail, errors)
     }

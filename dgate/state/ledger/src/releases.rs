@@ -146,8 +146,8 @@ fn has_htpasswd_hash(credential: &Credential) -> bool {
 
 /// Whether an item of `urls` is a map without `weight`.
 fn lacks_a_weight(service: &Spec) -> bool {
-    let written = service.to_json();
-    let mut endpoints = written["urls"].as_array().into_iter().flatten();
+    let serialized = service.to_json();
+    let mut endpoints = serialized["urls"].as_array().into_iter().flatten();
     endpoints.any(|endpoint| endpoint.is_object() && endpoint.get("weight").is_none())
 }
 
@@ -164,15 +164,15 @@ fn new_placeholder(spec: &Spec) -> Option<String> {
         Spec::Namespace(_) | Spec::Service(_) => Vec::new(),
         _ => return None,
     };
-    let written = spec.to_json().to_string();
+    let serialized = spec.to_json().to_string();
     let is_used = |name: &&str| {
         if name.ends_with('.') {
-            return written.contains(&format!("{{{name}"));
+            return serialized.contains(&format!("{{{name}"));
         }
         let prefixes = ["", "*", "params."];
         prefixes
             .iter()
-            .any(|prefix| written.contains(&format!("{{{prefix}{name}}}")))
+            .any(|prefix| serialized.contains(&format!("{{{prefix}{name}}}")))
     };
     let name = NEW_PLACEHOLDERS.into_iter().chain(groups).find(is_used)?;
     Some(format!("the placeholder `{name}`"))

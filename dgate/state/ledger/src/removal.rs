@@ -38,13 +38,16 @@ pub(super) struct RemovalBatch {
 }
 
 impl RemovalBatch {
+    const MAX_DOCUMENTS: usize = 512;
+    const MAX_BYTES: usize = 512 << 10;
+
     pub(super) fn add(&mut self, record: &[u8]) {
         self.documents += 1;
         self.bytes += record.len();
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.documents >= 512 || self.bytes >= 512 << 10
+        self.documents >= Self::MAX_DOCUMENTS || self.bytes >= Self::MAX_BYTES
     }
 }
 
@@ -114,7 +117,7 @@ impl Removal {
         })?;
         let mut tombstones = Tombstones::default();
         for (store_key, index) in found {
-            let index = index.map_err(|e| Unreadable::new("mark of deleted documents", e))?;
+            let index = index.map_err(|e| Unreadable::new("document tombstone", e))?;
             let index = u64::from_be_bytes(index);
             let next = store_key.clone();
             tombstones.0.insert(store_key, Tombstone { index, next });

@@ -23,7 +23,7 @@ impl Grant {
     pub fn covers(&self, namespace: &str) -> bool {
         self.namespaces
             .as_ref()
-            .is_none_or(|own| own.contains(namespace))
+            .is_none_or(|namespaces| namespaces.contains(namespace))
     }
 }
 
@@ -49,8 +49,7 @@ impl Scope {
     pub(crate) fn check_owner_access(&self, owner: &str, key: &Key) -> Result<(), String> {
         self.may_access(key).map_err(|_| {
             format!(
-                "the owner `{owner}` has resources outside the namespaces that you may change (admin.auth): all teams \
-                 share the names of owners, so choose another one"
+                "the owner `{owner}` has resources outside the namespaces that you may change (admin.auth): owner names are shared by all teams, so choose a different name"
             )
         })
     }
@@ -91,7 +90,7 @@ impl Scope {
         let may_preview_admin_changes = is_unlimited && role != Some(AdminRole::Editor);
         if key.kind == Kind::Namespace && !may_preview_admin_changes {
             return Err(format!(
-                "only the role `admin` writes {key}: ask an admin, and give only its name in your files"
+                "only the role `admin` can write {key}: ask an admin, and specify only its name in your files"
             ));
         }
         if !may_preview_admin_changes {
@@ -105,9 +104,9 @@ impl Scope {
             check_hosts(key, spec, &hosts)?;
         }
         // Existing paths remain allowed, because an admin set them.
-        let known = before.map(local_paths).unwrap_or_default();
+        let existing_paths = before.map(local_paths).unwrap_or_default();
         let paths = after.map(local_paths).unwrap_or_default();
-        match paths.difference(&known).next() {
+        match paths.difference(&existing_paths).next() {
             Some((field, path)) => Err(format!(
                 "{key} names `{path}` on the machine of the gateway, in {field}: only a user without `namespaces` \
                  can set that"
@@ -152,13 +151,13 @@ fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> 
             "you cannot write {key}, because you have no `hosts` in admin.auth: ask an admin"
         ));
     }
-    let is_own = |pattern: &&String| hosts.iter().any(|host| includes(host, pattern));
-    let Some(foreign) = patterns.iter().find(|pattern| !is_own(pattern)) else {
+    let is_granted = |pattern: &&String| hosts.iter().any(|host| includes(host, pattern));
+    let Some(ungranted_pattern) = patterns.iter().find(|pattern| !is_granted(pattern)) else {
         return Ok(());
     };
     let hosts: Vec<_> = hosts.iter().map(|host| host.as_str()).collect();
     Err(format!(
-        "{key} has the pattern `{foreign}`, which is not within your hosts (admin.auth): {}",
+        "{key} has the pattern `{ungranted_pattern}`, which is not within your hosts (admin.auth): {}",
         hosts.join(", ")
     ))
 }

@@ -26,7 +26,7 @@ pub(super) struct Sources<'a> {
 #[derive(Default)]
 struct Change {
     /// The change in the reference count.
-    records: i64,
+    reference_delta: i64,
     text: Option<String>,
     asset: Option<Arc<[u8]>>,
 }
@@ -49,7 +49,7 @@ impl<'a> Sources<'a> {
         let digest = Sha256::digest(text.as_bytes());
         let hash = data_encoding::HEXLOWER.encode(&digest);
         let change = self.changes.entry(hash.clone()).or_default();
-        change.records += 1;
+        change.reference_delta += 1;
         change.text = Some(text);
         record.source = Some(hash);
     }
@@ -58,7 +58,10 @@ impl<'a> Sources<'a> {
     pub(super) fn release(&mut self, record: &Record) {
         self.count_assets(record, -1);
         if let Some(hash) = &record.source {
-            self.changes.entry(hash.clone()).or_default().records -= 1;
+            self.changes
+                .entry(hash.clone())
+                .or_default()
+                .reference_delta -= 1;
         }
     }
 
@@ -78,7 +81,10 @@ impl<'a> Sources<'a> {
             return;
         };
         for hash in files.values().filter_map(Json::as_str) {
-            self.changes.entry(asset_name(hash)).or_default().records += difference;
+            self.changes
+                .entry(asset_name(hash))
+                .or_default()
+                .reference_delta += difference;
         }
     }
 
@@ -86,7 +92,7 @@ impl<'a> Sources<'a> {
     pub(super) fn write(self, batch: &mut Batch) -> Result<(), LedgerError> {
         for (hash, change) in self.changes {
             let before = count(self.store.get(&layout::source_records(&hash))?)?;
-            let after = before.saturating_add_signed(change.records);
+            let after = before.saturating_add_signed(change.reference_delta);
             let is_new = before == 0 && after > 0;
             if is_new && let Some(text) = change.text {
                 batch.put(layout::source(&hash), text);
@@ -109,7 +115,7 @@ impl<'a> Sources<'a> {
 pub(super) fn count(stored: Option<Vec<u8>>) -> Result<u64, Unreadable> {
     let bytes = stored.map_or(Ok([0; 8]), TryInto::try_into);
     let count = bytes.map(u64::from_be_bytes);
-    count.map_err(|_| Unreadable::new("number of records with a source", "not 8 bytes"))
+    count.map_err(|_| Unreadable::new("source reference count", "not 8 bytes"))
 }
 
 /// Loads a module's source into its record.
@@ -144,7 +150,7 @@ pub(super) fn load_assets(store: &dyn Store, spec: &mut Spec) -> Result<(), Ledg
         let text = text.ok_or_else(|| unreadable("it is missing"))?;
         let content = BASE64.decode(&text).map_err(|_| unreadable("not base64"))?;
         if assets.contents.insert(content) != *hash {
-            return Err(unreadable("its content has another hash").into());
+            return Err(unreadable("its content does not match its hash").into());
         }
     }
     Ok(())

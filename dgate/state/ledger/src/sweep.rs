@@ -23,14 +23,14 @@ const MAX_DELAY_MILLIS: u64 = 25 * 60 * 60 * 1000;
 /// is an hour fast, so it advances the previous cutoff by its uptime until the clock has settled.
 pub(super) struct SweepDelay {
     /// The cutoff of the last sweep before startup.
-    last_limit: Option<u64>,
+    last_cutoff: Option<u64>,
     started: Instant,
 }
 
 impl SweepDelay {
-    pub(super) fn new(last_limit: Option<u64>) -> Self {
+    pub(super) fn new(last_cutoff: Option<u64>) -> Self {
         Self {
-            last_limit,
+            last_cutoff,
             started: Instant::now(),
         }
     }
@@ -42,10 +42,10 @@ impl SweepDelay {
     }
 
     fn limit_after(&self, uptime: Duration, now: u64) -> u64 {
-        match self.last_limit {
-            Some(last_limit) if uptime < SETTLE_TIME => {
-                let certainly_passed = last_limit.saturating_add(uptime.as_millis() as u64);
-                certainly_passed.clamp(now.saturating_sub(MAX_DELAY_MILLIS), now)
+        match self.last_cutoff {
+            Some(last_cutoff) if uptime < SETTLE_TIME => {
+                let earliest_possible_now = last_cutoff.saturating_add(uptime.as_millis() as u64);
+                earliest_possible_now.clamp(now.saturating_sub(MAX_DELAY_MILLIS), now)
             }
             _ => now,
         }
@@ -61,13 +61,13 @@ impl Ledger {
         writes: &DocumentChanges,
         limit: u64,
     ) -> Result<Vec<Vec<u8>>, LedgerError> {
-        let mut due = self.due(limit)?;
-        while self.remove_tombstoned(&due)? {
-            due = self.due(limit)?;
+        let mut expired_keys = self.expired_keys(limit)?;
+        while self.remove_tombstoned(&expired_keys)? {
+            expired_keys = self.expired_keys(limit)?;
         }
         let mut batch_size = RemovalBatch::default();
         let mut tombstoned = Vec::new();
-        for store_key in due {
+        for store_key in expired_keys {
             if let Some(key) = layout::expiring(&store_key) {
                 // A document's write already removes its old expiry index entry.
                 if writes.contains(&key) {
@@ -87,24 +87,24 @@ impl Ledger {
     }
 
     /// Returns the first expiry index keys before `limit`.
-    fn due(&self, limit: u64) -> Result<Vec<Vec<u8>>, LedgerError> {
+    fn expired_keys(&self, limit: u64) -> Result<Vec<Vec<u8>>, LedgerError> {
         let (from, end) = layout::expiries_until(limit.saturating_sub(1));
-        let mut due = Vec::new();
+        let mut expired_keys = Vec::new();
         self.store.scan(&from, Some(&end), &mut |store_key, _| {
-            due.push(store_key.to_vec());
-            due.len() < MAX_DELETIONS
+            expired_keys.push(store_key.to_vec());
+            expired_keys.len() < MAX_DELETIONS
         })?;
-        Ok(due)
+        Ok(expired_keys)
     }
 
-    /// Removes one batch of tombstoned documents from `due`, and returns whether there were any.
+    /// Removes one batch of tombstoned documents from `expired_keys`, and returns whether there were any.
     /// They must not count towards the sweep's limit, because other nodes may have already removed
     /// them.
-    fn remove_tombstoned(&self, due: &[Vec<u8>]) -> Result<bool, LedgerError> {
+    fn remove_tombstoned(&self, expired_keys: &[Vec<u8>]) -> Result<bool, LedgerError> {
         let tombstones = self.removal.tombstones();
         let mut batch = Batch::new();
         let mut batch_size = RemovalBatch::default();
-        for (expiry, key) in due
+        for (expiry, key) in expired_keys
             .iter()
             .filter_map(|store_key| Some((store_key, layout::expiring(store_key)?)))
         {
@@ -140,7 +140,7 @@ mod tests {
         const HOUR: u64 = 3_600_000;
         let now = 1000 * HOUR;
         let second = Duration::from_secs(1);
-        for (last_limit, uptime, expected) in [
+        for (last_cutoff, uptime, expected) in [
             (None, second, now),
             (Some(now - HOUR), second, now - HOUR + 1000),
             (Some(now - HOUR), SETTLE_TIME, now),
@@ -148,7 +148,7 @@ mod tests {
             (Some(now + HOUR), second, now),
         ] {
             assert_eq!(
-                SweepDelay::new(last_limit).limit_after(uptime, now),
+                SweepDelay::new(last_cutoff).limit_after(uptime, now),
                 expected
             );
         }

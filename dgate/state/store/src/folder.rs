@@ -62,7 +62,7 @@ pub(super) fn remove_world_access(path: &Path) -> io::Result<()> {
     match mode & OTHERS_MASK {
         0 => Ok(()),
         _ if fs::metadata(path.join("state")).is_ok_and(has_other_owner) => Err(io::Error::other(
-            "the user of the gateway does not own it, and would lose its access",
+            "the gateway's user does not own it and would lose access",
         )),
         _ => fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS_MASK)),
     }

@@ -394,6 +394,6 @@ fn recovery_advice(path: &Path, moved_to: Option<&Path>) -> String {
             moved_to.display(),
             path.join("DAMAGED").display()
         ),
-        None => "; restart the gateway to have all of it checked, and restore from a backup".into(),
+        None => "; restart the gateway to verify all data, and restore from a backup".into(),
     }
 }

@@ -144,7 +144,7 @@ impl Provider {
             tracing::warn!(
                 target: LOG_TARGET, name, wait = ?self.wait,
                 "the name servers do not show the record, but validation is requested anyway: check that the provider \
-                 serves the zone, or set `resolvers` or `wait` of `dns_hook`"
+                 serves the zone, or set `dns_hook.resolvers` or `dns_hook.wait`"
             );
             return DEFAULT_TTL;
         };

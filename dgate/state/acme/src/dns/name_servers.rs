@@ -51,8 +51,9 @@ impl PublicDns {
                 return Ok(name.to_ascii());
             };
             // Providers embed the name in URLs and XML without escaping.
-            let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-            if !target.iter().flatten().all(is_plain) {
+            let is_label_byte =
+                |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+            if !target.iter().flatten().all(is_label_byte) {
                 return Err(format!(
                     "the CNAME of {name} is not a host name: correct or remove it"
                 ));
@@ -92,13 +93,13 @@ impl PublicDns {
         let name = Name::from_ascii(name).ok()?;
         let mut answers = self.first_answers(&name, value).await;
         loop {
-            let lacking = answers.iter().filter(|(_, ttl)| ttl.is_none());
-            let lacking: Vec<_> = lacking.map(|(server, _)| *server).collect();
-            if lacking.is_empty() {
+            let pending_servers = answers.iter().filter(|(_, ttl)| ttl.is_none());
+            let pending_servers: Vec<_> = pending_servers.map(|(server, _)| *server).collect();
+            if pending_servers.is_empty() {
                 return answers.into_values().flatten().max();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            answers.extend(query_txt_value(&lacking, &name, value).await);
+            answers.extend(query_txt_value(&pending_servers, &name, value).await);
         }
     }
 

@@ -40,8 +40,8 @@ pub(super) async fn lookup(
         return None;
     }
     let records = response.answers.into_iter();
-    let own = records.filter(|record| kind.is_ip_addr() || record.name == *name);
-    Some(own.collect())
+    let matching_records = records.filter(|record| kind.is_ip_addr() || record.name == *name);
+    Some(matching_records.collect())
 }
 
 /// Sends the query over UDP, falling back to TCP if the response is truncated or lost.

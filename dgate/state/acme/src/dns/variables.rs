@@ -33,7 +33,7 @@ impl Variables {
         if !variables.are_complete(entry) {
             let sets: Vec<_> = entry.required.iter().map(|set| set.join(" and ")).collect();
             return Err(format!(
-                "the DNS provider `{}` has no credentials: set {}, in the environment or in `env` of `dns_hook`",
+                "the DNS provider `{}` has no credentials: set {}, in the environment or in `dns_hook.env`",
                 entry.name,
                 sets.join(", or ")
             ));
@@ -93,7 +93,7 @@ fn check_names(
         {
             let known: Vec<_> = entry.variables.iter().map(|names| names[0]).collect();
             return Err(format!(
-                "`env` has a variable that the DNS provider `{}` does not know: expected one of {}",
+                "`env` contains a variable that the DNS provider `{}` does not support: expected one of {}",
                 entry.name,
                 known.join(", ")
             ));
@@ -110,7 +110,7 @@ fn first_value(
     let non_empty = |name: &str| get(name).filter(|value| !value.trim().is_empty());
     for name in names {
         if let Some(value) = non_empty(name) {
-            return checked(name, &value).map(Some);
+            return validate_value(name, &value).map(Some);
         }
         let file_variable = format!("{name}{FILE_SUFFIX}");
         if let Some(path) = non_empty(&file_variable) {
@@ -118,14 +118,14 @@ fn first_value(
             // mistake.
             let value = text::read(Path::new(&path))
                 .map_err(|error| format!("cannot read the file in {file_variable}: {error}"))?;
-            return checked(&file_variable, &value).map(Some);
+            return validate_value(&file_variable, &value).map(Some);
         }
     }
     Ok(None)
 }
 
 /// Trims and validates a value. Files and Kubernetes secrets often end with a newline.
-fn checked(name: &str, value: &str) -> Result<String, String> {
+fn validate_value(name: &str, value: &str) -> Result<String, String> {
     let value = value.trim();
     if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!(

@@ -27,18 +27,20 @@ fn framed(lines: &str) -> Bytes {
         .collect()
 }
 
-fn rewritten<T: Serialize + DeserializeOwned>(text: &str) -> Bytes {
+fn round_trip<T: Serialize + DeserializeOwned>(text: &str) -> Bytes {
     wire::message(&wire::parse_head::<T>(&wire::frames(framed(text)).unwrap()).unwrap())
 }
 
 /// Returns whether `new` contains all fields of `old` with the same values.
-fn extends(new: &Value, old: &Value) -> bool {
+fn is_superset(new: &Value, old: &Value) -> bool {
     match old {
-        Value::Object(fields) => fields.iter().all(|(name, old)| extends(&new[name], old)),
+        Value::Object(fields) => fields
+            .iter()
+            .all(|(name, old)| is_superset(&new[name], old)),
         Value::Array(items) => items
             .iter()
             .enumerate()
-            .all(|(at, old)| extends(&new[at], old)),
+            .all(|(at, old)| is_superset(&new[at], old)),
         _ => new == old,
     }
 }
@@ -47,26 +49,27 @@ fn extends(new: &Value, old: &Value) -> bool {
 fn messages_keep_their_format() {
     for line in include_str!("v1-messages.txt").lines() {
         let (kind, text) = line.split_once(' ').unwrap();
-        let written = match kind {
-            "appended" => rewritten::<wire::AppendResponse>(text),
-            "election" => rewritten::<wire::VoteMessage>(text),
-            "taken" => rewritten::<wire::WriteOutcome>(text),
-            "read" => rewritten::<wire::ReadIndexResponse>(text),
-            "status" => rewritten::<wire::NodeStatus>(text),
-            "change" => rewritten::<wire::MembershipChange>(text),
-            "changed" => rewritten::<wire::MembershipOutcome>(text),
-            "position" => rewritten::<AppliedState>(text),
-            "standing" => rewritten::<wire::ElectionStance>(text),
-            "claim" => rewritten::<Claim>(text),
-            "grant" => rewritten::<Grant>(text),
+        let encoded = match kind {
+            "appended" => round_trip::<wire::AppendResponse>(text),
+            "election" => round_trip::<wire::VoteMessage>(text),
+            "taken" => round_trip::<wire::WriteOutcome>(text),
+            "read" => round_trip::<wire::ReadIndexResponse>(text),
+            "status" => round_trip::<wire::NodeStatus>(text),
+            "change" => round_trip::<wire::MembershipChange>(text),
+            "changed" => round_trip::<wire::MembershipOutcome>(text),
+            "position" => round_trip::<AppliedState>(text),
+            "standing" => round_trip::<wire::ElectionStance>(text),
+            "claim" => round_trip::<Claim>(text),
+            "grant" => round_trip::<Grant>(text),
             _ => panic!("unknown kind: {line}"),
         };
-        assert_eq!(written, framed(text));
+        assert_eq!(encoded, framed(text));
     }
 }
 
 #[test]
 fn commands_keep_their_fields() {
+    // The JSON follows a 33-byte prefix: the command's 32-digit ID and its one-letter kind.
     let json = |command: &Command| serde_json::from_str::<Value>(&command.0[33..]).unwrap();
     for line in APPEND.lines().skip(1) {
         let old = Command(line.into());
@@ -75,7 +78,7 @@ fn commands_keep_their_fields() {
             (id, CommandAction::Id(change)) => Command::id_change(id, change),
         };
         assert!(
-            new.kind() == old.kind() && extends(&json(&new), &json(&old)),
+            new.kind() == old.kind() && is_superset(&json(&new), &json(&old)),
             "{}",
             new.0
         );

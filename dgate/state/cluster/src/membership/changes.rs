@@ -87,17 +87,17 @@ impl Cluster {
     pub async fn change_members(&self, change: MembershipChange) -> Result<(), MembershipError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT + self.leader_timeout();
         while Instant::now() < deadline {
-            let changed = match self.leader() {
+            let outcome = match self.leader() {
                 Some((id, _)) if id == self.id => self.change_as_leader(change.clone()).await,
                 Some((_, address)) => match self.request_membership_change(&address, &change).await
                 {
-                    Ok(changed) => changed,
+                    Ok(outcome) => outcome,
                     Err(CallError::Lost(..)) => MembershipOutcome::Unconfirmed,
                     Err(_) => MembershipOutcome::NotLeader { leader: None },
                 },
                 None => MembershipOutcome::NotLeader { leader: None },
             };
-            match changed {
+            match outcome {
                 MembershipOutcome::Done { .. } => return Ok(()),
                 MembershipOutcome::Refused(reason) => return Err(MembershipError::Refused(reason)),
                 MembershipOutcome::NoQuorum => return Err(MembershipError::NoQuorum),
@@ -190,21 +190,21 @@ impl Cluster {
                     ));
                 }
                 if self.check_not_retired(id).is_err() {
-                    self.renew(id, &address).await?;
+                    self.allow_id_reuse(id, &address).await?;
                 }
                 let member = self.check_new_member(id, &address).await?;
                 let added = self.raft.add_learner(id, member, false).await;
                 added.map(|_| false).map_err(write_failure)
             }
             MembershipChange::Promote { .. } | MembershipChange::Demote { .. } if self.config.expect.is_some() => reject(
-                "with cluster.expect, the cluster chooses its voters: change `expect` on all nodes for another number"
+                "with cluster.expect, the cluster chooses its voters: to change their number, update `expect` on all nodes"
                     .to_owned(),
             ),
             MembershipChange::Stop { id } => self.accept_stop(id).await.map(|()| self.is_voter(id)),
             MembershipChange::Promote { id } if self.is_voter(id) => Ok(true),
             MembershipChange::Promote { id } => {
                 self.check_not_retired(id)?;
-                self.check_current(id, find_member(id)?).await?;
+                self.check_eligible_voter(id, find_member(id)?).await?;
                 self.promote(id).await
             }
             MembershipChange::Demote { id } => {
@@ -230,9 +230,9 @@ impl Cluster {
             MembershipChange::Transfer { id } => {
                 let member = find_member(id)?;
                 if !self.is_voter(id) {
-                    return reject(format!("node {id} has no vote: promote it first"));
+                    return reject(format!("node {id} is not a voter: promote it first"));
                 }
-                self.check_current(id, member).await?;
+                self.check_eligible_voter(id, member).await?;
                 self.transfer_leadership(&Recipient::member(id, member)).await;
                 // The caller repeats the request, and only the new leader confirms it.
                 Err(MembershipOutcome::NotLeader { leader: None })
@@ -273,7 +273,9 @@ impl Cluster {
             return reject(lost_storage_message(id, &member.address));
         }
         if has_moved && !existing.stopped {
-            let before = self.status_of(id, &Recipient::member(id, &existing)).await;
+            let before = self
+                .query_status(id, &Recipient::member(id, &existing))
+                .await;
             if before.is_ok_and(|status| status.member != member) {
                 return reject(in_use);
             }
@@ -305,8 +307,7 @@ impl Cluster {
         let Some(member) = members.get_node(&id) else {
             return Ok(());
         };
-        // A voter running an older release could be the leader when the node returns, and would be
-        // unable to clear `stopped`.
+        // Older releases omit `has_asker` from their status. Such a voter could be the leader when the node returns, and would be unable to clear `stopped`.
         let mut voters = members
             .voter_ids()
             .filter_map(|voter| self.statuses.get(voter)?.status);
@@ -360,7 +361,7 @@ impl Cluster {
 
     /// Allows a removed node ID to be reused. The node must have empty storage, because its old
     /// storage records the removal.
-    async fn renew(&self, id: u64, address: &str) -> Result<(), MembershipOutcome> {
+    async fn allow_id_reuse(&self, id: u64, address: &str) -> Result<(), MembershipOutcome> {
         if self.verify_address(id, address).await?.has_state() {
             return reject(format!(
                 "node {id} was removed from the cluster, and still has its data: start it with an empty storage.path"
@@ -385,7 +386,7 @@ impl Cluster {
         if !dgate_model::config::ClusterConfig::is_address(address) {
             return reject(format!("invalid address `{address}`: expected host:port"));
         }
-        match self.status_of(id, &Recipient::any(address)).await? {
+        match self.query_status(id, &Recipient::any(address)).await? {
             status if status.id == id => Ok(status),
             status => reject(format!(
                 "{address} is the address of node {}, not of node {id}",
@@ -394,20 +395,26 @@ impl Cluster {
         }
     }
 
-    async fn status_of(&self, id: u64, to: &Recipient) -> Result<NodeStatus, MembershipOutcome> {
+    async fn query_status(&self, id: u64, to: &Recipient) -> Result<NodeStatus, MembershipOutcome> {
         let status = self.peers.status(to, self.timeouts.response_timeout).await;
         status.or_else(|error| reject(format!("node {id} does not respond: {error}")))
     }
 
     /// Checks that a member is running, is allowed to vote and has caught up.
-    async fn check_current(&self, id: u64, member: &Member) -> Result<(), MembershipOutcome> {
+    async fn check_eligible_voter(
+        &self,
+        id: u64,
+        member: &Member,
+    ) -> Result<(), MembershipOutcome> {
         // After a node restarts, the leader learns its progress only on the next replication
         // attempt.
         let deadline = Instant::now() + self.timeouts.response_timeout;
         while !self.has_caught_up(id) && Instant::now() < deadline {
             sleep(Duration::from_millis(50)).await;
         }
-        let status = self.status_of(id, &Recipient::member(id, member)).await?;
+        let status = self
+            .query_status(id, &Recipient::member(id, member))
+            .await?;
         if status.member.never_votes {
             return reject(format!(
                 "node {id} has `cluster.voter: false`: remove that setting, and restart the node"
@@ -459,12 +466,11 @@ impl Cluster {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
         };
-        // A node without ownership support would drop the owners from its state, and after an
-        // upgrade would delete different resources than its peers.
+        // `w` is the log entry kind that introduced resource owners. A node that does not support it would drop the owners from its state, and after an upgrade would delete different resources than its peers.
         let has_owners = || self.control.ledger().has_owners().unwrap_or(true);
         if !member.commands.contains('w') && has_owners() {
             return reject(format!(
-                "{OlderNode} {id} does not know owners, which this cluster uses: upgrade that node first"
+                "{OlderNode} {id} does not support resource owners, which this cluster uses: upgrade that node first"
             ));
         }
         self.check_supports_state(id, &member)

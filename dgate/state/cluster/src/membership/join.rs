@@ -53,6 +53,7 @@ impl Cluster {
                     membership.set_joined(self.try_join(&contacts).await);
                 }
                 min_delay = DELAY_PER_CONTACT * contacts.len() as u32;
+                // Retry quickly while a join is in progress, and otherwise check once per second.
             }
             let is_joining =
                 !membership.has_joined() && !self.machine.has_state() || self.wants_vote();
@@ -194,7 +195,7 @@ impl Cluster {
             batch.delete(JOINING_KEY);
             let _ = self.control.ledger().storage().0.write(batch);
         }
-        // Until it is ready, a new node would not notice that it was dropped or removed.
+        // A new node does not notice that it was dropped or removed, so it keeps sending join requests until it is ready.
         if self.membership.is_new() {
             return false;
         }

@@ -93,14 +93,14 @@ impl Membership {
         if self.is_new() {
             return None;
         }
-        let own = self.machine.read_applied_state(|at| MembershipStatus {
-            applied: at.applied.map_or(0, |position| position.index),
-            is_member: at.roster.contains(self.id, &self.storage_id),
-            is_retired: at.retired.contains(&self.id),
+        let local_status = self.machine.read_applied_state(|state| MembershipStatus {
+            applied: state.applied.map_or(0, |position| position.index),
+            is_member: state.roster.contains(self.id, &self.storage_id),
+            is_retired: state.retired.contains(&self.id),
         });
         match *self.reported.lock() {
-            Some(reported) if reported.applied > own.applied => Some(reported),
-            _ => Some(own),
+            Some(reported) if reported.applied > local_status.applied => Some(reported),
+            _ => Some(local_status),
         }
     }
 
@@ -113,9 +113,9 @@ impl Membership {
             None if status.members.is_empty() => !is_retired,
             None => status.members.contains(&(self.id, self.storage_id.clone())),
         };
-        let mut known = self.reported.lock();
-        if known.is_none_or(|known| known.applied < status.applied) {
-            *known = Some(MembershipStatus {
+        let mut last_report = self.reported.lock();
+        if last_report.is_none_or(|last_report| last_report.applied < status.applied) {
+            *last_report = Some(MembershipStatus {
                 applied: status.applied,
                 is_member,
                 is_retired,
@@ -165,8 +165,7 @@ impl Membership {
             return Some(other_cluster.problem());
         }
         if self.is_dropped() {
-            let dropped =
-                "the cluster has dropped this node while it was unreachable: it joins again";
+            let dropped = "the cluster has dropped this node while it was unreachable: rejoining";
             return self.join_rejection().or_else(|| Some(dropped.to_owned()));
         }
         if self.is_removed() {

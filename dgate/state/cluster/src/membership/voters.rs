@@ -30,11 +30,11 @@ pub(crate) fn order(member: &Member) -> (bool, usize, &str, usize, &str) {
 /// A member's health, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
-    Current,
+    UpToDate,
     /// Up to date, but responses take longer than the heartbeat interval, so openraft does not
     /// count them.
     Distant,
-    Behind,
+    Lagging,
     /// Shutting down, or failing for only a short time.
     Unavailable,
     /// Shut down gracefully while no learner could replace it as a voter.
@@ -50,7 +50,7 @@ enum Health {
 #[derive(Clone, Copy, Debug)]
 struct MemberState {
     id: u64,
-    votes: bool,
+    is_voter: bool,
     health: Health,
 }
 
@@ -64,12 +64,12 @@ impl MemberState {
     /// Returns the member's rank as a voter candidate, where lower is better, or `None` for a
     /// learner that cannot be promoted.
     fn rank(&self) -> Option<u8> {
-        match (self.votes, self.health) {
+        match (self.is_voter, self.health) {
             // Only a nearby learner outranks these voters, so votes move back from a remote region
             // and a restart never moves them there.
             (true, Health::Distant | Health::Stopped) => Some(2),
             (true, health) if health <= Health::Unavailable => Some(0),
-            (false, Health::Current) => Some(1),
+            (false, Health::UpToDate) => Some(1),
 
             (false, Health::Distant) => Some(3),
             // Keep a dead voter that has no successor. It may return, and removing it would not
@@ -83,7 +83,7 @@ impl MemberState {
 /// Plans the next change towards `expect` healthy voters. `member_states` must be sorted by
 /// [`order`].
 fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Step> {
-    let voters = member_states.iter().filter(|state| state.votes);
+    let voters = member_states.iter().filter(|state| state.is_voter);
     let before: BTreeSet<u64> = voters.map(|state| state.id).collect();
     let mut ranked: Vec<_> = member_states
         .iter()
@@ -96,20 +96,20 @@ fn plan(expect: usize, leader: u64, member_states: &[MemberState]) -> Option<Ste
     }
     let gone = member_states
         .iter()
-        .filter(|state| !state.votes && state.health == Health::Gone);
+        .filter(|state| !state.is_voter && state.health == Health::Gone);
     let gone: BTreeSet<u64> = gone.map(|state| state.id).collect();
     (!gone.is_empty()).then_some(Step::Drop(gone))
 }
 
 /// Plans the replacement of the stopping voter `id` by a nearby learner, if there is one. Other
 /// unhealthy voters are replaced too, so that voters that stop together need only one change.
-fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
+fn plan_replacement(id: u64, member_states: &[MemberState]) -> Option<Step> {
     let (mut voters, learners): (Vec<&MemberState>, Vec<_>) =
-        member_states.iter().partition(|state| state.votes);
+        member_states.iter().partition(|state| state.is_voter);
     let position = voters.iter().position(|state| state.id == id)?;
     let mut successors = learners
         .into_iter()
-        .filter(|state| state.health == Health::Current);
+        .filter(|state| state.health == Health::UpToDate);
     voters[position] = successors.next()?;
     for voter in &mut voters {
         if voter.health >= Health::Unavailable
@@ -122,11 +122,11 @@ fn plan_without(id: u64, member_states: &[MemberState]) -> Option<Step> {
 }
 
 /// Returns whether stopping voter `id` would break the quorum while a running learner may soon be
-/// able to replace it. Learners temporarily appear `Behind` to a new leader and `Distant` to a busy
+/// able to replace it. Learners temporarily appear `Lagging` to a new leader and `Distant` to a busy
 /// one.
 fn should_wait_for_successor(id: u64, member_states: &[MemberState]) -> bool {
     let (voters, learners): (Vec<&MemberState>, Vec<_>) =
-        member_states.iter().partition(|state| state.votes);
+        member_states.iter().partition(|state| state.is_voter);
     let remaining = voters
         .iter()
         .filter(|state| state.id != id && state.health < Health::Unavailable)
@@ -164,7 +164,7 @@ impl Cluster {
         } else if self.me.never_votes {
             Health::NonVoting
         } else {
-            Health::Current
+            Health::UpToDate
         }
     }
 
@@ -197,13 +197,13 @@ impl Cluster {
                 (None, Some(status)) if status.member.never_votes => Health::NonVoting,
                 (None, Some(_)) if !was_stopping && !members.is_stopped(id) => {
                     if !self.has_caught_up(id) {
-                        Health::Behind
+                        Health::Lagging
                     } else if view.and_then(|view| view.min_round_trip)
                         > Some(self.timeouts.heartbeat)
                     {
                         Health::Distant
                     } else {
-                        Health::Current
+                        Health::UpToDate
                     }
                 }
                 _ => Health::Unavailable,
@@ -213,7 +213,7 @@ impl Cluster {
         nodes.sort_by_key(|(_, member)| order(member));
         let state = |(id, member): (&u64, &Member)| MemberState {
             id: *id,
-            votes: members.has_voter(*id),
+            is_voter: members.has_voter(*id),
             health: health(*id, member),
         };
         nodes.into_iter().map(state).collect()
@@ -228,7 +228,7 @@ impl Cluster {
     /// Replaces a stopping voter with a learner. Runs on the leader.
     pub(crate) async fn release_vote(&self, id: u64) -> Result<(), MembershipOutcome> {
         let member_states = self.member_states();
-        let step = plan_without(id, &member_states);
+        let step = plan_replacement(id, &member_states);
         if step.is_none() && should_wait_for_successor(id, &member_states) {
             // The stopping node retries.
             return Err(MembershipOutcome::Unconfirmed);
@@ -265,10 +265,10 @@ mod tests {
     fn member_states(text: &str) -> Vec<MemberState> {
         let state = |(id, letter): (u64, char)| MemberState {
             id,
-            votes: letter.is_uppercase(),
+            is_voter: letter.is_uppercase(),
             health: match letter.to_ascii_lowercase() {
-                'c' => Health::Current,
-                'b' => Health::Behind,
+                'c' => Health::UpToDate,
+                'b' => Health::Lagging,
                 'f' => Health::Distant,
                 's' => Health::Stopped,
                 'u' => Health::NonVoting,
@@ -315,14 +315,26 @@ mod tests {
 
     #[test]
     fn a_node_that_stops_gives_its_vote_to_a_ready_learner() {
-        assert_eq!(plan_without(3, &member_states("CCAfc")), voters([1, 2, 5]));
-        assert_eq!(plan_without(3, &member_states("CCAfub")), None);
-        assert_eq!(plan_without(3, &member_states("CAAf")), None);
-        assert_eq!(plan_without(3, &member_states("CAAac")), voters([1, 2, 5]));
-        assert_eq!(plan_without(3, &member_states("CAAab")), None);
-        assert_eq!(plan_without(4, &member_states("CAAac")), None);
-        assert_eq!(plan_without(3, &member_states("CCAcc")), voters([1, 2, 4]));
-        assert_eq!(plan_without(3, &member_states("AAAccc")), voters([4, 5, 6]));
+        assert_eq!(
+            plan_replacement(3, &member_states("CCAfc")),
+            voters([1, 2, 5])
+        );
+        assert_eq!(plan_replacement(3, &member_states("CCAfub")), None);
+        assert_eq!(plan_replacement(3, &member_states("CAAf")), None);
+        assert_eq!(
+            plan_replacement(3, &member_states("CAAac")),
+            voters([1, 2, 5])
+        );
+        assert_eq!(plan_replacement(3, &member_states("CAAab")), None);
+        assert_eq!(plan_replacement(4, &member_states("CAAac")), None);
+        assert_eq!(
+            plan_replacement(3, &member_states("CCAcc")),
+            voters([1, 2, 4])
+        );
+        assert_eq!(
+            plan_replacement(3, &member_states("AAAccc")),
+            voters([4, 5, 6])
+        );
     }
 
     #[test]

@@ -7,27 +7,30 @@ use crate::wire::{AdminAccess, NodeStatus};
 const LOG_TARGET: &str = "dgate::cluster::admin_access";
 
 /// The maximum number of nodes listed in the warning.
-const MAX_NAMED: usize = 3;
+const MAX_LISTED_NODES: usize = 3;
 
 fn warning(nodes: &[&NodeStatus]) -> Option<String> {
-    let mut open: Vec<_> = nodes
+    let mut unauthenticated_nodes: Vec<_> = nodes
         .iter()
         .filter(|node| node.admin == AdminAccess::Open)
         .collect();
-    if open.is_empty()
+    if unauthenticated_nodes.is_empty()
         || !nodes
             .iter()
             .any(|node| node.admin == AdminAccess::Authenticated)
     {
         return None;
     }
-    open.sort_by_key(|node| node.id);
+    unauthenticated_nodes.sort_by_key(|node| node.id);
     let mut names = Vec::new();
-    for node in open.iter().take(MAX_NAMED) {
+    for node in unauthenticated_nodes.iter().take(MAX_LISTED_NODES) {
         names.push(format!("node {} at {}", node.id, node.member.address));
     }
-    if open.len() > MAX_NAMED {
-        names.push(format!("and {} more", open.len() - MAX_NAMED));
+    if unauthenticated_nodes.len() > MAX_LISTED_NODES {
+        names.push(format!(
+            "and {} more",
+            unauthenticated_nodes.len() - MAX_LISTED_NODES
+        ));
     }
     Some(format!(
         "the Admin API has no authentication on {}, although other nodes require it. Whoever reaches it controls the whole \
@@ -43,11 +46,11 @@ impl PeerStatuses {
 
     /// Updates the warning, and logs it if it changed. A learner does not poll other learners, so
     /// it uses the leader's warning.
-    pub(super) fn compare_admin_access(&self, own: &NodeStatus) {
+    pub(super) fn compare_admin_access(&self, local_status: &NodeStatus) {
         let views = self.all();
         let others = views.values().filter_map(PeerView::last_status);
-        let nodes: Vec<_> = others.chain([own]).collect();
-        let reported = if own.role == "learner" {
+        let nodes: Vec<_> = others.chain([local_status]).collect();
+        let reported = if local_status.role == "learner" {
             nodes.iter().find_map(|node| node.admin_warning.clone())
         } else {
             None

@@ -46,8 +46,7 @@ impl PeerView {
         if time < POLL_INTERVAL || self.clock.is_none() {
             self.clock = Some(clock);
         }
-        // One fast response proves that a peer is nearby, but a slow response can have other
-        // causes.
+        // Adopt a lower round-trip time immediately, because one fast response proves that the peer is nearby. A slow response may be due to load, so increases are smoothed with a weight of 1/8, as in TCP.
         self.round_trip = Some(match self.round_trip {
             Some(smoothed) if smoothed < time => (7 * smoothed + time) / 8,
             _ => time,
@@ -213,14 +212,14 @@ impl PeerStatuses {
     fn update_leader_reachability(&self, own_id: u64) {
         let views = self.views.lock();
         let statuses = views.values().filter_map(PeerView::last_status);
-        let named = statuses
+        let report = statuses
             .flat_map(|status| &status.unreached)
             .find(|(id, _)| *id == own_id);
-        let mut known = self.unreached_since.lock();
-        let since = known
+        let mut last_report = self.unreached_since.lock();
+        let since = last_report
             .as_ref()
             .map_or_else(Instant::now, |(since, _)| *since);
-        *known = named.map(|(_, reason)| (since, reason.clone()));
+        *last_report = report.map(|(_, reason)| (since, reason.clone()));
     }
 
     /// The last committed entry that another node has reported.

@@ -70,11 +70,11 @@ impl Cluster {
 
     /// Waits until all reachable members have caught up with this node's applied index.
     pub(crate) async fn wait_until_members_applied(&self) {
-        let own = self.applied_index().unwrap_or(0);
+        let local_index = self.applied_index().unwrap_or(0);
         loop {
             let views = self.poll_active_members().await;
             let mut responses = views.values().filter_map(PeerView::last_status);
-            if responses.all(|status| status.halted || status.applied >= own) {
+            if responses.all(|status| status.halted || status.applied >= local_index) {
                 return;
             }
             tokio::time::sleep(POLL_INTERVAL / 10).await;
@@ -163,7 +163,7 @@ impl Cluster {
             }
             view.record_outcome(error);
         });
-        // The correction must not wait for a node that is down.
+        // Correct the clock after each voter's response, because the full polling round may be delayed by an unreachable node.
         if self.is_voter(id) {
             self.correct_clock();
         }
@@ -238,12 +238,13 @@ impl Cluster {
     /// Logs and counts leader changes.
     pub(crate) async fn count_leaders(self: Arc<Self>) {
         let mut metrics = self.raft.server_metrics();
-        let mut known = None;
+        let mut previous = None;
         loop {
             let vote = metrics.borrow_and_update().vote;
             let leader = vote.leader_id().node_id;
-            if vote.is_committed() && leader != 0 && known != Some(vote) {
-                if known.replace(vote).is_some() {
+            // Node ID 0 is a placeholder used while the cluster is bootstrapped.
+            if vote.is_committed() && leader != 0 && previous != Some(vote) {
+                if previous.replace(vote).is_some() {
                     self.leader_changes.fetch_add(1, Relaxed);
                 }
                 tracing::info!(target: LOG_TARGET, leader, "a cluster leader was elected");
@@ -261,7 +262,7 @@ fn log_changes(before: &BTreeMap<u64, PeerView>, now: &BTreeMap<u64, PeerView>) 
             &now.error,
             before.get(node).and_then(|view| view.error.as_ref()),
         ) {
-            (Some(error), known) if known != Some(error) => {
+            (Some(error), previous) if previous != Some(error) => {
                 tracing::warn!(target: LOG_TARGET, node, error, "a node of the cluster is unavailable");
             }
             (None, Some(_)) if now.failing_since.is_none() => {

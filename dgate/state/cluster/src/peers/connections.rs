@@ -135,7 +135,7 @@ async fn connect(
         && !addresses.iter().all(|resolved| resolved.ip().is_loopback())
     {
         return Err(io::Error::other(
-            "addresses beyond loopback need cluster.tls",
+            "non-loopback addresses require cluster.tls",
         ));
     }
     let mut result = Err(io::Error::other("the host name resolves to no address"));

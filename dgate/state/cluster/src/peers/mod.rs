@@ -286,12 +286,12 @@ impl Peers {
         body: Body,
         time_limit: Duration,
     ) -> Result<Vec<Bytes>, CallError> {
-        let located = self.address_of(to);
-        let address = || located.clone();
+        let current_address = self.address_of(to);
+        let address = || current_address.clone();
         let request = self
             .request(to, name, body)
             .map_err(|error| CallError::Unreachable(address(), error))?;
-        let (status, body) = self.exchange(&located, request, time_limit).await?;
+        let (status, body) = self.exchange(&current_address, request, time_limit).await?;
         if status != StatusCode::OK {
             let text = String::from_utf8_lossy(&body).into_owned();
             return Err(CallError::Rejected(address(), text));
@@ -375,10 +375,10 @@ impl Peers {
         &self,
         to: &Recipient,
         vote: Vote<u64>,
-        sent: impl Future<Output = T>,
+        call: impl Future<Output = T>,
     ) -> T {
         let interval = self.0.timeouts.heartbeat;
-        let mut sent = std::pin::pin!(sent);
+        let mut call = std::pin::pin!(call);
         loop {
             let heartbeat = async {
                 tokio::time::sleep(interval).await;
@@ -386,7 +386,7 @@ impl Peers {
             };
             tokio::select! {
                 biased;
-                response = &mut sent => return response,
+                response = &mut call => return response,
                 () = heartbeat => {}
             }
         }

@@ -32,10 +32,12 @@ pub(super) fn missing_entry_error(index: u64) -> io::Error {
 fn split<'a>(key: &[u8], value: &'a [u8]) -> io::Result<(EntryHead, Option<&'a str>)> {
     let mut parts = value.splitn(2, |byte| *byte == b'\n');
     let head: EntryHead = serde_json::from_slice(parts.next().unwrap_or_default())?;
-    let text = parts.next().map(std::str::from_utf8).transpose();
-    match text {
-        Ok(text) if key == entry_key(head.place.index) && text.is_some() == head.has_text() => {
-            Ok((head, text))
+    let command_text = parts.next().map(std::str::from_utf8).transpose();
+    match command_text {
+        Ok(command_text)
+            if key == entry_key(head.place.index) && command_text.is_some() == head.has_text() =>
+        {
+            Ok((head, command_text))
         }
         _ => Err(io::Error::other(format!(
             "entry {} of the log is damaged",
@@ -49,33 +51,34 @@ pub(super) fn read(
     ledger: &Ledger,
     from: u64,
     to: u64,
-    texts: CommandLoading,
+    loading: CommandLoading,
 ) -> io::Result<Vec<LogEntry>> {
     let (store, codec) = ledger.storage();
-    let mut found = Vec::new();
+    let mut stored = Vec::new();
     let mut size = 0;
     let mut visit = |key: &[u8], value: &[u8]| {
         size += value.len();
-        let fits = !matches!(texts, CommandLoading::UpTo(bytes) if size > bytes);
-        if fits || found.is_empty() {
-            found.push(split(key, value).map(|(head, text)| {
-                if texts == CommandLoading::Omitted {
+        let is_within_limit = !matches!(loading, CommandLoading::UpTo(bytes) if size > bytes);
+        if is_within_limit || stored.is_empty() {
+            stored.push(split(key, value).map(|(head, command_text)| {
+                if loading == CommandLoading::Omitted {
                     return (head, None);
                 }
-                (head, text.map(str::to_owned))
+                (head, command_text.map(str::to_owned))
             }));
         }
-        fits
+        is_within_limit
     };
     let scanned = store.scan(&entry_key(from), Some(&entry_key(to)), &mut visit);
     scanned.map_err(io::Error::other)?;
     // A scan blocks writers, so decrypt the commands afterwards.
-    let open = |found: io::Result<(EntryHead, Option<String>)>| {
-        let (head, text) = found?;
-        let text = text.map(|text| codec.open(&encryption_context(head.place.index), &text));
-        Ok(head.entry(text.transpose().map_err(io::Error::other)?))
+    let open = |stored: io::Result<(EntryHead, Option<String>)>| {
+        let (head, command_text) = stored?;
+        let command_text = command_text
+            .map(|command_text| codec.open(&encryption_context(head.place.index), &command_text));
+        Ok(head.entry(command_text.transpose().map_err(io::Error::other)?))
     };
-    found.into_iter().map(open).collect()
+    stored.into_iter().map(open).collect()
 }
 
 /// Returns the position of the last entry at or after `from`.

@@ -13,7 +13,7 @@ pub(crate) struct LogHolds(Mutex<BTreeMap<u64, Hold>>);
 
 struct Hold {
     /// The first entry that the node needs.
-    needed: u64,
+    first_index: u64,
     expires: Instant,
     /// Keeps the hold from expiring while a snapshot transfer is in progress.
     transfer: Weak<()>,
@@ -22,9 +22,9 @@ struct Hold {
 }
 
 impl Hold {
-    fn new(needed: u64, transfer: Weak<()>) -> Self {
+    fn new(first_index: u64, transfer: Weak<()>) -> Self {
         Self {
-            needed,
+            first_index,
             expires: Instant::now(),
             transfer,
             snapshot_bytes: 0,
@@ -33,10 +33,10 @@ impl Hold {
 }
 
 impl LogHolds {
-    /// Retains the entries starting at `needed` until the returned guard is dropped.
-    pub(crate) fn during_transfer(&self, node: u64, needed: u64) -> Arc<()> {
+    /// Retains the entries starting at `first_index` until the returned guard is dropped.
+    pub(crate) fn during_transfer(&self, node: u64, first_index: u64) -> Arc<()> {
         let transfer = Arc::new(());
-        let hold = Hold::new(needed, Arc::downgrade(&transfer));
+        let hold = Hold::new(first_index, Arc::downgrade(&transfer));
         self.0.lock().insert(node, hold);
         transfer
     }
@@ -48,13 +48,13 @@ impl LogHolds {
         }
     }
 
-    /// Extends a node's hold on the entries starting at `needed`, so that it expires after `time`.
-    pub(crate) fn renew(&self, node: u64, needed: u64, time: Duration) {
+    /// Extends a node's hold on the entries starting at `first_index`, so that it expires after `time`.
+    pub(crate) fn renew(&self, node: u64, first_index: u64, time: Duration) {
         let mut holds = self.0.lock();
         let hold = holds
             .entry(node)
-            .or_insert_with(|| Hold::new(needed, Weak::new()));
-        hold.needed = hold.needed.max(needed);
+            .or_insert_with(|| Hold::new(first_index, Weak::new()));
+        hold.first_index = hold.first_index.max(first_index);
         hold.expires = Instant::now() + time;
     }
 
@@ -66,7 +66,7 @@ impl LogHolds {
         holds.retain(|_, hold| hold.expires > now || hold.transfer.strong_count() > 0);
         let relevant = holds
             .values()
-            .filter(|hold| is_relevant(hold.needed, hold.snapshot_bytes));
-        relevant.map(|hold| hold.needed).min()
+            .filter(|hold| is_relevant(hold.first_index, hold.snapshot_bytes));
+        relevant.map(|hold| hold.first_index).min()
     }
 }

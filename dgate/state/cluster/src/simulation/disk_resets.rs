@@ -51,14 +51,14 @@ async fn reset(world: &World, clients: &Clients, ids: &[u64]) {
     }
 }
 
-async fn wait_until(id: u64, what: &str, holds: impl Fn(&Cluster) -> bool) {
+async fn wait_until(id: u64, what: &str, condition: impl Fn(&Cluster) -> bool) {
     until(what, async || {
-        network::node(id).is_some_and(|node| holds(&node))
+        network::node(id).is_some_and(|node| condition(&node))
     })
     .await;
 }
 
-async fn is_not_ready(id: u64, reason: &str) {
+async fn wait_until_not_ready(id: u64, reason: &str) {
     wait_until(id, reason, |node| {
         node.why_not_ready().is_some_and(|why| why.contains(reason))
     })
@@ -72,7 +72,7 @@ fn a_reset_follower_counts_as_missing_and_never_votes_again() {
         let [leader, follower, other] = by_role();
         reset(&world, &clients, &[follower]).await;
         world.heal();
-        is_not_ready(follower, "older copy of its storage").await;
+        wait_until_not_ready(follower, "older copy of its storage").await;
         for id in world.ids() {
             wait_until(id, "two voters", |node| node.voter_counts() == (2, 3)).await;
         }
@@ -83,7 +83,7 @@ fn a_reset_follower_counts_as_missing_and_never_votes_again() {
         world.start(follower);
         sleep(Duration::from_secs(10)).await;
         assert_eq!(world::leader(), None);
-        is_not_ready(follower, "older copy of its storage").await;
+        wait_until_not_ready(follower, "older copy of its storage").await;
         world.heal();
         write(&clients, other).await;
     });
@@ -103,7 +103,7 @@ fn among_older_releases_a_reset_node_counts_as_missing_until_another_node_leads(
         for id in [leader, follower, other] {
             wait_until(id, "two voters", |node| node.voter_counts() == (2, 3)).await;
         }
-        is_not_ready(follower, "older copy of its storage").await;
+        wait_until_not_ready(follower, "older copy of its storage").await;
         world.crash(leader);
         write(&clients, follower).await;
         world.heal();
@@ -130,18 +130,18 @@ fn with_expect_any_reset_node_returns_by_itself_and_no_write_is_lost() {
 fn a_reset_leader_elects_no_node_that_lacks_its_last_commits() {
     for_each_seed(12, || async {
         let (world, clients) = three_nodes().await;
-        let [leader, _, late] = by_role();
+        let [leader, _, lagging_node] = by_role();
         let copy = world.copy_disk(leader);
         sleep(Duration::from_secs(1)).await;
-        world.crash(late);
+        world.crash(lagging_node);
         write(&clients, leader).await;
         sleep(Duration::from_secs(1)).await;
         world.reset_disk(leader, copy);
         world.heal();
         wait_until(leader, "the start", |_| true).await;
-        wait_until(late, "the start", |_| true).await;
-        let candidate = network::node(late).unwrap();
-        scheduler::spawn(late, async move {
+        wait_until(lagging_node, "the start", |_| true).await;
+        let candidate = network::node(lagging_node).unwrap();
+        scheduler::spawn(lagging_node, async move {
             for _ in 0..3 {
                 candidate.raft.trigger().elect().await.unwrap();
                 sleep(Duration::from_millis(100)).await;
@@ -183,16 +183,16 @@ fn two_reset_followers_keep_their_storages_and_the_leader_reports_the_lost_major
 fn a_node_that_was_away_while_the_majority_was_reset_mixes_no_histories() {
     for_each_seed(4, || async {
         let (world, clients) = form_cluster(3).await;
-        let [away, first, second] = by_role();
+        let [offline_node, first, second] = by_role();
         reset(&world, &clients, &[first, second]).await;
-        world.crash(away);
+        world.crash(offline_node);
         world.start(first);
         world.start(second);
         write(&clients, first).await;
         world.heal();
-        is_not_ready(away, "has changes that the leader lacks").await;
+        wait_until_not_ready(offline_node, "has changes that the leader lacks").await;
         sleep(Duration::from_secs(20)).await;
-        is_not_ready(away, "has changes that the leader lacks").await;
+        wait_until_not_ready(offline_node, "has changes that the leader lacks").await;
         write(&clients, second).await;
     });
 }

@@ -31,7 +31,7 @@ async fn assert_reaches(id: u64, count: u64) {
     );
 }
 
-async fn accepts_changes(clients: &Clients, id: u64) {
+async fn assert_accepts_changes(clients: &Clients, id: u64) {
     within(10, "a change", async || {
         clients
             .put(id, Kind::Namespace, json!({"name": "later"}))
@@ -93,12 +93,12 @@ fn a_fleet_grows_and_shrinks_and_its_learners_have_constant_traffic() {
         let clients = Clients::start(world.clone(), None).await;
         let leader = world::leader().unwrap();
         world.crash(leader);
-        accepts_changes(&clients, size).await;
+        assert_accepts_changes(&clients, size).await;
         world.start(leader);
         until("the return", async || is_ready(leader)).await;
         // The stopped nodes include all voters.
         join_all((1..=size - 3).map(|id| world.stop(id))).await;
-        accepts_changes(&clients, size).await;
+        assert_accepts_changes(&clients, size).await;
         assert_reaches(size, 3).await;
     });
 }
@@ -127,7 +127,7 @@ fn a_crash_right_after_the_stop_of_a_voter_leaves_a_majority() {
             .stop(others.swap_remove(random_below(3) as usize))
             .await;
         world.crash(others[random_below(2) as usize]);
-        accepts_changes(&clients, successor).await;
+        assert_accepts_changes(&clients, successor).await;
         world.heal();
         wait_until_settled(&world).await;
         clients.finish().await;
@@ -148,7 +148,7 @@ fn nodes_return_quickly_from_a_rolling_restart_and_then_scale_down() {
         }
         wait_until_settled(&world).await;
         join_all([world.stop(4), world.stop(5)]).await;
-        accepts_changes(&clients, 1).await;
+        assert_accepts_changes(&clients, 1).await;
         assert_eq!(voters(), [1, 2, 3].into());
         assert_reaches(1, 3).await;
         world.heal();
@@ -314,7 +314,7 @@ fn a_distant_learner_is_in_all_reports_and_gets_no_vote_from_a_restart() {
         world.stop(2).await;
         let stopped_at = now();
         while now() < stopped_at + Duration::from_secs(5) {
-            accepts_changes(&clients, 4).await;
+            assert_accepts_changes(&clients, 4).await;
         }
         assert_eq!(voters(), [2, 3, 5].into());
         world.heal();

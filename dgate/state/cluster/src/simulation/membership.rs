@@ -35,9 +35,9 @@ pub(super) fn learner(world: &World) -> u64 {
     world.ids().find(|id| !voters().contains(id)).unwrap()
 }
 
-/// Returns whether all running nodes are ready and agree on three running voters. If `alone` is
+/// Returns whether all running nodes are ready and agree on three running voters. If `require_all_running` is
 /// set, the cluster must also have no other members.
-fn is_settled(alone: bool) -> bool {
+fn is_settled(require_all_running: bool) -> bool {
     let nodes = world::nodes();
     let running: BTreeSet<u64> = nodes.iter().map(|node| node.id).collect();
     nodes.iter().all(|node| {
@@ -50,7 +50,7 @@ fn is_settled(alone: bool) -> bool {
             && nodes
                 .iter()
                 .all(|other| members.get_node(&other.id) == Some(&other.me))
-            && (!alone || members.nodes().count() == nodes.len())
+            && (!require_all_running || members.nodes().count() == nodes.len())
     })
 }
 

@@ -50,8 +50,9 @@ enum Bug {
 /// the failure.
 fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
     let faults = Rc::new(RefCell::new(Vec::new()));
-    let noted = faults.clone();
-    let note = move |what: &str| noted.borrow_mut().push(format!("{:?}: {what}", now()));
+    let fault_log = faults.clone();
+    let record_fault =
+        move |what: &str| fault_log.borrow_mut().push(format!("{:?}: {what}", now()));
     let schedule = async move {
         let world = World::new(if random_below(8) == 0 { 5 } else { 3 }).await;
         let clients = Clients::start(world.clone(), bug).await;
@@ -59,10 +60,10 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
         for _ in 0..2 {
             for _ in 0..=random_below(3) {
                 delay(1500).await;
-                note(&world.inject_random_fault());
+                record_fault(&world.inject_random_fault());
             }
             delay(3500).await;
-            note("all faults end");
+            record_fault("all faults end");
             world.heal();
         }
         (clients.finish().await, scheduler::trace())

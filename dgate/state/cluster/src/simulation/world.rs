@@ -47,16 +47,20 @@ pub(super) struct World {
 }
 
 /// Waits for up to a minute of simulated time.
-pub(super) async fn until(what: &str, done: impl AsyncFnMut() -> bool) {
-    within(60, what, done).await;
+pub(super) async fn until(description: &str, condition: impl AsyncFnMut() -> bool) {
+    within(60, description, condition).await;
 }
 
-pub(super) async fn within(seconds: u64, what: &str, mut done: impl AsyncFnMut() -> bool) {
+pub(super) async fn within(
+    seconds: u64,
+    description: &str,
+    mut condition: impl AsyncFnMut() -> bool,
+) {
     let deadline = scheduler::now() + Duration::from_secs(seconds);
-    while !done().await {
+    while !condition().await {
         assert!(
             scheduler::now() < deadline,
-            "timeout: {what}\n{}",
+            "timeout: {description}\n{}",
             describe()
         );
         delay(100).await;
@@ -277,7 +281,7 @@ impl World {
             .filter(|_| random_below(2) == 0)
             .unwrap_or_else(|| self.any());
         let cut = |from, to| network::with(|network| network.cut.extend([(from, to)]));
-        let what = match random_below(10) {
+        let description = match random_below(10) {
             0 => {
                 self.crash(id);
                 "crashes"
@@ -335,7 +339,7 @@ impl World {
                 "gets the leadership"
             }
         };
-        format!("node {id} {what}")
+        format!("node {id} {description}")
     }
 
     fn change(&self, changes: Vec<MembershipChange>) {

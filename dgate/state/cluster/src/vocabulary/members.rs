@@ -98,22 +98,24 @@ impl Vocabularies {
         if digest_of(member) == Some(self.own_digest) {
             return Ok(());
         }
-        if let Some(theirs) = self.cached_vocabulary(member) {
-            return match self.first_unknown(&theirs, resources) {
+        if let Some(member_vocabulary) = self.cached_vocabulary(member) {
+            return match self.first_unknown(&member_vocabulary, resources) {
                 Some(unknown) => Err(format!(
                     "{OlderNode} {id} does not know {unknown}: upgrade or remove that node"
                 )),
                 None => Ok(()),
             };
         }
-        let mut certain = Vocabulary::released(&member.commands);
+        let mut confirmed_terms = Vocabulary::released(&member.commands);
         for (_, stored) in accepted.into_iter().flat_map(State::all) {
             let used = self.own.used_by(&stored.spec);
-            certain.0.extend(used.into_iter().map(str::to_owned));
+            confirmed_terms
+                .0
+                .extend(used.into_iter().map(str::to_owned));
         }
-        match self.first_unknown(&certain, resources) {
+        match self.first_unknown(&confirmed_terms, resources) {
             Some(unknown) => Err(format!(
-                "node {id} has another build and does not respond, so it may not know {unknown}: start or remove that node"
+                "node {id} runs a different build and does not respond, so it may not know {unknown}: start or remove that node"
             )),
             None => Ok(()),
         }
@@ -132,12 +134,14 @@ impl Vocabularies {
 
     fn first_unknown<'a>(
         &self,
-        theirs: &Vocabulary,
+        member_vocabulary: &Vocabulary,
         mut resources: impl Iterator<Item = &'a Spec>,
     ) -> Option<String> {
         resources.find_map(|spec| {
             let used = self.own.used_by(spec);
-            let term = used.into_iter().find(|term| !theirs.0.contains(*term))?;
+            let term = used
+                .into_iter()
+                .find(|term| !member_vocabulary.0.contains(*term))?;
             Some(format!("{} in {}", describe(term), spec.key()))
         })
     }

@@ -130,24 +130,28 @@ impl Attempt<'_> {
             .active_rollouts()
             .map(|rollout| (&rollout.settings.namespace, &**rollout))
             .collect();
-        let mut starts = Vec::new();
-        let mut followed = Vec::new();
+        let mut planned_rollouts = Vec::new();
+        let mut matching_rollouts = Vec::new();
         for (namespace, edit) in edits {
             match running.remove(&namespace) {
-                Some(same) if edit.is_candidate_of(same) => followed.push(same),
-                older => starts.push(self.prepare(namespace, edit, older)),
+                Some(matching_rollout) if edit.is_candidate_of(matching_rollout) => {
+                    matching_rollouts.push(matching_rollout)
+                }
+                older => planned_rollouts.push(self.prepare(namespace, edit, older)),
             }
         }
-        self.check(current, &direct, &starts)?;
+        self.check(current, &direct, &planned_rollouts)?;
 
         if !direct.is_empty() {
             self.commit(direct, false)?;
         }
-        for same in followed {
-            self.follow(current, same.id);
-            self.compare_webhook(same);
+        for matching_rollout in matching_rollouts {
+            self.follow(current, matching_rollout.id);
+            self.compare_webhook(matching_rollout);
         }
-        starts.into_iter().try_for_each(|start| self.start(start))?;
+        planned_rollouts
+            .into_iter()
+            .try_for_each(|start| self.start(start))?;
         running.values().try_for_each(|older| self.abort(older))
     }
 
@@ -157,9 +161,9 @@ impl Attempt<'_> {
         &self,
         current: &State,
         direct: &[Op],
-        starts: &[PlannedRollout<'_>],
+        planned_rollouts: &[PlannedRollout<'_>],
     ) -> Result<(), Rejection> {
-        if starts.is_empty() {
+        if planned_rollouts.is_empty() {
             return Ok(());
         }
         let ledger = &self.control.ledger;
@@ -167,7 +171,7 @@ impl Attempt<'_> {
             new_entry(command, self.change(ops.to_vec()), Options::default())
         };
         let after_direct = ledger.plan_on(current, entry(direct, None))?;
-        for start in starts {
+        for start in planned_rollouts {
             let entry = entry(&start.ops, Some(start.command.clone()));
             if let Some(log) = ledger.log() {
                 log.accepts(&entry)?;
@@ -184,9 +188,9 @@ impl Attempt<'_> {
         dry_run: &Applied,
     ) -> Result<(Vec<Op>, BTreeMap<String, NamespaceChanges>), Rejection> {
         let current = &dry_run.state;
-        let new_for_streams = services_for_streams(&self.files.bundle);
+        let stream_services = services_for_streams(&self.files.bundle);
         let is_gradual = |key: &Key| {
-            let serves_streams = current.serves_streams(key) || new_for_streams.contains(key);
+            let serves_streams = current.serves_streams(key) || stream_services.contains(key);
             // A new namespace has no live version.
             let is_live = current.get(&Key::namespace(&key.namespace)).is_some();
             supports_rollout(key.kind) && is_live && !serves_streams
@@ -218,14 +222,14 @@ impl Attempt<'_> {
             .changes
             .iter()
             .filter(|change| change.op == "delete");
-        let (gradual, shared): (Vec<_>, Vec<_>) = deleted
+        let (rollout_deletes, immediate_deletes): (Vec<_>, Vec<_>) = deleted
             .map(|change| change.key.clone())
             .partition(is_gradual);
-        for key in gradual {
+        for key in rollout_deletes {
             let edit = edits.entry(key.namespace.clone()).or_default();
             edit.deletes.insert(key);
         }
-        for key in shared {
+        for key in immediate_deletes {
             if key.kind == Kind::Collection && edits.contains_key(&key.namespace) {
                 let detail = "not pruned yet, because the live version may use it: apply the files again after the rollout";
                 self.warn(key, detail.to_owned());
@@ -284,9 +288,9 @@ impl Attempt<'_> {
                 if let Some(older) = older {
                     self.abort(older)?;
                 }
-                let mut own = self.files.bundle.clone();
-                own.retain(|(spec, _)| spec.key().namespace == namespace);
-                self.commit(ChangeSet::bundle(own).ops, self.files.prune)
+                let mut namespace_bundle = self.files.bundle.clone();
+                namespace_bundle.retain(|(spec, _)| spec.key().namespace == namespace);
+                self.commit(ChangeSet::bundle(namespace_bundle).ops, self.files.prune)
             }
             Err(error) => Err(error),
         }
@@ -307,11 +311,11 @@ impl Attempt<'_> {
         };
         let id = rollout.id;
         let namespace = &rollout.settings.namespace;
-        let wanted = notify.resolved(&self.control.committed(), namespace).ok();
-        let used = rollout.outbox.as_ref().and_then(|o| o.webhook.as_ref());
-        if used.is_none() || used != wanted.as_ref() {
+        let requested_webhook = notify.resolved(&self.control.committed(), namespace).ok();
+        let current_webhook = rollout.outbox.as_ref().and_then(|o| o.webhook.as_ref());
+        if current_webhook.is_none() || current_webhook != requested_webhook.as_ref() {
             let detail = format!(
-                "rollout {id} has this change already, and keeps its notify: abort it to start again"
+                "rollout {id} is already deploying this change and keeps its notify setting: abort it and apply again to use a different webhook"
             );
             self.warn(Key::namespace(namespace), detail);
         }
@@ -320,7 +324,7 @@ impl Attempt<'_> {
     /// Aborts a rollout if the files declare its resources.
     fn abort(&mut self, older: &Rollout) -> Result<(), Rejection> {
         let files = self.files;
-        let named: BTreeSet<_> = files.bundle.iter().map(|(spec, _)| spec.key()).collect();
+        let declared_keys: BTreeSet<_> = files.bundle.iter().map(|(spec, _)| spec.key()).collect();
         let id = older.id;
         let namespace = &older.settings.namespace;
         if let Some(scope) = &files.scope
@@ -328,10 +332,13 @@ impl Attempt<'_> {
         {
             return Ok(());
         }
-        if older.first_affected_key(&named, files.prune).is_none() {
-            if named.iter().any(|key| key.namespace == *namespace) {
+        if older
+            .first_affected_key(&declared_keys, files.prune)
+            .is_none()
+        {
+            if declared_keys.iter().any(|key| key.namespace == *namespace) {
                 let detail = format!(
-                    "rollout {id} goes on, because the files name none of its resources: `dgate rollout abort {id}` ends it"
+                    "rollout {id} is still running, because the files declare none of its resources: `dgate rollout abort {id}` ends it"
                 );
                 self.warn(Key::namespace(namespace), detail);
             }

@@ -125,6 +125,7 @@ impl Control {
     fn all_support_new_rollout_commands(&self) -> bool {
         self.ledger
             .log()
+            // `o` is the log entry kind that introduced these commands.
             .is_none_or(|log| log.all_members_support('o'))
     }
 

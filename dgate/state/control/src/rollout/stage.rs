@@ -1,6 +1,6 @@
 //! Converts between a stored rollout and the input of the [`guard`].
 
-use super::guard::{self, Baseline, StepContext, StepEnding};
+use super::guard::{self, Baseline, EndCondition, StepContext};
 use dgate_model::resource::rollout::{Rollout, Status, Step};
 use dgate_model::rollout_stats::RolloutStats;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ pub(super) fn current<'a>(
         interval: settings.interval.get(),
         elapsed,
         observed: elapsed,
-        ending: match rollout.status {
-            Status::Paused => StepEnding::Resume,
-            _ if rollout.is_held() => StepEnding::Next,
-            _ => StepEnding::new(rollout.share(), is_last),
+        end_condition: match rollout.status {
+            Status::Paused => EndCondition::Resume,
+            _ if rollout.is_held() => EndCondition::Next,
+            _ => EndCondition::new(rollout.share(), is_last),
         },
         warm_up: guard::warm_up(settings.interval.get(), has_new_endpoints),
         baseline,

@@ -182,7 +182,7 @@ impl Supervisor {
                 || split.rollout.settings.on_failure == OnFailure::Pause
             {
                 split.counters.collect();
-            } else if let Verdict::Fail(reason) = monitor.judge(split, &split.counters.read()) {
+            } else if let Verdict::Fail(reason) = monitor.evaluate(split, &split.counters.read()) {
                 tracing::warn!(
                     target: LOG_TARGET,
                     namespace = &*split.rollout.settings.namespace,
@@ -213,19 +213,19 @@ impl Supervisor {
 }
 
 impl RoundMonitor {
-    fn judge(&mut self, split: &Split, stats: &RolloutStats) -> Verdict {
+    fn evaluate(&mut self, split: &Split, stats: &RolloutStats) -> Verdict {
         let stage = StepContext {
             observed: split.counters.age(),
             questioned: &self.questioned,
             ..stage::current(&split.rollout, &self.baseline, split.has_new_endpoints())
         };
-        self.analysis.judge(&stage, stats)
+        self.analysis.evaluate(&stage, stats)
     }
 
     fn decide(&mut self, split: &Split, stats: &RolloutStats) -> Option<Action> {
         let rollout = &split.rollout;
         let round = split.rollout.round;
-        let verdict = self.judge(split, stats);
+        let verdict = self.evaluate(split, stats);
         // A failure that only pauses the rollout is reported once.
         let is_reported = rollout.failed_round == Some(round);
         let is_late = rollout

@@ -1,5 +1,7 @@
 //! Keeps the in-memory quota accounts and the ledger in sync. One thread writes, so no request
 //! waits for the disk.
+//!
+//! Usage is stored in *segments*: immutable records with one row per changed account. A *series* consists of one writer's segments for one period and partition, and is compacted once most of its rows are superseded.
 
 use super::segment::{self, MAX_ROWS, SegmentId, Series};
 use super::writer_id;
@@ -209,11 +211,11 @@ impl UsageWriter {
                 }
             }
         }
-        let written = batches.entries.len();
+        let written_entries = batches.entries.len();
         self.unsaved = batches;
         self.unsaved.commit(ledger)?;
         metering.table.confirm_saved();
-        self.compact(ledger, written)
+        self.compact(ledger, written_entries)
     }
 
     /// Returns `None` until this process has charged an account.
@@ -240,11 +242,11 @@ impl UsageWriter {
         }
     }
 
-    /// Rewrites oversized series. The work is proportional to the `written` entries, so it delays
+    /// Rewrites oversized series. The work is proportional to the `written_entries` entries, so it delays
     /// new changes only briefly.
-    fn compact(&mut self, ledger: &Ledger, written: usize) -> Result<(), BoxError> {
+    fn compact(&mut self, ledger: &Ledger, written_entries: usize) -> Result<(), BoxError> {
         let replica = self.replica.clone();
-        if written == 0 {
+        if written_entries == 0 {
             return Ok(());
         }
         let table = &replica.metering.table;
@@ -256,7 +258,7 @@ impl UsageWriter {
                 partition,
                 writer,
             } = series;
-            if batches.entries.len() > written {
+            if batches.entries.len() > written_entries {
                 break;
             }
             if replica.writer.get() != Some(&writer)

@@ -26,14 +26,15 @@ impl Plan<'_> {
     fn credential_warning(&self, key: &Key) -> Option<Warning> {
         let before = consumer(self.current, key)?;
         let after = consumer(&self.next, key)?;
-        let kept: BTreeSet<_> = after.entries().map(|entry| entry.credential.id()).collect();
-        let dropped: Vec<_> = before
+        let remaining_ids: BTreeSet<_> =
+            after.entries().map(|entry| entry.credential.id()).collect();
+        let removed_names: Vec<_> = before
             .entries()
             .map(|entry| entry.credential.id())
-            .filter(|id| !kept.contains(id))
+            .filter(|id| !remaining_ids.contains(id))
             .map(|id| format!("`{}` ({})", id.text, id.kind))
             .collect();
-        let names = match dropped.as_slice() {
+        let names = match removed_names.as_slice() {
             [] => return None,
             [only] => format!("credential {only}"),
             all if all.len() <= MAX_LISTED => format!("credentials {}", all.join(", ")),

@@ -69,8 +69,9 @@ impl Plan<'_> {
     /// adopted and are cleared, except for rotated values.
     pub(super) fn resolve_manual_changes(&mut self, owner: &str) -> Drift {
         let current = self.current;
-        let is_own = |key: &&Key| self.next.get(key).is_some_and(|s| s.owner() == Some(owner));
-        let declared = self.input_pointers.keys().filter(is_own);
+        let belongs_to_owner =
+            |key: &&Key| self.next.get(key).is_some_and(|s| s.owner() == Some(owner));
+        let declared = self.input_pointers.keys().filter(belongs_to_owner);
         let touched = declared.chain(self.changes.iter().map(|change| &change.key));
         let has_drift = |key: &&Key| {
             current
@@ -91,8 +92,9 @@ impl Plan<'_> {
             let is_changed = |field: &str| changed.iter().any(|other| other == field);
             let reverted = filter_fields(&before.manual_changes, is_changed);
             let has_owner = after.owner().is_some();
-            let stays = |field: &str| has_owner && is_rotated(field) && !is_changed(field);
-            let remaining = filter_fields(&before.manual_changes, stays);
+            let is_still_manual =
+                |field: &str| has_owner && is_rotated(field) && !is_changed(field);
+            let remaining = filter_fields(&before.manual_changes, is_still_manual);
             if self.next.set_manual_changes(&key, remaining) {
                 self.redeclared.push(key.clone());
             }

@@ -23,21 +23,21 @@ impl Plan<'_> {
         let Spec::Namespace(namespace) = spec else {
             return false;
         };
-        // The body of a `PUT` has no pointer.
+        // Only bundle items can be references. An empty JSON pointer means that the resource is the entire body of a `PUT` request.
         if pointer.is_empty() {
             return false;
         }
         let Some(stored) = self.current.get(&spec.key()) else {
             return false;
         };
-        let is_bare = is_reference(spec);
+        let has_only_name = is_reference(spec);
         if !self.writes_namespace(&namespace.name) {
-            return is_bare || stored.spec == *spec;
+            return has_only_name || stored.spec == *spec;
         }
-        let Some(sender) = self.options.owner.as_deref() else {
+        let Some(applying_owner) = self.options.owner.as_deref() else {
             return false;
         };
-        is_bare && stored.owner().is_some_and(|owner| owner != sender)
+        has_only_name && stored.owner().is_some_and(|owner| owner != applying_owner)
     }
 
     fn writes_namespace(&self, name: &str) -> bool {
@@ -61,18 +61,18 @@ impl Plan<'_> {
             self.ownership_conflicts
                 .push(OwnershipConflict::new(key, other, pointer));
         }
-        let last = ownership.declared(key.kind);
+        let previous_digest = ownership.declared(key.kind);
         let declared = options
             .findings
             .declared
             .get(&key.to_string())
             .map(|digest| &**digest);
-        if declared.is_some() && declared == last {
+        if declared.is_some() && declared == previous_digest {
             spec.omit_credentials();
         }
         Some(Ownership::Pipeline(Owner {
             name: name.into(),
-            declared: declared.or(last).map(Box::from),
+            declared: declared.or(previous_digest).map(Box::from),
         }))
     }
 
@@ -100,11 +100,11 @@ impl Plan<'_> {
         let Some(scope) = &self.options.scope else {
             return Ok(());
         };
-        let mut own = self
+        let mut owned_resources = self
             .current
             .all()
             .filter(|(_, stored)| stored.owner() == Some(name));
-        own.try_for_each(|(key, _)| {
+        owned_resources.try_for_each(|(key, _)| {
             scope
                 .check_owner_access(name, key)
                 .map_err(Rejection::Forbidden)
@@ -128,8 +128,9 @@ impl Plan<'_> {
         }
         let mut dropped = Vec::new();
         for (index, key) in withdrawn.into_iter().enumerate() {
-            let is_own = self.current.get(&key).and_then(|stored| stored.owner()) == Some(name);
-            if is_own && !self.input_pointers.contains_key(&key) {
+            let belongs_to_owner =
+                self.current.get(&key).and_then(|stored| stored.owner()) == Some(name);
+            if belongs_to_owner && !self.input_pointers.contains_key(&key) {
                 self.input_pointers
                     .insert(key.clone(), format!("/x-delete/{index}"));
                 dropped.push(key);
@@ -141,11 +142,11 @@ impl Plan<'_> {
     /// Returns the owner's resources that the changeset omits. Omitting all of them is rejected as
     /// a likely mistake.
     fn missing_in_files(&self, name: &str) -> Result<Vec<Key>, Rejection> {
-        let own = self
+        let owned_resources = self
             .current
             .all()
             .filter(|(_, stored)| stored.owner() == Some(name));
-        let (declared, missing): (Vec<_>, Vec<_>) = own
+        let (declared, missing): (Vec<_>, Vec<_>) = owned_resources
             .map(|(key, _)| key.clone())
             .partition(|key| self.input_pointers.contains_key(key));
         if !declared.is_empty() || self.options.take {
@@ -157,7 +158,7 @@ impl Plan<'_> {
             return Ok(missing);
         }
         Err(Rejection::Owned(format!(
-            "the files have none of the resources that `{name}` owns ({}): check the folder and the name of the \
+            "the files declare none of the resources that `{name}` owns ({}): check the folder and the name of the \
              owner, or replace these resources with `--take` (`take=true`)",
             names(&deletable)
         )))
@@ -179,20 +180,20 @@ impl Plan<'_> {
             .partition(|key| self.is_protected_namespace(key));
         for key in protected_namespaces {
             let detail = format!(
-                "no longer declared by `{name}`, but kept because only an admin deletes namespaces"
+                "no longer declared by `{name}`, but kept because only an admin can delete namespaces"
             );
             self.retention_warnings.push(Warning { key, detail });
         }
         for (key, reason) in self.drop_undeclared(&dropped, secrets)? {
-            // The namespace `default` may have been reset.
-            let is_listed = reason.is_none() && self.changes.iter().any(|c| c.key == key);
-            if self.set_ownership(&key, Ownership::Nobody) && !is_listed {
+            // Resetting the `default` namespace may already have recorded an update, which must not be listed twice.
+            let has_recorded_change = reason.is_none() && self.changes.iter().any(|c| c.key == key);
+            if self.set_ownership(&key, Ownership::Nobody) && !has_recorded_change {
                 let key = key.clone();
                 self.changes.push(Change { op: "update", key });
             }
             if let Some(reason) = reason {
                 let detail = format!(
-                    "no longer declared by `{name}`, but kept because {reason}: it now belongs to nobody"
+                    "no longer declared by `{name}`, but kept because {reason}: it no longer has an owner"
                 );
                 self.retention_warnings.push(Warning { key, detail });
             }

@@ -1,5 +1,7 @@
 //! Restores a backup's metadata: secret keys, authorship, ownership, rollouts and deletions.
 //!
+//! The backup stores this metadata in its `Identity`. The secret keys are used to compute digests and to encrypt records.
+//!
 //! A fresh gateway adopts the backup's current key, and so replaces the original gateway. A gateway
 //! that is already in use keeps its own key, and only adds the backup's keys to verify restored
 //! digests.
@@ -52,18 +54,18 @@ pub fn is_in_use(state: &State, has_own_documents: bool, identity: Option<&Ident
 impl Plan<'_> {
     /// Imports the backup's keys and deletions. Must run after the operations are planned.
     pub(super) fn restore_identity(&mut self, identity: &Identity) -> Result<(), Rejection> {
-        let own = self.current.keys();
-        let has_same_key = own.current() == identity.keys.current();
+        let local_keys = self.current.keys();
+        let has_same_key = local_keys.current() == identity.keys.current();
         if has_same_key && identity.stage == Some(RestoreStage::Resources) {
             self.replay_deletions(identity)?;
         }
         let has_own_documents = self.options.findings.has_own_documents;
         if has_same_key || is_in_use(self.current, has_own_documents, Some(identity)) {
-            self.next.set_keys(own.with(&identity.keys));
+            self.next.set_keys(local_keys.with(&identity.keys));
             return Ok(());
         }
         if self.is_current_key_in_use()? {
-            self.next.set_keys(identity.keys.with(own));
+            self.next.set_keys(identity.keys.with(local_keys));
         } else {
             self.next.set_keys(identity.keys.clone());
         }
@@ -106,12 +108,12 @@ impl Plan<'_> {
     /// Imports the backup's rollouts, unless the gateway has rollouts of its own whose IDs would
     /// conflict. Warns about active rollouts, which are not resumed.
     pub(super) fn restore_rollouts(&mut self, identity: &Identity) -> Vec<Warning> {
-        let own = self.current.rollouts();
+        let local_rollouts = self.current.rollouts();
         let revision = self.next.revision();
         let mut warnings = Vec::new();
         for mut rollout in identity.past.rollouts.iter().cloned() {
             let id = rollout.id;
-            let is_known = own
+            let is_known = local_rollouts
                 .get(&id)
                 .is_some_and(|known| known.created_at == rollout.created_at);
             if rollout.is_active() && !is_known {
@@ -122,11 +124,11 @@ impl Plan<'_> {
                 warnings.push(Warning {
                     key: Key::namespace(&rollout.settings.namespace),
                     detail: format!(
-                        "rollout {id} was in progress at the time of the backup, which has only the live version: start the rollout again"
+                        "rollout {id} was in progress at the time of the backup, which contains only the live version: start the rollout again"
                     ),
                 });
             }
-            if own.is_empty() {
+            if local_rollouts.is_empty() {
                 // The backup's revision numbers do not apply to this gateway's history.
                 rollout.base_revision = revision;
                 rollout.revision = rollout.revision.and(Some(revision));
@@ -176,8 +178,8 @@ impl Plan<'_> {
     /// Returns the ownership that a restore assigns to a resource.
     pub(super) fn restored_ownership(&self, key: &Key) -> Option<Ownership> {
         let identity = self.options.identity.as_ref()?;
-        let present = self.current.get(key).map(|stored| stored.ownership());
-        identity.restored_ownership(key, &present.unwrap_or_default())
+        let current_ownership = self.current.get(key).map(|stored| stored.ownership());
+        identity.restored_ownership(key, &current_ownership.unwrap_or_default())
     }
 }
 

@@ -47,7 +47,7 @@ impl Plan<'_> {
             .partition(|key| key.kind == Kind::Secret);
         for key in contents {
             if self.holds_documents(&key)? {
-                self.keep_pruned(key, "documents")
+                self.warn_not_pruned(key, "documents")
             } else {
                 self.delete_undeclared(key)
             }
@@ -56,7 +56,9 @@ impl Plan<'_> {
             match referrers(&self.next, &key).as_slice() {
                 [] => self.delete_undeclared(key),
                 _ if key.name == "default" => self.reset_default_namespace(key),
-                held => self.keep_pruned(key, &names(&held[..held.len().min(MAX_LISTED)])),
+                remaining => {
+                    self.warn_not_pruned(key, &names(&remaining[..remaining.len().min(MAX_LISTED)]))
+                }
             }
         }
         for key in secrets {
@@ -70,8 +72,14 @@ impl Plan<'_> {
     /// from it. Resources owned by a pipeline are skipped.
     pub(super) fn reconcile_file(&mut self, file: &FileDeclarations) -> Result<(), Rejection> {
         let current = self.current;
-        let is_own = |key: &&Key| self.next.get(key).is_some() && !current.has_named_owner(key);
-        let dropped = file.dropped.iter().filter(is_own).cloned().collect();
+        let is_managed_by_file =
+            |key: &&Key| self.next.get(key).is_some() && !current.has_named_owner(key);
+        let dropped = file
+            .dropped
+            .iter()
+            .filter(is_managed_by_file)
+            .cloned()
+            .collect();
         for (key, reason) in self.drop_undeclared(&dropped, SecretPolicy::Keep)? {
             self.declare(&key, None);
             if let Some(reason) = reason {
@@ -103,12 +111,14 @@ impl Plan<'_> {
         // The referrers of each resource. A resource is kept only if a remaining one needs it,
         // directly or indirectly.
         let mut referrers_by_key = referrers_by_key(&self.next, dropped, &self.options.findings);
-        let mut kept = BTreeSet::new();
+        let mut retained_keys = BTreeSet::new();
         let mut to_keep = Vec::new();
         for key in dropped {
-            let needed = referrers_by_key
-                .get(key)
-                .is_some_and(|users| users.iter().any(|user| !dropped.contains(user)));
+            let needed = referrers_by_key.get(key).is_some_and(|dependents| {
+                dependents
+                    .iter()
+                    .any(|dependent| !dropped.contains(dependent))
+            });
             let is_kept_secret = key.kind == Kind::Secret && secrets == SecretPolicy::Keep;
             if needed || is_kept_secret || self.holds_documents(key)? {
                 to_keep.push(key.clone());
@@ -116,34 +126,43 @@ impl Plan<'_> {
         }
         while let Some(key) = to_keep.pop() {
             if let Some(stored) = self.next.get(&key) {
-                let needs = confirmed_references(&stored.spec, &self.options.findings).into_iter();
+                let dependencies =
+                    confirmed_references(&stored.spec, &self.options.findings).into_iter();
                 // The `default` namespace is reset below, so the modules in its plugins need not be
                 // retained.
                 let is_reset = key == Key::namespace("default");
-                let needs = needs.filter(|needed| !is_reset || needed.kind != Kind::Module);
-                to_keep.extend(needs.filter(|key| dropped.contains(key) && !kept.contains(key)));
+                let dependencies =
+                    dependencies.filter(|needed| !is_reset || needed.kind != Kind::Module);
+                to_keep.extend(
+                    dependencies
+                        .filter(|key| dropped.contains(key) && !retained_keys.contains(key)),
+                );
             }
-            kept.insert(key);
+            retained_keys.insert(key);
         }
         // Documents are never deleted here. The commit verifies that deleted namespaces and
         // collections are empty.
-        for key in dropped.iter().rev().filter(|key| !kept.contains(*key)) {
+        for key in dropped
+            .iter()
+            .rev()
+            .filter(|key| !retained_keys.contains(*key))
+        {
             self.delete_undeclared(key.clone());
         }
         let mut reasons = Vec::new();
-        for key in kept {
-            let mut users = referrers_by_key.remove(&key).unwrap_or_default();
-            users.retain(|user| self.next.get(user).is_some());
-            let named = names(&users[..users.len().min(MAX_LISTED)]);
+        for key in retained_keys {
+            let mut dependents = referrers_by_key.remove(&key).unwrap_or_default();
+            dependents.retain(|dependent| self.next.get(dependent).is_some());
+            let dependent_names = names(&dependents[..dependents.len().min(MAX_LISTED)]);
             let reason = match key.kind {
-                Kind::Secret if users.is_empty() => Some("it is a secret".to_owned()),
+                Kind::Secret if dependents.is_empty() => Some("it is a secret".to_owned()),
                 Kind::Namespace if key.name == "default" => {
                     self.reset_default_namespace(key.clone());
                     None
                 }
-                Kind::Collection if users.is_empty() => Some("it holds documents".to_owned()),
-                Kind::Namespace => Some(format!("it holds {named}")),
-                _ => Some(format!("{named} needs it")),
+                Kind::Collection if dependents.is_empty() => Some("it holds documents".to_owned()),
+                Kind::Namespace => Some(format!("it holds {dependent_names}")),
+                _ => Some(format!("{dependent_names} needs it")),
             };
             reasons.push((key, reason));
         }
@@ -185,7 +204,7 @@ impl Plan<'_> {
         })
     }
 
-    fn keep_pruned(&mut self, key: Key, contents: &str) {
+    fn warn_not_pruned(&mut self, key: Key, contents: &str) {
         let detail =
             format!("not pruned because it contains {contents}: delete these first, or declare it");
         self.retention_warnings.push(Warning { key, detail });

@@ -102,7 +102,7 @@ impl Revision {
     /// Serializes the revision with each resource's declared fields before and after the change.
     /// Sensitive resource fields are omitted, but plugin configurations are not redacted.
     pub fn with_changes(&self, changes: &[Changed]) -> Json {
-        let mut whole = self.to_json();
+        let mut revision_json = self.to_json();
         let change_to_json = |changed: &Changed| {
             let spec = |spec: &Option<Spec>| spec.as_ref().map(Spec::to_json);
             let mut json = changed.change.to_json();
@@ -115,8 +115,8 @@ impl Revision {
             );
             json
         };
-        whole["changes"] = changes.iter().map(change_to_json).collect();
-        whole
+        revision_json["changes"] = changes.iter().map(change_to_json).collect();
+        revision_json
     }
 }
 
@@ -202,8 +202,8 @@ impl Ledger {
         batch.put(layout::revision(revision.id), to_bytes(revision));
         for (at, change) in (0..).zip(&revision.changes) {
             let record = |state: &State| {
-                let written = state.get(&change.key).filter(|stored| stored.revision > 0);
-                written.map(|stored| self.codec.record(stored))
+                let resource = state.get(&change.key).filter(|stored| stored.revision > 0);
+                resource.map(|stored| self.codec.record(stored))
             };
             let revoked = match change.key.kind {
                 Kind::Consumer => new_revision.revoked.to_vec(),
@@ -221,9 +221,9 @@ impl Ledger {
             record.records_mut().for_each(|r| sources.extract(r));
             batch.put(layout::change(revision.id, at), to_bytes(&record));
         }
-        let kept_from = (revision.id + 1).saturating_sub(self.history);
+        let first_retained = (revision.id + 1).saturating_sub(self.history);
         let oldest = oldest.max(1);
-        let until = kept_from.min(oldest + MAX_DELETIONS);
+        let until = first_retained.min(oldest + MAX_DELETIONS);
         for id in oldest..until {
             batch.delete(layout::revision(id));
         }
@@ -250,18 +250,18 @@ impl Ledger {
                 return true;
             };
             let key = record.change.key.clone();
-            let mut any = false;
+            let mut was_resealed = false;
             for record in record.records_mut() {
                 match self.codec.resealed(&key, record) {
                     Ok(Some(resealed)) => {
                         *record = resealed;
-                        any = true;
+                        was_resealed = true;
                     }
                     Ok(None) => {}
                     Err(error) => failure = Some(error),
                 }
             }
-            if any {
+            if was_resealed {
                 batch.put(at, to_bytes(&record));
             }
             failure.is_none()
@@ -272,6 +272,7 @@ impl Ledger {
     }
 }
 
+/// Extracts the revision ID from a change's store key, which ends with the 8-byte ID and a 4-byte index.
 fn revision_in_key(key: &[u8]) -> u64 {
     let digits = key.len().checked_sub(12).and_then(|at| key.get(at..at + 8));
     digits

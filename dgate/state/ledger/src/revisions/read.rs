@@ -259,7 +259,7 @@ impl Ledger {
     /// Returns the data needed to undo revision `id`, or `None` if that revision is not stored.
     pub fn undo_history(&self, id: u64) -> Result<Option<UndoHistory>, LedgerError> {
         let _no_commit = self.inner.lock();
-        let mut own = Vec::new();
+        let mut revision_records = Vec::new();
         let mut later = BTreeMap::new();
         let mut revoked = BTreeSet::new();
         let from = layout::change(id, 0);
@@ -267,15 +267,17 @@ impl Ledger {
         self.visit_changes(&from, &end, &mut |revision, mut record| {
             revoked.extend(record.revoked.drain(..));
             if revision == id {
-                own.push(record);
+                revision_records.push(record);
             } else {
                 later.insert(record.change.key, revision);
             }
         })?;
-        if own.is_empty() || id > self.published().revision() {
+        if revision_records.is_empty() || id > self.published().revision() {
             return Ok(None);
         }
-        let changes = own.into_iter().map(|record| self.changed(record));
+        let changes = revision_records
+            .into_iter()
+            .map(|record| self.changed(record));
         let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
         for spec in changes
             .iter_mut()

@@ -1,5 +1,7 @@
 //! Plans the commands that start and control rollouts. A candidate's health is evaluated outside
 //! the ledger, so these transitions are deterministic on every replica.
+//!
+//! A rollout moves traffic to a *candidate* configuration in *steps*. A new *round* begins with each step and each resume. Automatic decisions carry their round number, so that outdated decisions are rejected.
 
 mod records;
 mod supersede;
@@ -163,7 +165,7 @@ fn unsupported_changes(current: &State, planned: &Planned, namespace: &str) -> V
             .get(key)
             .map_or("/changes", String::as_str);
         let detail = if current.serves_streams(key) || next.serves_streams(key) {
-            format!("{key}: a service of streams cannot have two versions at once: apply it before the rollout")
+            format!("{key}: a service used by streams cannot have two versions at once: apply it before the rollout")
         } else {
             why_unsupported(key, namespace)?
         };

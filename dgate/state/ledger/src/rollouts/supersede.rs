@@ -19,13 +19,14 @@ pub(super) fn plan(
         return Ok(planned);
     };
     for rollout in current.active_rollouts() {
-        let own: BTreeSet<Key> = rollout.keys().collect();
+        let rollout_keys: BTreeSet<Key> = rollout.keys().collect();
         let namespace = Key::namespace(&rollout.settings.namespace);
         // A change of ownership alone does not affect the rollout.
         let is_edited =
             |key: &Key| current.get(key).map(|s| &s.spec) != next.get(key).map(|s| &s.spec);
         let supersedes = |c: &&Change| {
-            (own.contains(&c.key) && is_edited(&c.key)) || (c.op == "delete" && c.key == namespace)
+            (rollout_keys.contains(&c.key) && is_edited(&c.key))
+                || (c.op == "delete" && c.key == namespace)
         };
         let Some(Change { op, key }) = planned.changes.iter().find(supersedes) else {
             continue;

@@ -61,7 +61,7 @@ impl Ledger {
         for prefix in layout::replicated() {
             if !Merge::covers(prefix) {
                 self.scan(prefix, &mut |key, _| {
-                    merge.last.delete(key);
+                    merge.final_batch.delete(key);
                     Ok(())
                 })?;
             }
@@ -119,7 +119,9 @@ impl Ledger {
                     // Discard the source, which arrives on its own line with a reference count that
                     // includes this record.
                     Sources::new(&*self.store).extract(&mut record);
-                    merge.last.put(layout::resource(&key), to_bytes(&record));
+                    merge
+                        .final_batch
+                        .put(layout::resource(&key), to_bytes(&record));
                 }
                 None
             }
@@ -141,7 +143,7 @@ impl Ledger {
                 records,
             } => {
                 let count = layout::source_records(&hash);
-                merge.last.put(count, records.to_be_bytes());
+                merge.final_batch.put(count, records.to_be_bytes());
                 Some(text.into_bytes())
             }
         };
@@ -164,7 +166,7 @@ struct Merge<'a> {
     deleted: usize,
     batches: u64,
     /// The final batch, which is committed together with the new configuration.
-    last: Batch,
+    final_batch: Batch,
 }
 
 impl<'a> Merge<'a> {
@@ -177,7 +179,7 @@ impl<'a> Merge<'a> {
             batch: Batch::new(),
             deleted: 0,
             batches: 0,
-            last: Batch::new(),
+            final_batch: Batch::new(),
         }
     }
 
@@ -215,7 +217,7 @@ impl<'a> Merge<'a> {
             match pages.next_if(|old| end.is_none_or(|end| (section, old) < end))? {
                 // Defer deleting sources, because the old configuration may still need them.
                 Some((key, _)) if section == Section::Sources => {
-                    self.last.delete(key);
+                    self.final_batch.delete(key);
                 }
                 Some(old) => {
                     self.delete_indexes(section, &old)?;
@@ -255,6 +257,6 @@ impl<'a> Merge<'a> {
     fn finish(mut self) -> Result<Batch, LedgerError> {
         self.delete_before(None)?;
         self.store.write(self.batch)?;
-        Ok(self.last)
+        Ok(self.final_batch)
     }
 }

@@ -154,7 +154,7 @@ impl Writes<'_> {
             released += 1;
             if released <= MAX_LISTED {
                 let detail = format!(
-                    "no longer declared by `{name}`, but kept because it is a document: it now belongs to nobody"
+                    "no longer declared by `{name}`, but kept because it is a document: it no longer has an owner"
                 );
                 let key = key.clone();
                 self.written

@@ -14,7 +14,7 @@ pub(super) type MasterKey = Zeroizing<[u8; 32]>;
 
 pub(super) fn random() -> MasterKey {
     let mut key = MasterKey::default();
-    getrandom::fill(&mut key[..]).expect("the system gives random numbers");
+    getrandom::fill(&mut key[..]).expect("the system random number generator is available");
     key
 }
 
@@ -110,10 +110,10 @@ fn write_temporary(
     let mut name = path.file_name().unwrap_or_default().to_owned();
     // A random name, because two containers with the same volume may have the same process id.
     let mut nonce = [0; 8];
-    getrandom::fill(&mut nonce).expect("the system gives random numbers");
+    getrandom::fill(&mut nonce).expect("the system random number generator is available");
     name.push(format!(".new-{}", HEXLOWER_PERMISSIVE.encode(&nonce)));
     let new = path.with_file_name(name);
-    let written = (|| {
+    let write_result = (|| {
         let mut options = OpenOptions::new();
         let mut file = options
             .write(true)
@@ -135,7 +135,7 @@ fn write_temporary(
         }
         file.sync_all()
     })();
-    written.map_err(|source| {
+    write_result.map_err(|source| {
         let _ = fs::remove_file(&new);
         error(&new, source)
     })?;

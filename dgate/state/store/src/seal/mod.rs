@@ -219,7 +219,7 @@ fn seal_with(key: &LessSafeKey, aad: &str, plain: &[u8]) -> Vec<u8> {
     // Use the operating system's generator, because seeding aws-lc's can take 50 ms and a new store
     // encrypts its first value during startup.
     let mut nonce = [0; NONCE_LEN];
-    getrandom::fill(&mut nonce).expect("the system gives random numbers");
+    getrandom::fill(&mut nonce).expect("the system random number generator is available");
     // Reserve space for the tag, so that reallocation leaves no copy of the plaintext in memory.
     let mut data = Vec::with_capacity(plain.len() + AES_256_GCM.tag_len());
     data.extend_from_slice(plain);
@@ -244,7 +244,7 @@ fn open_with(key: &LessSafeKey, aad: &str, data: Vec<u8>) -> Option<Zeroizing<Ve
 pub enum SealError {
     /// The encryption key is malformed.
     #[error(
-        "{place} is not a valid key: write 32 bytes as 64 hex digits or 44 characters of base64, as `openssl rand \
+        "{place} is not a valid key: expected 32 bytes as 64 hex digits or 44 characters of base64, as `openssl rand \
          -base64 32` creates them"
     )]
     KeyForm {
@@ -285,13 +285,13 @@ pub enum SealError {
         known: String,
     },
     /// The backup is truncated or was changed.
-    #[error("the backup is incomplete or damaged, or of a later release")]
+    #[error("the backup is incomplete or damaged, or was created by a later release")]
     Incomplete,
     /// The value is not encrypted, or uses a format from a newer release.
-    #[error("not a sealed value of a form that this release knows")]
+    #[error("not a sealed value in a format that this release supports")]
     NotSealed,
     /// The ciphertext was modified, or moved from another location.
-    #[error("the sealed value of {aad} was changed, or was sealed for another place")]
+    #[error("the sealed value of {aad} was changed, or was sealed for a different location")]
     Changed {
         /// The location (associated data) that was used for decryption.
         aad: String,

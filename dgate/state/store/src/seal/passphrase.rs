@@ -36,14 +36,14 @@ pub(super) fn seal_with_cost(cost: [u32; 3], passphrase: &[u8], plain: &[u8]) ->
 /// can derive the same key.
 pub(super) fn new_key(format: &str, cost: [u32; 3], passphrase: &[u8]) -> (String, LessSafeKey) {
     let mut salt = [0; 16];
-    getrandom::fill(&mut salt).expect("the system gives random numbers");
+    getrandom::fill(&mut salt).expect("the system random number generator is available");
     let [memory, passes, lanes] = cost;
     let head = format!(
         "{format}.{memory}-{passes}-{lanes}.{}",
         BASE64URL_NOPAD.encode(&salt)
     );
     let key =
-        derive_key(passphrase, &salt, cost).expect("a salt of 16 bytes and parameters of an RFC");
+        derive_key(passphrase, &salt, cost).expect("the salt and the Argon2 parameters are valid");
     (head, key)
 }
 

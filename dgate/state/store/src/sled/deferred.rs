@@ -186,7 +186,7 @@ impl DeferredStore {
                 self.rejections.log_recovery(&self.path);
                 return Ok(store);
             }
-            Ok(_) => "its content has changed since the start".to_owned(),
+            Ok(_) => "its content has changed since startup".to_owned(),
             Err(error @ StoreError::Damaged { .. }) => error.to_string(),
             Err(error) => {
                 // sled may have moved pages before it failed, so reopen the reader. If that fails,

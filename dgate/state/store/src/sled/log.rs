@@ -45,7 +45,7 @@ pub(super) mod kind {
     pub(in super::super) const BLOB: [u8; 3] = [7, 9, 11];
 }
 
-/// The page ID of the message that starts a batch.
+/// The page ID that sled reserves for the message that starts a batch.
 pub(super) const BATCH_PAGE: u64 = u64::MAX - 666;
 
 /// One record of the log.

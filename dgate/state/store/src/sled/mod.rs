@@ -241,7 +241,7 @@ impl SledStore {
         let log = log.map_err(|error| open::io_error(&self.path, error, &self.space))?;
         let keys = self.pending.read().len() + batch.len();
         let bytes = self.pending.read().bytes() + batch.bytes();
-        // The old values cannot be larger than the log, so they are usually not read.
+        // The replaced values cannot be larger than the log. If there is enough space even for that upper bound, skip reading their actual sizes.
         if free >= space::needed(keys, bytes as u64 + log, log) {
             return Ok(());
         }
@@ -371,8 +371,7 @@ impl SledStore {
     ) -> Result<(), StoreError> {
         let prepare =
             || catch_panic(|| inner.db.prepare_batch()).map_err(|error| self.fail(&error));
-        // The first call waits for the disk without blocking readers. The second covers what they
-        // have written meanwhile.
+        // Flush twice. The first call does the slow disk I/O without blocking readers. sled also writes during reads, so the second call flushes whatever readers wrote before the lock was acquired.
         prepare()?;
         let open = self.inner.write();
         if open.is_none() {
@@ -383,8 +382,8 @@ impl SledStore {
             // The batch may be partially applied, which the next startup rolls back. Until then,
             // readers must neither see it nor trigger writes, because sled could reuse segments
             // that recovery needs.
-            let harmless = pending && inner.db.has_stopped_writing();
-            self.torn.store(!harmless, Relaxed);
+            let is_safe_to_read = pending && inner.db.has_stopped_writing();
+            self.torn.store(!is_safe_to_read, Relaxed);
             return Err(self.fail(&error));
         }
         inner.db.finish_batch();
@@ -398,10 +397,10 @@ impl SledStore {
         sled_key: &[u8],
         chunks: Chunked,
     ) -> Result<Vec<u8>, StoreError> {
-        let mut whole = Vec::new();
-        let joined = inner.visit_chunks(chunks, |chunk| whole.extend_from_slice(chunk));
+        let mut value = Vec::new();
+        let joined = inner.visit_chunks(chunks, |chunk| value.extend_from_slice(chunk));
         if joined.map_err(|error| self.error(error))? {
-            Ok(whole)
+            Ok(value)
         } else {
             Err(self.damaged(sled_key))
         }
@@ -625,9 +624,9 @@ impl Store for SledStore {
         let Some(inner) = self.inner.write().take() else {
             return Ok(());
         };
-        let is_sound = self.commit.failed().is_none() && !self.is_suspect.load(Relaxed);
+        let is_healthy = self.commit.failed().is_none() && !self.is_suspect.load(Relaxed);
         if let Some(inner) = Arc::into_inner(inner)
-            && is_sound
+            && is_healthy
             && let Err(cause) = inner.close_cleanly(&self.path)
         {
             tracing::debug!(target: LOG_TARGET, ?cause, "the next start will check all data");

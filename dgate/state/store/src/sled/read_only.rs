@@ -41,7 +41,7 @@ pub(super) struct ReadOnlyStore {
     /// Each leaf's lowest key and page ID, in ascending key order.
     leaves: Vec<(Vec<u8>, u64)>,
     /// Caches the last leaf read and its page ID, because a value's chunks are adjacent.
-    last: Mutex<Option<(u64, Arc<Node>)>>,
+    last_leaf: Mutex<Option<(u64, Arc<Node>)>>,
     /// The number of batches.
     pub(super) sequence: u64,
     /// Computed from all entries.
@@ -73,7 +73,7 @@ impl ReadOnlyStore {
         {
             return Err(error.into());
         }
-        // After a failed sync, the kernel still returns the data that it could not write.
+        // After a failed sync, the page cache still returns data that never reached the disk. Evict the cached pages, so that only durable data is read.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fadvise(&log, 0, None, rustix::fs::Advice::DontNeed);
         if let Some(tail) = TailBackup::load(folder)?
@@ -94,7 +94,7 @@ impl ReadOnlyStore {
             log,
             pages,
             leaves: Vec::new(),
-            last: Mutex::new(None),
+            last_leaf: Mutex::new(None),
             sequence: 0,
             checksum: Checksum::default(),
         };
@@ -223,12 +223,12 @@ impl ReadOnlyStore {
     }
 
     fn leaf(&self, page: u64) -> Result<Arc<Node>> {
-        let last = self.last.lock().clone();
-        if let Some((_, node)) = last.filter(|(last, _)| *last == page) {
+        let last_leaf = self.last_leaf.lock().clone();
+        if let Some((_, node)) = last_leaf.filter(|(last_leaf, _)| *last_leaf == page) {
             return Ok(node);
         }
         let node = Arc::new(self.node(page)?);
-        *self.last.lock() = Some((page, node.clone()));
+        *self.last_leaf.lock() = Some((page, node.clone()));
         Ok(node)
     }
 
@@ -257,9 +257,9 @@ impl ReadOnlyStore {
         let damaged = || OpenFailure::Damaged(mismatch(sled_key));
         match record::decode(sled_key, found).ok_or_else(damaged)? {
             Record::Inline(value) => Ok(value.to_vec()),
-            Record::Chunked(chunks) => chunks.keys().try_fold(Vec::new(), |mut whole, key| {
-                whole.extend(self.value(&key)?.ok_or_else(damaged)?);
-                Ok(whole)
+            Record::Chunked(chunks) => chunks.keys().try_fold(Vec::new(), |mut full_value, key| {
+                full_value.extend(self.value(&key)?.ok_or_else(damaged)?);
+                Ok(full_value)
             }),
         }
     }
@@ -313,8 +313,8 @@ fn invalid(page: u64) -> OpenFailure {
 
 impl Node {
     fn decode(payloads: &[Vec<u8>]) -> Option<Self> {
-        let (whole, changes) = payloads.split_first()?;
-        let mut rest = PayloadCursor(whole);
+        let (full_value, changes) = payloads.split_first()?;
+        let mut rest = PayloadCursor(full_value);
         let next = rest.number()?;
         let _merging_child = rest.number()?;
         let _is_merging = rest.byte()?;

@@ -42,7 +42,7 @@ pub(super) fn begin_recovery<'a>(
     // not durable.
     file.sync_data()?;
     sync_folder(state)?;
-    // After a failed sync, the kernel still returns the data that it could not write.
+    // After a failed sync, the page cache still returns data that never reached the disk. Evict the cached pages, so that only durable data is read.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
     inspect_files(state, file)
@@ -124,10 +124,10 @@ impl Inspection<'_> {
         let replayed = segment_of(self.stored.end)..self.log.settled;
         let is_missing =
             |segment: &u64| replayed.contains(segment) && !self.log.segments.contains_key(segment);
-        let is_listed = |position: &u64| segments.contains(&segment_of(*position));
+        let is_in_segments = |position: &u64| segments.contains(&segment_of(*position));
         !self.has_lost_table
             && !segments.iter().any(is_missing)
-            && !self.skipped.iter().any(is_listed)
+            && !self.skipped.iter().any(is_in_segments)
     }
 }
 
@@ -158,7 +158,7 @@ pub(super) fn inspect_files<'a>(
     }
     let mut pages = stored.clone();
     let skipped = replay(state, &log, &mut pages, from, end)?;
-    // Reuse does not explain an invalid message in a segment that still contains pages.
+    // The replay skips invalid messages on the assumption that sled has reused their segment. sled never reuses a segment that still contains live pages, so an invalid message there has another cause.
     let in_use = |position: &u64| {
         let mut parts = pages.all.iter().flat_map(Page::parts);
         parts.any(|part| segment_of(part.location.position) == segment_of(*position))

@@ -60,8 +60,8 @@ impl Reserve {
         let available = size(&before)
             .saturating_add(free)
             .saturating_sub(MARGIN / 2);
-        let wanted = MARGIN + STEP + deletion_headroom(used());
-        let target = wanted.min(available).max(MARGIN / 2 + STEP);
+        let desired_size = MARGIN + STEP + deletion_headroom(used());
+        let target = desired_size.min(available).max(MARGIN / 2 + STEP);
         if target > size(&before) {
             allocate(log, before.len(), target);
         }
@@ -72,6 +72,7 @@ impl Reserve {
 
 /// Returns the number of bytes preallocated past the end of a log.
 pub(super) fn size(log: &Metadata) -> u64 {
+    // `st_blocks` is always in units of 512 bytes.
     (log.blocks() * 512).saturating_sub(log.len())
 }
 

@@ -30,13 +30,13 @@ async function call<Result>(method: string, path: string, body?: object, token?:
   throw error;
 }
 
-async function idsOf({ zoneId, name, value }: TxtRecord): Promise<string[]> {
+async function findRecordIds({ zoneId, name, value }: TxtRecord): Promise<string[]> {
   const ids = [];
   for (let page = 1; ; page++) {
     const query = new URLSearchParams({ type: "TXT", "name.exact": name, per_page: "100", page: String(page) });
     const found = await call<{ id: string; content: string }[]>("GET", `/zones/${zoneId}/dns_records?${query}`);
-    const own = found.result.filter(({ content }) => isValue(content, value));
-    ids.push(...own.map(({ id }) => id));
+    const matchingRecords = found.result.filter(({ content }) => isValue(content, value));
+    ids.push(...matchingRecords.map(({ id }) => id));
     if (page >= (found.result_info?.total_pages ?? 1)) return ids;
   }
 }
@@ -51,14 +51,14 @@ export default dnsHook({
   },
 
   async add(record) {
-    const ids = await idsOf(record);
+    const ids = await findRecordIds(record);
     if (ids.length > 0) return;
     const body = { type: "TXT", name: record.name, content: quoted(record.value), ttl: TTL };
     await call("POST", `/zones/${record.zoneId}/dns_records`, body);
   },
 
   async remove(record) {
-    for (const id of await idsOf(record)) {
+    for (const id of await findRecordIds(record)) {
       await call("DELETE", `/zones/${record.zoneId}/dns_records/${id}`);
     }
   },

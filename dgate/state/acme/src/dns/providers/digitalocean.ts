@@ -14,20 +14,20 @@ function request(method: string, path: string, body?: object): Promise<Reply> {
   return sendJson(method, url, { authorization: `Bearer ${process.env.DO_AUTH_TOKEN}` }, body);
 }
 
-function successful(reply: Reply): Reply {
+function ensureSuccess(reply: Reply): Reply {
   if (reply.ok) return reply;
   throw failure(reply, tryParseJson<{ message?: string }>(reply)?.message, ADVICE);
 }
 
-async function idsOf({ zoneId, name, value }: TxtRecord): Promise<number[]> {
+async function findRecordIds({ zoneId, name, value }: TxtRecord): Promise<number[]> {
   const ids = [];
   for (let page = 1; ; page++) {
     // This filter takes the full name, although records have relative ones.
     const query = new URLSearchParams({ type: "TXT", name, per_page: "200", page: String(page) });
     const reply = await request("GET", `${zoneId}/records?${query}`);
-    const found = parseJson<Page>(successful(reply));
-    const own = found.domain_records.filter(({ data }) => isValue(data, value));
-    ids.push(...own.map(({ id }) => id));
+    const found = parseJson<Page>(ensureSuccess(reply));
+    const matchingRecords = found.domain_records.filter(({ data }) => isValue(data, value));
+    ids.push(...matchingRecords.map(({ id }) => id));
     if (!found.links?.pages?.next) return ids;
   }
 }
@@ -37,20 +37,20 @@ export default dnsHook({
     const reply = await request("GET", name);
     // The API may reject a name with an underscore as invalid.
     if ([400, 404, 422].includes(reply.status)) return undefined;
-    successful(reply);
+    ensureSuccess(reply);
     return name;
   },
 
   async add(record) {
-    const ids = await idsOf(record);
+    const ids = await findRecordIds(record);
     if (ids.length > 0) return;
     const body = { type: "TXT", name: record.relativeName, data: record.value, ttl: TTL };
-    successful(await request("POST", `${record.zoneId}/records`, body));
+    ensureSuccess(await request("POST", `${record.zoneId}/records`, body));
   },
 
   async remove(record) {
-    for (const id of await idsOf(record)) {
-      successful(await request("DELETE", `${record.zoneId}/records/${id}`));
+    for (const id of await findRecordIds(record)) {
+      ensureSuccess(await request("DELETE", `${record.zoneId}/records/${id}`));
     }
   },
 });

@@ -44,7 +44,7 @@ async function runAction(record: TxtRecord, command: string, ttl?: number): Prom
   const body = { ttl, records: [{ value: quoted(record.value) }] };
   let { action } = bodyOf<{ action: Action }>(await request("POST", `${pathOf(record)}/actions/${command}`, body));
   for (let polls = 0; action.status === "running"; polls++) {
-    if (polls === MAX_POLLS) throw new Error(`the action ${command} has not ended within ${MAX_POLLS} s`);
+    if (polls === MAX_POLLS) throw new Error(`the action ${command} did not finish within ${MAX_POLLS} s`);
     await sleep(1);
     action = bodyOf<{ action: Action }>(await request("GET", `/actions/${action.id}`)).action;
   }

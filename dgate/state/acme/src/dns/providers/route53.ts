@@ -83,8 +83,8 @@ export default dnsHook({
     const configured = process.env.AWS_HOSTED_ZONE_ID;
     if (configured !== undefined) return bareId(configured);
     const list = await call("GET", `/hostedzonesbyname?${new URLSearchParams({ dnsname: name })}`);
-    const named = elements(list, "HostedZone").filter((zone) => element(zone, "Name") === `${name}.`);
-    const zones = named.filter((zone) => element(zone, "PrivateZone") !== "true");
+    const matchingZones = elements(list, "HostedZone").filter((zone) => element(zone, "Name") === `${name}.`);
+    const zones = matchingZones.filter((zone) => element(zone, "PrivateZone") !== "true");
     if (zones.length === 0) return undefined;
     if (zones.length > 1) throw new Error(`the account has several public zones ${name}: set AWS_HOSTED_ZONE_ID`);
     return bareId(element(zones[0], "Id") ?? "");

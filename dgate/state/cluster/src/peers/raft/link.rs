@@ -1,8 +1,6 @@
 //! Sends log entries and snapshots to one follower.
 //!
-//! These transfers can be slow, so they time out when they stall rather than after a fixed
-//! duration. While a transfer makes progress, the log retains the entries that the follower needs
-//! next.
+//! These transfers can be slow, so they time out when they stall rather than after a fixed duration. While a transfer makes progress, it renews a *hold*: a time-limited lease that prevents log compaction from deleting the entries that the follower needs next.
 
 use crate::peers::{CallError, Peers, Recipient};
 use crate::retention::LogHolds;
@@ -76,7 +74,7 @@ struct TransferHistory {
     /// The duration of the last large append.
     last_append_time: Duration,
     /// The first entry that the node has not acknowledged.
-    needed: Option<u64>,
+    next_index: Option<u64>,
     /// The number of consecutive failed snapshot transfers, capped at 4.
     failures: u32,
 }
@@ -116,25 +114,25 @@ impl Link {
         MIN_TIMEOUT.max(10 * self.peers.timeouts().heartbeat)
     }
 
-    /// Records that the follower has replicated the log up to `reached`, and retains the entries
+    /// Records that the follower has replicated the log up to `matched_index`, and retains the entries
     /// after it. A lagging follower that only responds to heartbeats does not renew its hold.
-    pub(super) fn hold_log_after(&self, reached: u64, advanced: bool) {
-        let needed = reached + 1;
-        self.history.lock().needed = Some(needed);
+    pub(super) fn hold_log_after(&self, matched_index: u64, advanced: bool) {
+        let next_index = matched_index + 1;
+        self.history.lock().next_index = Some(next_index);
         let lag = self
             .peers
             .0
             .machine
             .entry_sizes()
             .end()
-            .saturating_sub(needed);
+            .saturating_sub(next_index);
         if advanced || lag == 0 {
             let time = if lag > MAX_NORMAL_LAG {
                 CATCH_UP_HOLD
             } else {
                 self.timeout() * 3 / 2
             };
-            self.holds().renew(self.id, needed, time);
+            self.holds().renew(self.id, next_index, time);
         }
     }
 
@@ -218,17 +216,17 @@ impl Link {
                 }
                 continue;
             }
-            if let Some(needed) = self.history.lock().needed {
+            if let Some(next_index) = self.history.lock().next_index {
                 self.holds()
-                    .renew(self.id, needed, CATCH_UP_HOLD.max(2 * idle_timeout));
+                    .renew(self.id, next_index, CATCH_UP_HOLD.max(2 * idle_timeout));
             }
         }
     }
 
     /// Sends a snapshot that covers the log at least up to `last`.
     pub(super) async fn snapshot(&self, vote: Ballot, last: Option<LogId<u64>>) -> CallResult {
-        let needed = last.map_or(0, |id| id.index + 1);
-        let transfer = self.holds().during_transfer(self.id, needed);
+        let next_index = last.map_or(0, |id| id.index + 1);
+        let transfer = self.holds().during_transfer(self.id, next_index);
         // Avoid writing a file for a follower that cannot accept it.
         let progress = self.progress(self.timeout()).await?;
         if progress.is_none_or(|progress| progress.busy) {
@@ -249,7 +247,7 @@ impl Link {
         match &response {
             Ok(_) => {
                 self.history.lock().failures = 0;
-                self.holds().renew(self.id, needed, CATCH_UP_HOLD);
+                self.holds().renew(self.id, next_index, CATCH_UP_HOLD);
             }
             Err(error) => {
                 drop(transfer);
@@ -319,8 +317,8 @@ impl Link {
             Ok(frames) => wire::parse_head(&frames)
                 .map(Some)
                 .map_err(|error| self.lost_error(error)),
-            Err(CallError::Rejected(_, why)) if why == BUSY => Ok(None),
-            Err(CallError::Rejected(_, why)) if why == idle() => {
+            Err(CallError::Rejected(_, reason)) if reason == BUSY => Ok(None),
+            Err(CallError::Rejected(_, reason)) if reason == idle() => {
                 Ok(Some(SnapshotProgress::default()))
             }
             Err(error) => Err(error),

@@ -47,8 +47,8 @@ impl Peer {
         let message = wire::encode_append(&request);
         tasks::spawn_owned(async move {
             let peers = &link.peers;
-            let sent = peers.with_heartbeats(&link.to, vote, link.append(message));
-            let (response, flushed) = join(sent, peers.flushed(last)).await;
+            let transfer = peers.with_heartbeats(&link.to, vote, link.append(message));
+            let (response, flushed) = join(transfer, peers.flushed(last)).await;
             flushed.and(response)
         })
     }
@@ -223,11 +223,14 @@ impl RaftNetwork<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
-        let sent = self.link.snapshot(vote.into(), snapshot.meta.last_log_id);
-        let sent = self.link.peers.with_heartbeats(&self.link.to, vote, sent);
+        let transfer = self.link.snapshot(vote.into(), snapshot.meta.last_log_id);
+        let transfer = self
+            .link
+            .peers
+            .with_heartbeats(&self.link.to, vote, transfer);
         let response = tokio::select! {
             biased;
-            response = sent => response,
+            response = transfer => response,
             closed = cancel => return Err(closed.into()),
         };
         let failed = |error: &(dyn std::error::Error + 'static)| {

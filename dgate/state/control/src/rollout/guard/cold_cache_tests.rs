@@ -1,7 +1,7 @@
 //! Tests the rollout guard on a cached route, including in a cluster whose older nodes do not count
 //! misses.
 
-use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict};
+use super::{Baseline, EndCondition, RoundAnalysis, StepContext, Verdict};
 use dgate_model::resource::rollout::Guard;
 use dgate_model::rollout_stats::{Event, Fault, RolloutStats, RouteKey, Status, Version};
 use std::time::Duration;
@@ -67,12 +67,12 @@ fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool 
             interval: Duration::from_secs(10),
             elapsed: Duration::from_secs(second.into()),
             observed: Duration::from_secs(second.into()),
-            ending: StepEnding::Evidence,
+            end_condition: EndCondition::Evidence,
             warm_up: Duration::from_secs(1),
             baseline: &Baseline::new(),
             questioned: &[],
         };
-        match analysis.judge(&stage, &sum) {
+        match analysis.evaluate(&stage, &sum) {
             Verdict::Advance => return true,
             Verdict::Fail(_) => return false,
             _ => {}

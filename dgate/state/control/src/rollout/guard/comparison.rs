@@ -1,5 +1,6 @@
-//! Pairs a rollout candidate's statistics with the live version's, both per route and pooled across
-//! routes.
+//! Pairs a rollout candidate's statistics with the live version's, both per route and *pooled* (summed across routes).
+//!
+//! Per-client statistics are keyed by *slot*, the bucket that a client is hashed to. *Evidence* is the negative natural logarithm of a p-value.
 
 use super::cold_cache::with_equal_misses;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
@@ -36,31 +37,35 @@ pub(super) struct Comparison<'a> {
     pub(super) totals: &'a RolloutStats,
     pub(super) routes: Vec<ComparedRoutes<'a>>,
     /// Whether the step's interval has elapsed.
-    is_due: bool,
+    interval_elapsed: bool,
 }
 
 /// The baseline for the next step.
 pub(in crate::rollout) fn next_baseline(stats: &RolloutStats, baseline: &Baseline) -> Baseline {
     let mut next = baseline.clone();
     for (route, [live, _]) in stats.routes.iter().filter(|(route, _)| !route.new) {
-        let known = next.entry(route.clone()).or_default();
+        let route_baseline = next.entry(route.clone()).or_default();
         if live.requests < MIN_SAMPLE {
-            known.add(live)
+            route_baseline.add(live)
         } else {
-            known.clone_from(live)
+            route_baseline.clone_from(live)
         }
     }
     next
 }
 
-/// Returns whether the live version receives almost none of the traffic.
+/// Returns whether the live version receives almost none of the traffic: too few requests for a comparison, and less than a tenth of the candidate's.
 pub(super) fn is_idle(live: &Counts, candidate: &Counts) -> bool {
     live.requests < MIN_SAMPLE
         && candidate.requests.max(candidate.latency.total()) >= MIN_SAMPLE + 10 * live.requests
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(totals: &'a RolloutStats, baseline: &'a Baseline, is_due: bool) -> Self {
+    pub(super) fn new(
+        totals: &'a RolloutStats,
+        baseline: &'a Baseline,
+        interval_elapsed: bool,
+    ) -> Self {
         let all_idle = is_idle(&totals.live, &totals.candidate);
         let subject = |(route, [live, candidate]): (&'a RouteKey, &'a [Counts; 2])| {
             let earlier = baseline.get(route);
@@ -92,28 +97,30 @@ impl<'a> Comparison<'a> {
         Self {
             totals,
             routes,
-            is_due,
+            interval_elapsed,
         }
     }
 
-    /// Pools the `chosen` routes, which reveals a small regression spread over many routes. Returns
+    /// Pools the `includes` routes, which reveals a small regression spread over many routes. Returns
     /// `None` for fewer than two routes.
     ///
     /// The route with the greatest `weight` represents the pool. Merging per-client statistics is
-    /// expensive, so `matters` first filters the pool by its totals.
+    /// expensive, so `is_suspect` first filters the pool by its totals.
     pub(super) fn pool(
         &self,
-        chosen: impl Fn(&ComparedRoutes<'_>) -> bool,
+        includes: impl Fn(&ComparedRoutes<'_>) -> bool,
         weight: impl Fn(&Counts) -> u64,
-        matters: impl Fn(&ComparedRoutes<'_>) -> bool,
+        is_suspect: impl Fn(&ComparedRoutes<'_>) -> bool,
     ) -> Option<ComparedRoutes<'a>> {
         let all_idle = self.is_idle();
-        let alike = self
+        let comparable_routes = self
             .routes
             .iter()
             .filter(|subject| all_idle || !subject.includes_baseline);
-        let mut parts: Vec<_> = alike.filter(|subject| chosen(subject)).collect();
-        // The examples come from the route that is added last.
+        let mut parts: Vec<_> = comparable_routes
+            .filter(|subject| includes(subject))
+            .collect();
+        // Merging keeps the example requests of the route added last, so add the representative route last.
         parts.sort_by_key(|subject| weight(&subject.candidate));
         if parts.len() < 2 {
             return None;
@@ -131,7 +138,7 @@ impl<'a> Comparison<'a> {
             sum.live.to_mut().add_totals(&part.live);
             sum.candidate.to_mut().add_totals(&part.candidate);
         }
-        if !matters(&sum) {
+        if !is_suspect(&sum) {
             return None;
         }
         for part in &parts {
@@ -173,7 +180,8 @@ impl<'a> Comparison<'a> {
             (Some(slot), None) => live.contains_key(slot) || ranking.worsened && is_severe,
             _ => {
                 is_severe
-                    || ranking.worsened && self.is_due
+                    || ranking.worsened && self.interval_elapsed
+                    // A single route needs no correction for multiple comparisons, so about 98 % confidence suffices.
                     || self.routes.len() == 1 && ranking.evidence > LIKELY + 1.0
             }
         }
@@ -186,15 +194,16 @@ impl<'a> Comparison<'a> {
 
     /// Returns whether the rollout has so few clients that only the request-level test can be used.
     pub(super) fn has_few_clients(&self) -> bool {
-        let fewer = |limit: usize, version: fn(&'_ ComparedRoutes<'a>) -> Vec<u16>| {
+        let has_fewer_clients = |limit: usize, version: fn(&'_ ComparedRoutes<'a>) -> Vec<u16>| {
             let slots = self.routes.iter().flat_map(version);
             slots.collect::<BTreeSet<_>>().len() < limit
         };
         fn first_clients(counts: &Counts) -> Vec<u16> {
             counts.clients.keys().take(FEW_CLIENTS).copied().collect()
         }
-        fewer(3, |subject| first_clients(&subject.candidate))
-            && fewer(FEW_CLIENTS, |subject| first_clients(&subject.live))
+        // At most two candidate clients, and too few live clients to rank them against.
+        has_fewer_clients(3, |subject| first_clients(&subject.candidate))
+            && has_fewer_clients(FEW_CLIENTS, |subject| first_clients(&subject.live))
     }
 }
 
@@ -244,16 +253,16 @@ impl ComparedRoutes<'_> {
                 candidate.filter_map(|(slot, client)| adjust(slot, allowance(score(client)?)));
             Ranking::new(&live.collect::<Vec<_>>(), &candidate.collect::<Vec<_>>())
         };
-        let mut plain = ranking(&|_, now| Some(now));
+        let mut combined_ranking = ranking(&|_, now| Some(now));
         if !self.includes_baseline
             && let Some(earlier) = &self.earlier
         {
             let changed =
                 ranking(&|slot, now| Some(change(now, score(earlier.clients.get(slot)?)?)));
-            plain.evidence = plain.evidence.max(changed.evidence);
-            plain.worsened = changed.separated;
+            combined_ranking.evidence = combined_ranking.evidence.max(changed.evidence);
+            combined_ranking.worsened = changed.separated;
         }
-        plain
+        combined_ranking
     }
 }
 

@@ -79,35 +79,37 @@ impl Ranking {
     /// Ranks clients by their scores. Higher is worse, and a score of 0 or less means that the
     /// client is unaffected.
     pub(super) fn new(live: &[f64], candidate: &[f64]) -> Self {
-        let marked = |scores: &[f64], is_candidate| {
+        let label_scores = |scores: &[f64], is_candidate| {
             scores
                 .iter()
                 .map(|score| (*score, is_candidate))
                 .collect::<Vec<_>>()
         };
-        let mut all = [marked(live, false), marked(candidate, true)].concat();
+        let mut all = [label_scores(live, false), label_scores(candidate, true)].concat();
         all.retain(|(score, _)| *score > 0.0);
         all.sort_by(|a, b| b.0.total_cmp(&a.0));
-        let draw = Hypergeometric::new(live.len(), candidate.len());
+        let distribution = Hypergeometric::new(live.len(), candidate.len());
         let mut ranking = Self {
             evidence: 0.0,
             separated: false,
             worsened: false,
         };
-        let mut worst = 0;
-        let mut drawn = 0;
-        for equal in all.chunk_by(|a, b| a.0 == b.0) {
-            worst += equal.len();
-            drawn += equal
+        let mut cutoff = 0;
+        let mut candidate_count = 0;
+        for ties in all.chunk_by(|a, b| a.0 == b.0) {
+            cutoff += ties.len();
+            candidate_count += ties
                 .iter()
                 .filter(|(_, is_candidate)| *is_candidate)
                 .count();
-            ranking.separated |= drawn == worst && drawn == candidate.len();
-            if drawn > 1 {
-                ranking.evidence = ranking.evidence.max(draw.evidence(worst, drawn));
+            ranking.separated |= candidate_count == cutoff && candidate_count == candidate.len();
+            if candidate_count > 1 {
+                ranking.evidence = ranking
+                    .evidence
+                    .max(distribution.evidence(cutoff, candidate_count));
             }
         }
-        // Correct for multiple comparisons, because more clients give more possible cutoffs.
+        // Correct for multiple comparisons, because more clients give more possible cutoffs. Adjacent cutoffs are strongly correlated, so count one additional comparison per 20 clients.
         ranking.evidence -= (1.0 + all.len() as f64 / 20.0).ln();
         ranking
     }
@@ -134,19 +136,28 @@ impl Hypergeometric {
         }
     }
 
-    /// The evidence if the candidate has `drawn` of the `worst` clients (Fisher's exact test).
-    fn evidence(&self, worst: usize, drawn: usize) -> f64 {
+    /// Returns the evidence from Fisher's exact test, given that `candidate_count` of the `cutoff` highest-scoring clients use the candidate.
+    fn evidence(&self, cutoff: usize, candidate_count: usize) -> f64 {
         let all = self.live + self.candidate;
-        if drawn * all <= worst * self.candidate {
+        if candidate_count * all <= cutoff * self.candidate {
             return 0.0;
         }
-        let ways = |n: usize, k: usize| {
+        let log_binomial = |n: usize, k: usize| {
             self.log_factorials[n] - self.log_factorials[k] - self.log_factorials[n - k]
         };
-        let exactly = |k| ways(self.candidate, k) + ways(self.live, worst - k) - ways(all, worst);
-        let first = exactly(drawn);
-        let others = (drawn..=worst.min(self.candidate)).map(|k| (exactly(k) - first).exp());
-        -first - others.take_while(|part| *part > 1e-4).sum::<f64>().ln()
+        let log_probability = |k| {
+            log_binomial(self.candidate, k) + log_binomial(self.live, cutoff - k)
+                - log_binomial(all, cutoff)
+        };
+        // Sum the tail probability relative to its first term to avoid underflow, and stop once the terms are negligible.
+        let first = log_probability(candidate_count);
+        let relative_terms = (candidate_count..=cutoff.min(self.candidate))
+            .map(|k| (log_probability(k) - first).exp());
+        -first
+            - relative_terms
+                .take_while(|part| *part > 1e-4)
+                .sum::<f64>()
+                .ln()
     }
 }
 

@@ -1,5 +1,6 @@
-//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module
-//! limits and 4xx responses.
+//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module limits and 4xx responses.
+//!
+//! Each route is tested individually and as part of a *pool* (the sum of several routes). A test yields *evidence*, the negative natural logarithm of its p-value. `LIKELY` and `CERTAIN` are the thresholds for 95 % and 99.9 % confidence.
 
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
@@ -13,6 +14,12 @@ pub(super) const EARLY_FAILURES: u64 = 50;
 /// The minimum number of failures that can block a step indefinitely. A rarely used route may never
 /// receive another request.
 const MIN_FAILURES: u64 = 3;
+
+/// The fault ratio from which a route counts as almost always failing.
+const SEVERE_FAULT_RATIO: f64 = 0.75;
+
+/// The number of affected clients that confirms a regression when there is no live version to compare with.
+const MIN_AFFECTED_CLIENTS: usize = 3;
 
 /// The fault ratio assumed for a live version without statistics.
 const ASSUMED_FAULT_RATIO: f64 = 0.001;
@@ -56,51 +63,54 @@ enum Check {
 pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Finding> {
     let errors = guard.error_ratio.get().map(Check::Errors);
     let checks = [errors, guard.module_limits.get().map(Check::ModuleLimits)];
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for check in checks.into_iter().flatten() {
         let count = |counts: &Counts| check.count(|fault| counts.count(fault));
         if count(&comparison.totals.candidate) == 0 {
             continue;
         }
-        let is_compared = |subject: &ComparedRoutes<'_>| subject.live.requests > 0;
-        let matters = |sum: &ComparedRoutes<'_>| check.is_exceeded(&sum.candidate);
+        let has_live_traffic = |subject: &ComparedRoutes<'_>| subject.live.requests > 0;
+        let exceeds_limit = |sum: &ComparedRoutes<'_>| check.is_exceeded(&sum.candidate);
         let pools = [
-            comparison.pool(is_compared, count, matters),
+            comparison.pool(has_live_traffic, count, exceeds_limit),
             comparison.pool(
-                |s| !is_compared(s) && (s.route.new || comparison.is_idle()),
+                |s| !has_live_traffic(s) && (s.route.new || comparison.is_idle()),
                 count,
-                matters,
+                exceeds_limit,
             ),
         ];
         // `max_by_key` returns the last maximum, so a single route wins a tie with a pool.
         let subjects = pools.iter().flatten().chain(&comparison.routes);
-        found.extend(subjects.filter_map(|subject| check.judge(subject, comparison)));
+        findings.extend(subjects.filter_map(|subject| check.evaluate(subject, comparison)));
     }
-    found
+    findings
         .into_iter()
         .max_by_key(|finding| (finding.level, finding.is_early))
 }
 
 /// Returns the strongest finding about increased 4xx responses, ignoring the routes in
-/// `questioned`.
+/// `reviewed_routes`.
 pub(super) fn rejections(
     guard: &Guard,
     comparison: &Comparison<'_>,
-    questioned: &[String],
+    reviewed_routes: &[String],
 ) -> Option<Finding> {
     guard.error_ratio.get()?;
-    let open = comparison.routes.iter().filter(|subject| {
-        subject.live.requests > 0 && !questioned.iter().any(|name| **name == *subject.route.name)
+    let unreviewed_routes = comparison.routes.iter().filter(|subject| {
+        subject.live.requests > 0
+            && !reviewed_routes
+                .iter()
+                .any(|name| **name == *subject.route.name)
     });
-    let found = open.filter_map(|subject| {
-        let mut finding = Check::ClientErrors.judge(subject, comparison)?;
+    let findings = unreviewed_routes.filter_map(|subject| {
+        let mut finding = Check::ClientErrors.evaluate(subject, comparison)?;
         // A bug fix may turn a 500 into a 400, so the combined rate must also increase
         // significantly.
-        let sum = Check::Unsuccessful.judge(subject, comparison)?;
+        let sum = Check::Unsuccessful.evaluate(subject, comparison)?;
         finding.level = finding.level.min(sum.level);
         Some(finding)
     });
-    found.max_by_key(|finding| finding.level)
+    findings.max_by_key(|finding| finding.level)
 }
 
 /// Describes an outage that comparing the versions would miss: most requests fail on both versions,
@@ -111,32 +121,32 @@ pub(super) fn outage(
     only_if_both_fail: bool,
 ) -> Option<String> {
     guard.error_ratio.get()?;
-    let mostly = |errors: u64, requests: u64| 2 * errors > requests;
-    let fails = |counts: &Counts| mostly(counts.count(Fault::Error), counts.requests);
-    let failing = |counts: &Counts| {
+    let is_majority = |errors: u64, requests: u64| 2 * errors > requests;
+    let mostly_fails = |counts: &Counts| is_majority(counts.count(Fault::Error), counts.requests);
+    let count_failing_clients = |counts: &Counts| {
         let clients = counts.clients.values();
         clients
-            .filter(|c| mostly(c.count(Fault::Error), c.requests))
+            .filter(|c| is_majority(c.count(Fault::Error), c.requests))
             .count()
     };
     let on_both = comparison.routes.iter().find(
         |ComparedRoutes {
              live, candidate, ..
          }| {
-            fails(live)
-                && fails(candidate)
+            mostly_fails(live)
+                && mostly_fails(candidate)
                 && candidate.requests >= MIN_FAILURES
-                && 2 * failing(candidate) > candidate.clients.len().max(2)
+                && 2 * count_failing_clients(candidate) > candidate.clients.len().max(2)
         },
     );
     if let Some(subject) = on_both {
         return Some(format!("most requests of {subject} fail on both versions"));
     }
     let totals = comparison.totals;
-    if !fails(&totals.candidate) {
+    if !mostly_fails(&totals.candidate) {
         return None;
     }
-    if fails(&totals.live) {
+    if mostly_fails(&totals.live) {
         return Some("most requests fail on both versions".to_owned());
     }
     if only_if_both_fail {
@@ -145,7 +155,7 @@ pub(super) fn outage(
     let mut failing_clients = 0;
     let mut clients = 0;
     for subject in &comparison.routes {
-        failing_clients += failing(&subject.candidate);
+        failing_clients += count_failing_clients(&subject.candidate);
         clients += subject.candidate.clients.len();
     }
     (2 * failing_clients > clients).then(|| "most requests fail on the candidate".to_owned())
@@ -168,7 +178,7 @@ impl Check {
         }
     }
 
-    fn rate_of(self, client: &Client) -> Rate {
+    fn client_rate(self, client: &Client) -> Rate {
         Rate::new(self.count(|fault| client.count(fault)), client.requests)
     }
 
@@ -195,7 +205,11 @@ impl Check {
     }
 
     /// Tests a route or pool for a regression, first across requests and then across clients.
-    fn judge(self, subject: &ComparedRoutes<'_>, comparison: &Comparison<'_>) -> Option<Finding> {
+    fn evaluate(
+        self,
+        subject: &ComparedRoutes<'_>,
+        comparison: &Comparison<'_>,
+    ) -> Option<Finding> {
         if !self.is_exceeded(&subject.candidate) {
             return None;
         }
@@ -262,7 +276,8 @@ impl Check {
 
     /// Ranks the clients of both versions by their fault ratios.
     fn test_clients(self, subject: &ComparedRoutes<'_>, requests: &RequestTest) -> ClientTest {
-        let ratio = |client: &Client| (client.requests > 0).then(|| self.rate_of(client).ratio());
+        let ratio =
+            |client: &Client| (client.requests > 0).then(|| self.client_rate(client).ratio());
         // If outliers explain the whole difference, each client must exceed the limit individually.
         let allowance = if requests.evidence_without_outliers > MIN_REQUEST_EVIDENCE {
             0.0
@@ -273,7 +288,7 @@ impl Check {
         ClientTest {
             ranking: subject.rank(ratio, |ratio| ratio - allowance, |now, then| now - then),
             affected: clients
-                .filter(|client| self.rate_of(client).events > 0.0)
+                .filter(|client| self.client_rate(client).events > 0.0)
                 .count(),
             failed_before: subject
                 .former_clients()
@@ -281,13 +296,14 @@ impl Check {
         }
     }
 
-    /// Returns the fault rate without outlier clients that fail far more often. On the live
-    /// version, they could mask a regression.
+    /// Returns the fault rate without outlier clients, which could mask a regression by inflating the live version's rate.
+    ///
+    /// An outlier has at least three faults, and fails more often than the other clients with twice the evidence of `CERTAIN`. At most a tenth of the clients (rounded up) are excluded.
     fn rate_without_outliers(self, counts: &Counts) -> Rate {
         let mut rates: Vec<_> = counts
             .clients
             .values()
-            .map(|client| self.rate_of(client))
+            .map(|client| self.client_rate(client))
             .filter(|rate| rate.events > 2.0)
             .collect();
         rates.sort_by(|a, b| b.ratio().total_cmp(&a.ratio()));
@@ -355,7 +371,7 @@ impl RequestTest {
     }
 
     fn nearly_always_fails(&self) -> bool {
-        self.rate.ratio() >= 0.75
+        self.rate.ratio() >= SEVERE_FAULT_RATIO
     }
 
     fn allows_early_verdict(&self) -> bool {
@@ -403,7 +419,7 @@ impl TestResults {
         if comparison.clients_confirm(subject, &clients.ranking, is_severe) {
             return true;
         }
-        if requests.has_no_live_version && clients.affected >= 3 {
+        if requests.has_no_live_version && clients.affected >= MIN_AFFECTED_CLIENTS {
             return true;
         }
         // With too few clients for a ranking, the requests decide alone.

@@ -29,7 +29,7 @@ struct WarmUp {
 }
 
 pub(super) enum LatencyVerdict {
-    Fine,
+    Acceptable,
     /// A route was too slow, and there is not yet enough data from after its warm-up.
     Recovering,
     TooSlow(String),
@@ -58,11 +58,12 @@ impl WarmUps {
         comparison: &Comparison<'_>,
     ) -> LatencyVerdict {
         let Some(margin) = stage.guard.latency_p99.get().map(Margin) else {
-            return LatencyVerdict::Fine;
+            return LatencyVerdict::Acceptable;
         };
-        let all = &comparison.totals.candidate;
-        let begun = all.latency.total() + all.count(Fault::Error) + all.count(Fault::ClientError);
-        let mut latency_verdict = LatencyVerdict::Fine;
+        let totals = &comparison.totals.candidate;
+        let started_requests =
+            totals.latency.total() + totals.count(Fault::Error) + totals.count(Fault::ClientError);
+        let mut latency_verdict = LatencyVerdict::Acceptable;
         let pool = margin.slow_pool(comparison);
         let routes = comparison
             .routes
@@ -88,14 +89,16 @@ impl WarmUps {
             };
             let mut warm_live = live.latencies_since(cold_live);
             let warm = candidate.latencies_since(cold_candidate);
+            // If the live version has had less than a tenth of the candidate's traffic since the warm-up, use its latencies from the whole step.
             if warm_live.latency.total() < MIN_SAMPLE
                 && warm.latency.total() > 10 * warm_live.latency.total()
             {
                 warm_live.clone_from(live);
             }
             let warm = subject.with_counts(warm_live, warm);
+            // The candidate counts as hanging if fewer than a quarter of its timed requests have received a response.
             let hangs = timed >= EARLY_FAILURES && 4 * candidate.answered() < timed;
-            if (hangs || stage.has_enough_requests(begun))
+            if (hangs || stage.has_enough_requests(started_requests))
                 && stage.elapsed >= recovery.until + stage.warm_up / 2
                 && margin.evidence(&warm.live.latency, &warm.candidate.latency) > CERTAIN
                 && (margin.clients_confirm(comparison, &warm, hangs)
@@ -145,14 +148,15 @@ impl Margin {
         }
         // Test thresholds below the p99 too, because the tail alone contains few requests.
         let mut live_tail = live.tail().peekable();
-        let mut as_slow = 0;
+        let mut slow_live_requests = 0;
         let evidence = candidate.tail().map(|(time, slow)| {
             while let Some((_, count)) =
                 live_tail.next_if(|(old, _)| *old >= self.live_equivalent(time))
             {
-                as_slow = count;
+                slow_live_requests = count;
             }
-            Rate::new(slow, candidate_total).evidence_above(Rate::new(as_slow, live_total), 0.0)
+            Rate::new(slow, candidate_total)
+                .evidence_above(Rate::new(slow_live_requests, live_total), 0.0)
         });
         evidence.fold(0.0, f64::max)
     }
@@ -182,6 +186,7 @@ impl Margin {
                 |micros| self.live_equivalent(micros),
                 |now, then| now / then.max(1.0) - 1.0,
             );
+            // Bonferroni correction for testing two measures.
             ranking.evidence -= LN_2;
             comparison.clients_confirm(subject, &ranking, hangs)
         })
@@ -205,7 +210,7 @@ impl Margin {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Baseline, RoundAnalysis, StepEnding, Verdict};
+    use super::super::{Baseline, EndCondition, RoundAnalysis, Verdict};
     use super::*;
     use dgate_model::rollout_stats::{Event, RolloutStats, Status, Version};
 
@@ -246,12 +251,12 @@ mod tests {
                 interval: Duration::from_secs(10),
                 elapsed: Duration::from_secs(second),
                 observed: Duration::from_secs(second),
-                ending: StepEnding::Evidence,
+                end_condition: EndCondition::Evidence,
                 warm_up: Duration::from_secs(1),
                 baseline: &Baseline::new(),
                 questioned: &[],
             };
-            self.analysis.judge(&stage, &self.stats)
+            self.analysis.evaluate(&stage, &self.stats)
         }
 
         fn warmed_up() -> Self {

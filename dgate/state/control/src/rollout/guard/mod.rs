@@ -1,6 +1,8 @@
 //! Automated canary analysis: decides from one step's statistics whether a rollout advances, waits,
 //! pauses or fails. The guard reads no clock and does no I/O, so a simulation can drive it.
 //!
+//! A *step* sends a fixed share of the traffic to the candidate. A *round* is a period of a step during which statistics accumulate without being reset.
+//!
 //! Each route's candidate is compared with its live version. A regression must exceed the
 //! configured limit and be significant across both requests and clients, because a rollout assigns
 //! whole clients to a version and one client can send any number of failing requests.
@@ -24,8 +26,7 @@ use faults::{Confidence, Finding};
 use latency::{LatencyVerdict, WarmUps};
 use std::time::Duration;
 
-/// Steps up to this traffic share can end without `min_requests`, because with few clients the
-/// candidate may receive none.
+/// Steps up to this traffic share (10 %) can end without `min_requests`, because with few clients the candidate may receive no requests.
 const SMALL_SHARE: Percent = Percent(1000);
 
 /// The warm-up time for JavaScript engines and connections.
@@ -49,7 +50,7 @@ pub(super) struct StepContext<'a> {
     /// How long this node has been collecting statistics. It is shorter than `elapsed` after a
     /// restart.
     pub(super) observed: Duration,
-    pub(super) ending: StepEnding,
+    pub(super) end_condition: EndCondition,
     pub(super) warm_up: Duration,
     pub(super) baseline: &'a Baseline,
     /// The routes whose 4xx responses an operator has already reviewed.
@@ -58,7 +59,7 @@ pub(super) struct StepContext<'a> {
 
 /// The condition that ends a step.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum StepEnding {
+pub(super) enum EndCondition {
     /// The interval has elapsed.
     Interval,
     /// The interval has elapsed, and enough requests show that the candidate is healthy.
@@ -96,7 +97,7 @@ pub(super) struct RoundAnalysis {
     inconclusive_since: Option<Duration>,
 }
 
-impl StepEnding {
+impl EndCondition {
     /// Returns the end condition for a running step with the given traffic share.
     pub(super) fn new(share: Percent, is_last: bool) -> Self {
         if share > Percent(0) && share <= SMALL_SHARE && !is_last {
@@ -118,22 +119,22 @@ pub(super) fn warm_up(interval: Duration, has_new_endpoints: bool) -> Duration {
 
 impl RoundAnalysis {
     /// Evaluates the step's statistics, and decides how the rollout proceeds.
-    pub(super) fn judge(&mut self, stage: &StepContext<'_>, stats: &RolloutStats) -> Verdict {
-        let comparison = stage.compare(stats);
-        let failure = match faults::failures(stage.guard, &comparison) {
-            Some(finding) if stage.is_conclusive(&finding, stats) => {
+    pub(super) fn evaluate(&mut self, step: &StepContext<'_>, stats: &RolloutStats) -> Verdict {
+        let comparison = step.compare(stats);
+        let failure = match faults::failures(step.guard, &comparison) {
+            Some(finding) if step.is_conclusive(&finding, stats) => {
                 return Verdict::Fail(finding.reason);
             }
             other => other,
         };
-        let latency_verdict = self.warm_ups.check(stage, &comparison);
+        let latency_verdict = self.warm_ups.check(step, &comparison);
         if let LatencyVerdict::TooSlow(reason) = latency_verdict {
             return Verdict::Fail(reason);
         }
-        let rejection = faults::rejections(stage.guard, &comparison, stage.questioned);
-        let unmet_requirement = stage.unmet_requirement(&comparison);
+        let rejection = faults::rejections(step.guard, &comparison, step.questioned);
+        let unmet_requirement = step.unmet_requirement(&comparison);
         if let Some(finding) = &rejection
-            && stage.needs_review(finding, stats, unmet_requirement.is_none())
+            && step.needs_review(finding, stats, unmet_requirement.is_none())
         {
             let Finding { route, reason, .. } = finding;
             return Verdict::Question {
@@ -145,14 +146,13 @@ impl RoundAnalysis {
             return Verdict::Wait(wait);
         }
         // Weak evidence extends the step only once, because more evidence may never come.
-        let since = *self.inconclusive_since.get_or_insert(stage.elapsed);
-        let within_extension = stage.elapsed < since + stage.interval.max(2 * stage.warm_up);
+        let since = *self.inconclusive_since.get_or_insert(step.elapsed);
+        let within_extension = step.elapsed < since + step.interval.max(2 * step.warm_up);
         let mut findings = [failure, rejection].into_iter().flatten();
         let finding =
             findings.find(|finding| within_extension || finding.level > Confidence::Likely);
         let recovering = within_extension && matches!(latency_verdict, LatencyVerdict::Recovering);
-        stage
-            .wait_for_evidence(&comparison, finding, recovering)
+        step.wait_for_evidence(&comparison, finding, recovering)
             .map_or(Verdict::Advance, Verdict::Wait)
     }
 }
@@ -185,12 +185,12 @@ impl StepContext<'_> {
     /// Returns whether increased 4xx responses pause the rollout for an operator's review. An
     /// unrefuted finding does so only when the step could otherwise end.
     fn needs_review(&self, finding: &Finding, stats: &RolloutStats, could_end: bool) -> bool {
-        if self.ending == StepEnding::Resume {
+        if self.end_condition == EndCondition::Resume {
             return false;
         }
         let blocks_step = finding.level == Confidence::Unrefuted
             && could_end
-            && self.ending == StepEnding::Evidence;
+            && self.end_condition == EndCondition::Evidence;
         blocks_step || self.is_conclusive(finding, stats)
     }
 
@@ -198,27 +198,27 @@ impl StepContext<'_> {
     /// the step could end without `min_requests`.
     fn has_enough_requests(&self, requests: u64) -> bool {
         requests >= self.guard.min_requests
-            || (self.ending == StepEnding::Interval || !self.needs_requests)
+            || (self.end_condition == EndCondition::Interval || !self.needs_requests)
                 && self.elapsed >= self.interval
     }
 
     /// Returns the first unmet requirement for ending the step: an operator's action, time, or
     /// successful requests.
     fn unmet_requirement(&self, comparison: &Comparison<'_>) -> Option<Wait> {
-        match self.ending {
-            StepEnding::Resume => {
+        match self.end_condition {
+            EndCondition::Resume => {
                 return wait("resume", "`dgate rollout resume`, `promote` or `abort`");
             }
-            StepEnding::Next => return wait("next", "`dgate rollout next`"),
+            EndCondition::Next => return wait("next", "`dgate rollout next`"),
             _ if self.elapsed < self.interval => {
                 return wait("interval", "the end of the interval");
             }
             _ if self.observed < self.interval.min(MIN_OBSERVATION) => {
                 return wait("interval", "new statistics after a restart");
             }
-            StepEnding::Interval | StepEnding::Evidence => {}
+            EndCondition::Interval | EndCondition::Evidence => {}
         }
-        let by_time = self.ending == StepEnding::Interval;
+        let by_time = self.end_condition == EndCondition::Interval;
         if let Some(outage) = faults::outage(self.guard, comparison, by_time) {
             return wait("success", format!("successful responses: {outage}"));
         }
@@ -235,7 +235,7 @@ impl StepContext<'_> {
             1 => "1 more request on the candidate".to_owned(),
             missing if candidate.requests == 0 && live.requests >= missing => {
                 format!(
-                    "{missing} requests on the candidate, which has no client so far; few clients need `--sticky none`"
+                    "{missing} requests on the candidate, which has no clients yet; with few clients, use `--sticky none`"
                 )
             }
             missing => format!("{missing} more requests on the candidate"),
@@ -251,7 +251,7 @@ impl StepContext<'_> {
         finding: Option<Finding>,
         recovering: bool,
     ) -> Option<Wait> {
-        if self.ending == StepEnding::Evidence
+        if self.end_condition == EndCondition::Evidence
             && let Some(Finding { reason, .. }) = finding
         {
             return wait(

@@ -5,7 +5,7 @@
 //! cargo test --release -p dgate-control --lib guard::simulation::table -- --ignored --nocapture
 //! ```
 
-use super::{Baseline, RoundAnalysis, StepContext, StepEnding, Verdict, next_baseline, warm_up};
+use super::{Baseline, EndCondition, RoundAnalysis, StepContext, Verdict, next_baseline, warm_up};
 use dgate_core::fuzz::sample_size;
 use dgate_model::resource::rollout::{Guard, Percent};
 use dgate_model::rollout_stats::{
@@ -240,12 +240,12 @@ fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> Rollou
                 interval: INTERVAL,
                 elapsed: Duration::from_secs(second),
                 observed: Duration::from_secs(second),
-                ending: StepEnding::new(share, Some(&share) == STEPS.last()),
+                end_condition: EndCondition::new(share, Some(&share) == STEPS.last()),
                 warm_up: warm_up(INTERVAL, true),
                 baseline: &baseline,
                 questioned: &[],
             };
-            match analysis.judge(&stage, &stats) {
+            match analysis.evaluate(&stage, &stats) {
                 Verdict::Wait(_) => {}
                 Verdict::Advance => {
                     baseline = next_baseline(&stats, &baseline);

@@ -119,8 +119,8 @@ impl Delivery {
             request = request.header("webhook-signature", signature);
         }
         let request = request.body(Body::from(body.to_string()));
-        let sent = client.send_to(target, request.map_err(|_| ErrorKind::Internal)?);
-        let result = tokio::time::timeout(TIMEOUT, sent).await;
+        let response = client.send_to(target, request.map_err(|_| ErrorKind::Internal)?);
+        let result = tokio::time::timeout(TIMEOUT, response).await;
         result
             .map_err(|_| ErrorKind::UpstreamTimeout)?
             .map_err(Error::classify)

@@ -32,7 +32,7 @@ struct Notifier {
     runtime: Runtime,
     client: Upstream,
     /// Whether this node leads its cluster, and has applied what earlier leaders have committed.
-    leads: bool,
+    is_leader: bool,
     /// The active delivery for each URL. Sending one event at a time per URL preserves order
     /// without blocking other URLs.
     deliveries: BTreeMap<String, RunningDelivery>,
@@ -67,7 +67,7 @@ impl Control {
         let started = thread.spawn(move || match Notifier::new() {
             Ok(notifier) => notifier.run(&control),
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "cannot start to send notifications");
+                tracing::error!(target: LOG_TARGET, %error, "cannot start the notification thread");
                 if let Some(control) = control.upgrade() {
                     control.notifying.lock().running = false;
                 }
@@ -76,7 +76,7 @@ impl Control {
         match started {
             Ok(_) => notifying.running = true,
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "cannot start to send notifications")
+                tracing::error!(target: LOG_TARGET, %error, "cannot start the notification thread")
             }
         }
     }
@@ -90,10 +90,10 @@ fn oldest_pending(state: &State) -> BTreeMap<&str, (&Rollout, &Notify, &Event)> 
             && let Some(webhook) = &outbox.webhook
             && let Some(event) = outbox.pending.first()
         {
-            let own = (&**rollout, webhook, event);
-            let oldest = oldest_pending.entry(&*webhook.url).or_insert(own);
+            let entry = (&**rollout, webhook, event);
+            let oldest = oldest_pending.entry(&*webhook.url).or_insert(entry);
             if event.at < oldest.2.at {
-                *oldest = own;
+                *oldest = entry;
             }
         }
     }
@@ -107,7 +107,7 @@ impl Notifier {
         Ok(Self {
             runtime: runtime.enable_all().build()?,
             client: Upstream::builder().build()?,
-            leads: false,
+            is_leader: false,
             deliveries: BTreeMap::new(),
         })
     }
@@ -129,7 +129,7 @@ impl Notifier {
     /// Stores the results of finished deliveries and starts the next ones. Returns the time until
     /// the next call.
     fn tick(&mut self, control: &Control) -> Duration {
-        if !self.leads(control) {
+        if !self.is_leader(control) {
             self.deliveries.clear();
             return TICK;
         }
@@ -173,13 +173,13 @@ impl Notifier {
 
     /// Returns whether this node is responsible for sending. A new leader first applies its
     /// predecessor's receipts.
-    fn leads(&mut self, control: &Control) -> bool {
+    fn is_leader(&mut self, control: &Control) -> bool {
         let Some(log) = control.ledger.log() else {
             return true;
         };
-        let leads = log.leadership() == Some(true);
-        self.leads = leads && (self.leads || log.catch_up().is_ok());
-        self.leads
+        let is_leader = log.leadership() == Some(true);
+        self.is_leader = is_leader && (self.is_leader || log.catch_up().is_ok());
+        self.is_leader
     }
 }
 
