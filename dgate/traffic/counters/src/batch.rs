@@ -28,7 +28,7 @@ pub(crate) struct QuotaCount {
     pub(crate) counts_towards_limit: bool,
     /// The account's usage in local storage, recorded before `counters` was enabled or restored
     /// from a backup.
-    pub(crate) in_storage: f64,
+    pub(crate) stored_usage: f64,
     /// How much of that locally stored usage has already been added to the count in Redis, if
     /// known.
     pub(crate) inherited: Option<f64>,
@@ -77,6 +77,8 @@ pub(crate) fn parse_inherited(value: &str) -> Option<(u128, f64)> {
 
 /// The operations on one count, which Redis applies in field order. The default only reads the
 /// count.
+///
+/// A count is an amount that decays at a constant rate: a budget's spending, or the time until a token bucket is full.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Update {
     pub(crate) key: u128,
@@ -173,13 +175,14 @@ impl Batch<'_> {
                     .arg(self.millis_until(quota.period.end + QUOTA_TTL_MARGIN_SECONDS))
                     .arg(report_index)
                     .arg(self.millis_until(quota.period.expiry()))
-                    .arg(quota.in_storage)
+                    .arg(quota.stored_usage)
                     .arg(
                         quota
                             .inherited
                             .map_or(String::new(), |amount| amount.to_string()),
                     )
                     .arg(quota.report_row().unwrap_or_default()),
+                // The same six quota arguments as above, all unset.
                 None => command
                     .arg("")
                     .arg(report_index)

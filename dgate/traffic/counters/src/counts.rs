@@ -1,6 +1,8 @@
 //! A local write-behind cache of the counts in Redis. Budgets are always charged locally, and
 //! tokens are granted locally while Redis is unavailable. The next batch sends both kinds of change
 //! to Redis.
+//!
+//! A *count* is an amount that decays at a constant rate. For a budget it is the spending, and for a token bucket it is the time until the bucket is full. Calendar quotas do not decay. A *pinned* count is exempt from eviction, and a *due* count is scheduled for an upcoming batch.
 
 use crate::batch::{QuotaCount, Update, UpdateResult};
 use dgate_core::internal::quota::{CalendarPeriod, UsageCharge, UsageRow, key_partition};
@@ -79,7 +81,7 @@ impl Count {
                 period,
                 row: None,
                 counts_towards_limit: false,
-                in_storage: 0.0,
+                stored_usage: 0.0,
                 inherited: None,
             })
         })
@@ -279,13 +281,13 @@ impl Counts {
             return count.amount;
         };
         let sent = count.amount - count.unsent.unwrap_or_default();
-        count.amount + (quota.in_storage - quota.inherited.unwrap_or(sent)).max(0.0)
+        count.amount + (quota.stored_usage - quota.inherited.unwrap_or(sent)).max(0.0)
     }
 
-    pub(crate) fn open_quota(&self, key: u128, period: CalendarPeriod, in_storage: f64) {
+    pub(crate) fn open_quota(&self, key: u128, period: CalendarPeriod, stored_usage: f64) {
         let mut shard = self.shard(key);
         shard.has_quotas = true;
-        shard.entry(key).quota(period).in_storage = in_storage;
+        shard.entry(key).quota(period).stored_usage = stored_usage;
     }
 
     pub(crate) fn charge_quota(&self, key: u128, period: CalendarPeriod, charge: UsageCharge<'_>) {
@@ -393,8 +395,7 @@ impl Counts {
         update.rate = Some(BUCKET_RATE);
         update.claim = claim;
         if claim.returned.is_some() {
-            // A lower amount does not indicate an eviction here. The limit's account is restored
-            // instead.
+            // This claim returns tokens, so the amount in Redis can legitimately fall below the cached one. Clear `known`, so that the script does not mistake that for an eviction. After a real eviction, the limit's account is restored separately.
             update.known = 0.0;
         }
         update

@@ -46,9 +46,9 @@ impl RemoteAccounts for RedisStore {
         let count = count_key(period, key);
         let is_current = self.is_current(count);
         // Restoring a backup can increase the locally stored usage at any time.
-        let in_storage = earlier.used(period, key);
-        if !is_current || in_storage > 0.0 {
-            self.shared.counts.open_quota(count, period, in_storage);
+        let stored_usage = earlier.used(period, key);
+        if !is_current || stored_usage > 0.0 {
+            self.shared.counts.open_quota(count, period, stored_usage);
         }
         if is_current {
             return None;
@@ -62,9 +62,9 @@ impl RemoteAccounts for RedisStore {
         partition: usize,
         stored: &[UsageRow],
     ) -> BoxFuture<Result<Vec<UsageRow>, BoxError>> {
-        let mut in_storage = HashMap::<u128, f64>::new();
+        let mut stored_usage = HashMap::<u128, f64>::new();
         for row in stored {
-            *in_storage.entry(row.key).or_default() += row.used;
+            *stored_usage.entry(row.key).or_default() += row.used;
         }
         let connection = self.shared.connection.lock().clone();
         let mut command = redis::cmd("HVALS");
@@ -81,8 +81,9 @@ impl RemoteAccounts for RedisStore {
                 .iter()
                 .filter_map(|value| parse_report_row(value))
                 .collect();
+            // The caller adds the locally stored rows to the report. Subtract the part of that usage that was already imported into Redis, so that it is not counted twice.
             for row in &mut rows {
-                let mut overlap = in_storage.get(&row.key).copied().unwrap_or_default();
+                let mut overlap = stored_usage.get(&row.key).copied().unwrap_or_default();
                 if let Some(amount) = inherited.get(&count_key(period, row.key)) {
                     overlap = overlap.min(*amount);
                 }

@@ -50,7 +50,7 @@ pub(crate) fn start(
         unconfirmed: Vec::new(),
         calendar: Calendar::default(),
         report_watch: ReportWatch::default(),
-        was_closed_at_info: false,
+        disconnected_on_info: false,
         skips_info: false,
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -79,7 +79,7 @@ struct Session {
     report_watch: ReportWatch,
     /// Makes the next connection skip `INFO`, because some proxies disconnect on unsupported
     /// commands.
-    was_closed_at_info: bool,
+    disconnected_on_info: bool,
     skips_info: bool,
 }
 
@@ -111,9 +111,9 @@ impl Session {
         sleep_until(time).await;
         self.drop_closed_periods();
         let mut connection = self.server.connect().await?;
-        self.skips_info = std::mem::take(&mut self.was_closed_at_info);
+        self.skips_info = std::mem::take(&mut self.disconnected_on_info);
         if let Err(error) = self.inspect(&mut connection).await {
-            self.was_closed_at_info = error.is::<redis::RedisError>();
+            self.disconnected_on_info = error.is::<redis::RedisError>();
             return Err(error);
         }
         let reply = self.send(&mut connection, &[]).await?;

@@ -17,7 +17,7 @@ pub(super) fn first_present<'n>(
 
 /// Returns the rightmost address in the header that is not a trusted proxy. Returns `None` on
 /// reaching a malformed entry, because the client may have forged everything to its left.
-pub(super) fn reported(
+pub(super) fn from_header(
     headers: &HeaderMap,
     name: &HeaderName,
     peer: Option<IpAddr>,
@@ -71,8 +71,9 @@ fn parameter_for(element: &[u8]) -> Option<&[u8]> {
 /// Parses an address as proxies write it: with or without a port, and IPv6 with or without
 /// brackets.
 fn parse_ip(hop: &str) -> Option<IpAddr> {
-    let bare = hop.strip_prefix('[').and_then(|hop| hop.strip_suffix(']'));
-    bare.unwrap_or(hop)
+    let unbracketed = hop.strip_prefix('[').and_then(|hop| hop.strip_suffix(']'));
+    unbracketed
+        .unwrap_or(hop)
         .parse()
         .ok()
         .or_else(|| hop.parse().ok().map(|address: SocketAddr| address.ip()))

@@ -65,8 +65,8 @@ impl DeclaredBundle<'_> {
             };
         }
         if found.span.is_none() {
-            let placed = self.bundle.diagnose(&found.pointer, "");
-            found.span = placed.span;
+            let located = self.bundle.diagnose(&found.pointer, "");
+            found.span = located.span;
         }
         Problem {
             diagnostic: Diagnostic {
@@ -99,18 +99,18 @@ pub fn apply_file_resources(
         json_pointer: "/resources",
     };
     let declared = declared.unwrap_or(&empty);
-    let is_start = globals.is_none() && control.ledger().log().is_none();
+    let is_startup = globals.is_none() && control.ledger().log().is_none();
     let has_stored = control.state().revision() > 0;
     match control.apply_file(declared.bundle, globals) {
         // Starting with the stored resources is better than not starting. With none stored, the
         // gateway would report ready but return only 404.
         Err(Rejection::Storage(error))
-            if is_start
+            if is_startup
                 && has_stored
                 && error.is_refusal()
                 && control.ledger().storage().0.disk().is_some() =>
         {
-            let message = "the resources of the configuration file have changed and cannot be stored, so the stored ones stay in effect: reload when the disk is writable";
+            let message = "the resources in the configuration file have changed and cannot be stored, so the stored ones stay in effect: reload when the disk is writable";
             tracing::error!(target: LOG_TARGET, %error, "{message}");
             control.set_file_conflict(format!("{message}: {error}"));
             Ok(())

@@ -33,7 +33,7 @@ impl Gateway {
         let peer = conn.peer.ip();
         let sent_headers: Vec<HeaderName> = req.headers().keys().cloned().collect();
         let validity = data_plane.check(&req, &settings, true);
-        let host = ingress::host_of(&req);
+        let host = ingress::request_host(&req);
         let (client, _) = ingress::identify_client(&mut req, host.as_ref(), Some(&conn), &settings);
         req.headers_mut().remove(debug_token::HEADER);
         let ctx = trace::begin(&mut req, client);

@@ -99,7 +99,7 @@ impl Adapter {
 
     /// Returns the stack for a request whose full path has been restored. `prefix` is the path at
     /// which the router is nested.
-    fn stack_below(
+    fn stack_for_prefix(
         &self,
         prefix: Option<NestPrefix>,
         ctx: &Exchange,
@@ -127,14 +127,14 @@ impl Adapter {
         if let Some(upgrade) = Exchange::of(&req).and_then(Exchange::take_upgrade) {
             req.extensions_mut().insert(upgrade);
         }
-        let host = ingress::host_of(&req);
+        let host = ingress::request_host(&req);
         let (client, _) = ingress::identify_client(&mut req, host.as_ref(), None, &self.settings);
         let ctx = trace::begin(&mut req, client);
         let record = begin_access_record(&ctx, &mut req, &self.settings);
         self.settings.limit_buffering(&ctx);
         ctx.attach(&mut req);
         let work = checked.and_then(|prefix| {
-            let stack = self.stack_below(prefix, &ctx, &mut req);
+            let stack = self.stack_for_prefix(prefix, &ctx, &mut req);
             catch_panic(|| stack.answer(req))
         });
         ResponseFuture {
@@ -162,7 +162,7 @@ impl Service<Request> for Adapter {
             && ctx.client().has_clean_headers
             && let Ok(prefix) = &prefix
         {
-            let stack = self.stack_below(prefix.clone(), &ctx, &mut req);
+            let stack = self.stack_for_prefix(prefix.clone(), &ctx, &mut req);
             let future = stack.answer(req);
             return Box::pin(async move {
                 let result = future.await;

@@ -35,8 +35,9 @@ impl Geoip {
                 ConfigError::at(source, &pointer, format!("{}: {cause}", path.display()))
             };
             let bytes = std::fs::read(&path).map_err(|error| invalid(&error.to_string()))?;
-            let database = Reader::from_source(bytes)
-                .map_err(|_| invalid("not a MaxMind database: name the unpacked `.mmdb` file"))?;
+            let database = Reader::from_source(bytes).map_err(|_| {
+                invalid("not a MaxMind database: expected an unpacked `.mmdb` file")
+            })?;
             databases.push(database);
         }
         Ok(Some(Self(databases)))
@@ -70,14 +71,14 @@ impl GeoLocator for Geoip {
     fn asn(&self, ip: IpAddr) -> Option<u32> {
         use PathElement::Key;
         const NUMBER: &str = "autonomous_system_number";
-        let written = || {
+        let parse_asn_string = || {
             self.field::<String>(ip, &[&[Key("asn")]])?
                 .trim_start_matches("AS")
                 .parse()
                 .ok()
         };
         self.field(ip, &[&[Key(NUMBER)], &[Key("traits"), Key(NUMBER)]])
-            .or_else(written)
+            .or_else(parse_asn_string)
     }
 
     fn details(&self, ip: IpAddr) -> Vec<(&'static str, String)> {

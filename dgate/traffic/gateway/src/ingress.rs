@@ -4,8 +4,8 @@
 
 use super::Settings;
 use super::origin::{
-    FOR, HOST, PORT, PROTO, REAL_IP, has_nonstandard_separator, is_origin_header, is_same_origin,
-    is_shadow_header, is_variant_of, normalize_scheme, port_of, reported_address,
+    FOR, HOST, PORT, PROTO, REAL_IP, client_port, has_nonstandard_separator, is_origin_header,
+    is_same_origin, is_shadow_header, is_variant_of, normalize_scheme, reported_address,
 };
 use super::{client_ip, debug_token, trailers};
 use bytes::Bytes;
@@ -55,7 +55,7 @@ pub(super) fn identify_client(
     // grows only once.
     headers.reserve(9);
     let present = PresentHeaders::scan(headers, is_trusted);
-    let is_proxied = present.origin && is_trusted;
+    let is_proxied = present.forwarding && is_trusted;
 
     // Read the client's IP address before `Connection` can remove the header that contains it.
     let mut reported_ip = None;
@@ -69,7 +69,7 @@ pub(super) fn identify_client(
             });
         }
         if let Some(name) = client_ip::first_present(headers, names) {
-            reported_ip = client_ip::reported(headers, name, peer_ip, settings);
+            reported_ip = client_ip::from_header(headers, name, peer_ip, settings);
             client.ip = reported_ip;
         }
         // If this header is not listed, the proxy may have forwarded it unchecked from the client.
@@ -81,7 +81,7 @@ pub(super) fn identify_client(
     remove_disallowed(headers, &present, is_trusted);
     client.has_clean_headers = true;
     if is_proxied && settings.client_ip_headers.is_none() {
-        client.ip = client_ip::reported(headers, &FOR, peer_ip, settings);
+        client.ip = client_ip::from_header(headers, &FOR, peer_ip, settings);
     }
 
     let mut forwarded = ForwardedHeaders {
@@ -114,9 +114,9 @@ struct PresentHeaders {
     /// `Origin`.
     origin_header: bool,
     /// `X-Forwarded-*` and the like.
-    origin: bool,
+    forwarding: bool,
     /// A forwarding header from an untrusted peer, or with a misspelled name.
-    forged_origin: bool,
+    forged_forwarding: bool,
     /// A header that only the gateway sets or reads.
     reserved: bool,
 }
@@ -129,8 +129,8 @@ impl PresentHeaders {
             present.connection |= *name == header::CONNECTION;
             present.origin_header |= *name == header::ORIGIN;
             if is_origin_header(name) {
-                present.origin = true;
-                present.forged_origin |= !is_trusted || has_nonstandard_separator(name);
+                present.forwarding = true;
+                present.forged_forwarding |= !is_trusted || has_nonstandard_separator(name);
             }
             present.reserved |= claims_identity(name) || is_for_gateway(name);
         }
@@ -146,7 +146,7 @@ fn remove_disallowed(headers: &mut HeaderMap, present: &PresentHeaders, is_trust
     if present.connection {
         remove_hop_by_hop(headers);
     }
-    if present.forged_origin {
+    if present.forged_forwarding {
         drop_all(headers, |name| {
             is_origin_header(name) && (!is_trusted || has_nonstandard_separator(name))
         });
@@ -205,7 +205,7 @@ impl ForwardedHeaders<'_> {
             self.headers.insert(FOR, first);
             has_earlier_hops = true;
         }
-        // If a proxy names the client only in this header, it is trusted like `X-Forwarded-For`.
+        // Keep a trusted proxy's `X-Real-IP` if it sent no `X-Forwarded-For`, because nothing else identifies the client.
         if has_earlier_hops || !self.is_set_by_proxy(REAL_IP) {
             let real_ip = match client_ip {
                 Some(ip) if ip != peer_ip => ip_value(ip),
@@ -219,7 +219,7 @@ impl ForwardedHeaders<'_> {
         }
         let Some(peer) = peer else { return };
         if has_earlier_hops {
-            append_for(self.headers, peer);
+            append_forwarded_for(self.headers, peer);
         } else {
             self.headers.insert(FOR, peer);
         }
@@ -248,7 +248,7 @@ impl ForwardedHeaders<'_> {
             // Behind a proxy, the port of this listener is not the client's. A unix socket has no
             // port.
             if has_scheme || is_unix_socket || self.has_port_mapping {
-                let port = port_of(self.headers, host);
+                let port = client_port(self.headers, host);
                 self.headers.insert(PORT, port);
             } else if let Some(conn) = self.conn {
                 self.headers.insert(PORT, conn.forwarded_port().clone());
@@ -267,6 +267,7 @@ impl ForwardedHeaders<'_> {
 /// Whether a header is `X-DGate-Shadow` or `X-DGate-Debug`. One comparison rules out most names.
 #[inline]
 fn is_for_gateway(name: &HeaderName) -> bool {
+    // `x-dgate-debug` has 13 bytes, and `x-dgate-shadow` has 14.
     matches!(name.as_str().len(), 13 | 14)
         && (is_shadow_header(name) || *name == debug_token::HEADER)
 }
@@ -320,7 +321,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-fn append_for(headers: &mut HeaderMap, peer: HeaderValue) {
+fn append_forwarded_for(headers: &mut HeaderMap, peer: HeaderValue) {
     let hops: Vec<_> = headers
         .get_all(FOR)
         .iter()
@@ -351,7 +352,7 @@ fn embedded_peer(req: &Request) -> Option<SocketAddr> {
 }
 
 /// The host of a request with its port.
-pub(super) fn host_of(req: &Request) -> Option<HeaderValue> {
+pub(super) fn request_host(req: &Request) -> Option<HeaderValue> {
     req.headers()
         .get(header::HOST)
         .cloned()
@@ -451,7 +452,7 @@ pub(super) fn check(req: &Request, settings: &Settings, has_connection: bool) ->
 }
 
 /// The bytes allowed on the fast path for host names.
-static IS_IN_NAME: [bool; 256] = {
+static IS_HOSTNAME_BYTE: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0_u8;
     while byte.is_ascii() {
@@ -464,7 +465,7 @@ static IS_IN_NAME: [bool; 256] = {
 /// Whether a host, with or without a port, is valid (RFC 3986 §3.2.2). Names and IPv4 addresses
 /// take a fast path; `http` parses everything else.
 fn valid_host(host: &[u8]) -> bool {
-    match host.iter().position(|b| !IS_IN_NAME[usize::from(*b)]) {
+    match host.iter().position(|b| !IS_HOSTNAME_BYTE[usize::from(*b)]) {
         None => !host.is_empty(),
         Some(at) if host[at] == b':' && host[at + 1..].iter().all(u8::is_ascii_digit) => true,
         Some(_) => !host.iter().any(|b| b"@,".contains(b)) && Authority::try_from(host).is_ok(),

@@ -64,7 +64,7 @@ impl Answer for Router {
         // A layer may route one client request several times.
         let ctx = Exchange::ensure(&mut req).new_call(&mut req);
         let max_body = self.0.settings.load().max_body;
-        let host = ingress::host_of(&req);
+        let host = ingress::request_host(&req);
         match self.0.route(&ctx, &mut req, host.as_ref(), max_body) {
             Ok(pipeline) => pipeline.answer(req),
             Err(error) => Box::pin(ready(Err(error.into()))),

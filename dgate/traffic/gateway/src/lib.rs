@@ -186,7 +186,7 @@ impl Gateway {
 
         // Begin the exchange. An invalid request needs it too, for its access record and its
         // response headers.
-        let host = ingress::host_of(&req);
+        let host = ingress::request_host(&req);
         let host = host.as_ref();
         let (mut client, has_debug_token) =
             ingress::identify_client(&mut req, host, conn, &settings);

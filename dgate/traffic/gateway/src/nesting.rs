@@ -17,8 +17,8 @@ struct ReportedPrefix(String);
 
 /// Keeps inner gateways and adapters from reporting this prefix a second time.
 pub(super) fn mark_reported(req: &mut Request, prefix: &str) {
-    let whole = [reported_prefix(req), prefix].concat();
-    req.extensions_mut().insert(ReportedPrefix(whole));
+    let combined = [reported_prefix(req), prefix].concat();
+    req.extensions_mut().insert(ReportedPrefix(combined));
 }
 
 /// The prefix below which the gateway is nested. Empty outside a nested router.
@@ -31,7 +31,7 @@ pub(super) fn reported_prefix(req: &Request) -> &str {
 /// Treats the prefix of a nested gateway like one that a trusted proxy has removed, so that
 /// redirects, cache keys and `X-Forwarded-Prefix` include it.
 pub(super) fn adopt_prefix(req: &mut Request, client: &mut Client) {
-    let Some((prefix, _)) = split_sent_path(req) else {
+    let Some((prefix, _)) = split_original_path(req) else {
         return;
     };
     let prefix = prefix.to_owned();
@@ -40,28 +40,28 @@ pub(super) fn adopt_prefix(req: &mut Request, client: &mut Client) {
         .address
         .as_ref()
         .and_then(|address| address.prefix.as_deref());
-    let whole = [outer.unwrap_or("").trim_end_matches('/'), &prefix].concat();
-    if let Ok(value) = HeaderValue::from_str(&whole) {
+    let combined = [outer.unwrap_or("").trim_end_matches('/'), &prefix].concat();
+    if let Ok(value) = HeaderValue::from_str(&combined) {
         req.headers_mut().insert("x-forwarded-prefix", value);
     }
     if let Some(address) = &mut client.address {
-        address.prefix = Some(whole.into());
+        address.prefix = Some(combined.into());
     }
 }
 
 /// Restores the prefix in the request path and returns it, or `None` outside a nested router.
 pub(super) fn restore_prefix(req: &mut Request) -> Result<Option<NestPrefix>, http::Error> {
-    let Some((prefix, sent_rest)) = split_sent_path(req) else {
+    let Some((prefix, original_rest)) = split_original_path(req) else {
         return Ok(None);
     };
     let rest = match req.uri().path() {
         // axum turns both `/docs` and `/docs/` into `/`.
-        "/" if sent_rest.is_empty() => "",
+        "/" if original_rest.is_empty() => "",
         rest => rest,
     };
-    let whole = with_path(req.uri(), &[prefix, rest].concat())?;
+    let combined = with_path(req.uri(), &[prefix, rest].concat())?;
     let prefix = NestPrefix(prefix.into());
-    *req.uri_mut() = whole;
+    *req.uri_mut() = combined;
     Ok(Some(prefix))
 }
 
@@ -88,7 +88,7 @@ impl<S: Service<Request>> Service<Request> for WithoutPrefix<S> {
 }
 
 fn remove_prefix(req: &mut Request) {
-    let Some((prefix, _)) = split_sent_path(req) else {
+    let Some((prefix, _)) = split_original_path(req) else {
         return;
     };
     if let Some(ctx) = Exchange::of(req) {
@@ -108,7 +108,7 @@ fn remove_prefix(req: &mut Request) {
 
 /// Splits the client's path into the prefix and the rest. It counts segments, because a prefix can
 /// have parameters.
-fn split_sent_path(req: &Request) -> Option<(&str, &str)> {
+fn split_original_path(req: &Request) -> Option<(&str, &str)> {
     let pattern = req.extensions().get::<NestedPath>()?.as_str();
     let path = match req.extensions().get::<RouterUri>() {
         Some(RouterUri(uri)) => uri.path(),

@@ -81,7 +81,7 @@ fn scheme_from_other_headers(headers: &HeaderMap) -> Option<&'static str> {
 
 /// The client's port according to the scheme in [`PROTO`]: the port in `host`, or the default port
 /// of the scheme.
-pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> HeaderValue {
+pub(super) fn client_port(headers: &HeaderMap, host: Option<&HeaderValue>) -> HeaderValue {
     let host = headers.get(HOST).or(host);
     // In a list, the first entry is the host that the client requested.
     let host = host.and_then(|hosts| hosts.as_bytes().split(|b| *b == b',').next());
@@ -122,7 +122,9 @@ pub(super) fn is_same_origin(headers: &HeaderMap, host: &HeaderValue) -> bool {
     let origin = headers
         .get(ORIGIN)
         .and_then(|o| o.to_str().ok()?.split_once("://"));
-    origin.is_some_and(|(_, named)| named.as_bytes().eq_ignore_ascii_case(host.as_bytes()))
+    origin.is_some_and(|(_, origin_host)| {
+        origin_host.as_bytes().eq_ignore_ascii_case(host.as_bytes())
+    })
 }
 
 #[cfg(test)]

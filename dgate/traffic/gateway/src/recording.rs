@@ -102,7 +102,7 @@ fn begin_live(ctx: Exchange, req: &Request, control: &Control) -> Exchange {
 
 /// Returns the namespace that serves the request's host.
 fn namespace_of(req: &Request, control: &Control) -> Option<Arc<str>> {
-    let host = ingress::host_of(req)?;
+    let host = ingress::request_host(req)?;
     let snapshot = control.snapshot().load();
     Some(snapshot.site(host.to_str().ok()?)?.namespace().clone())
 }

@@ -206,11 +206,11 @@ impl Settings {
     pub(super) fn set_response_headers<B>(&self, ctx: &Exchange, response: &mut http::Response<B>) {
         headers::set_on(response, &self.response_headers);
         if !self.header_templates.is_empty() {
-            let filled = self
+            let rendered = self
                 .header_templates
                 .iter()
                 .filter_map(|(name, template)| Some((name.clone(), template.header_value(ctx)?)));
-            headers::set_on(response, &filled.collect());
+            headers::set_on(response, &rendered.collect());
         }
     }
 

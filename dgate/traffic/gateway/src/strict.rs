@@ -3,7 +3,7 @@
 //!
 //! The checks in `ingress.rs` apply to all requests and run first.
 
-use super::ingress::host_of;
+use super::ingress::request_host;
 use dgate_core::{Error, ErrorKind, Request};
 use dgate_pattern::interpretation::climbs_above_root;
 use dgate_snapshot::Snapshot;
@@ -27,7 +27,7 @@ const SINGLE_HEADERS: [HeaderName; 9] = [
 pub(super) fn check(req: &Request, max_line: usize, snapshot: &Snapshot) -> Result<(), Error> {
     check_method(req.method())?;
     check_path(req.uri().path())?;
-    let host = host_of(req);
+    let host = request_host(req);
     let host = host.as_ref().and_then(|host| host.to_str().ok());
     if let Some(host) = host {
         check_host(host)?;

@@ -35,17 +35,17 @@ pub(super) fn note_forwarded() {
 /// the grace period expires.
 pub(super) async fn finish_forwarding(
     mut call: Pin<&mut impl Future>,
-    begun: Instant,
+    started_at: Instant,
     state: &ConnState,
 ) {
-    if timeout_at(begun + MIN_REQUEST_AGE, call.as_mut())
+    if timeout_at(started_at + MIN_REQUEST_AGE, call.as_mut())
         .await
         .is_ok()
     {
         return;
     }
     state.set_ended();
-    while begun.elapsed() < FORWARD_GRACE {
+    while started_at.elapsed() < FORWARD_GRACE {
         IS_FORWARDED.set(false);
         let polled = poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx).is_ready()));
         if polled.await {
@@ -76,16 +76,16 @@ mod tests {
             (5000, 9000, 5000),
         ];
         for (closed_at, forwarded_at, ended_at) in cases {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             tokio::time::advance(Duration::from_millis(closed_at)).await;
             let call = poll_fn(|_| {
-                if begun.elapsed().as_millis() >= forwarded_at {
+                if started_at.elapsed().as_millis() >= forwarded_at {
                     note_forwarded();
                 }
                 Poll::<()>::Pending
             });
-            finish_forwarding(pin!(call), begun, &ConnState::default()).await;
-            assert_eq!(begun.elapsed().as_millis(), ended_at);
+            finish_forwarding(pin!(call), started_at, &ConnState::default()).await;
+            assert_eq!(started_at.elapsed().as_millis(), ended_at);
         }
     }
 }

@@ -29,15 +29,15 @@ pub fn raise_descriptor_limit() {
 
     MANAGED.store(true, Relaxed);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let mut wanted = maximum.map_or(MAX_SOFT_LIMIT, |hard| hard.min(MAX_SOFT_LIMIT));
-    while current.is_some_and(|soft| soft < wanted) {
-        let current = Some(wanted);
+    let mut target = maximum.map_or(MAX_SOFT_LIMIT, |hard| hard.min(MAX_SOFT_LIMIT));
+    while current.is_some_and(|soft| soft < target) {
+        let current = Some(target);
         if setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok() {
             return;
         }
         // If all attempts fail, the server reports the low limit.
-        wanted = match wanted / 2 {
-            half if wanted > OPEN_MAX => half.max(OPEN_MAX),
+        target = match target / 2 {
+            half if target > OPEN_MAX => half.max(OPEN_MAX),
             half => half,
         };
     }
@@ -57,11 +57,12 @@ pub(super) fn for_clients(workers: usize) -> Option<usize> {
     limit().map(|limit| client_share(limit, workers))
 }
 
-/// The number of connections to `admin.status_listen` that the current limit allows.
+/// Returns the connection limit for `admin.status_listen`: one sixteenth of the open file limit, but at least 32.
 pub fn status_connections() -> Option<usize> {
     limit().map(|limit| (limit / 16).max(32))
 }
 
+/// Returns the descriptors available to clients after reserving some for the process, and between a quarter and half of the rest for upstream connections.
 fn client_share(limit: usize, workers: usize) -> usize {
     let reserved = RESERVED_FOR_PROCESS + RESERVED_PER_WORKER * workers;
     let free = limit.saturating_sub(reserved).max(limit / 4);

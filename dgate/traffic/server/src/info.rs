@@ -98,7 +98,7 @@ pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), Stat
     let mut target_length = uri.path_and_query().map_or(0, |p| p.as_str().len());
     if req.version() < http::Version::HTTP_2 {
         target_length += uri.authority().map_or(0, |a| a.as_str().len());
-        target_length += uri.scheme_str().map_or(0, |s| s.len() + 3);
+        target_length += uri.scheme_str().map_or(0, |s| s.len() + "://".len());
     }
     if target_length > limits.max_uri {
         return Err(StatusCode::URI_TOO_LONG);
@@ -107,7 +107,7 @@ pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), Stat
     let mut lines = headers.len();
     let mut bytes: usize = headers
         .iter()
-        .map(|(n, v)| n.as_str().len() + v.len() + 4)
+        .map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len())
         .sum();
     let allowed = |lines, bytes| lines <= limits.max_headers && bytes <= limits.max_header_bytes;
     if !allowed(lines, bytes) && req.version() >= http::Version::HTTP_2 {
@@ -115,7 +115,7 @@ pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), Stat
         // §8.2.3).
         let extra_cookie_lines = headers.get_all(COOKIE).iter().count().saturating_sub(1);
         lines -= extra_cookie_lines;
-        bytes -= extra_cookie_lines * ("cookie".len() + 4 - "; ".len());
+        bytes -= extra_cookie_lines * ("cookie: \r\n".len() - "; ".len());
     }
     if allowed(lines, bytes) {
         Ok(())

@@ -254,8 +254,9 @@ impl Listen {
         only_v6: bool,
         inherited: &mut Inherited,
     ) -> io::Result<http3::Port> {
+        const MAX_REBINDS: usize = 16;
         if self.address.socket_addr().port() == 0 {
-            for _ in 0..16 {
+            for _ in 0..MAX_REBINDS {
                 let address = listeners[0].address().socket_addr();
                 match http3::Port::claim(address, only_v6, inherited) {
                     Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
@@ -282,7 +283,7 @@ impl Server {
         let (max, per_ip) = host.max_connections();
         let limiter = Arc::new(ConnectionLimiter::paused(max, per_ip));
         limiter.set_descriptor_limit(descriptors::for_clients(workers));
-        let watched = Arc::new(Workers::default());
+        let monitored_workers = Arc::new(Workers::default());
         let mut addresses = Vec::new();
         let mut files = Vec::new();
         #[cfg(feature = "tls")]
@@ -335,11 +336,11 @@ impl Server {
                 worker_sockets.push((listener, entry.clone()));
             }
         }
-        let watchdog = Watchdog::start(watched.clone())?;
-        scrape::register_server(&limiter, &watched);
+        let watchdog = Watchdog::start(monitored_workers.clone())?;
+        scrape::register_server(&limiter, &monitored_workers);
         let mut threads = Vec::new();
         #[cfg(feature = "http3")]
-        let mut shares = http3::Http3Worker::distribute(ports, workers).into_iter();
+        let mut http3_workers = http3::Http3Worker::distribute(ports, workers).into_iter();
         let (balancer, inboxes) = Balancer::new(workers, configured.len());
         for (index, (sockets, inbox)) in sockets.into_iter().zip(inboxes).enumerate() {
             let worker = Worker {
@@ -349,9 +350,9 @@ impl Server {
                 limiter: limiter.clone(),
                 balancer: balancer.clone(),
                 inbox,
-                watched: watched.clone(),
+                monitored_workers: monitored_workers.clone(),
                 #[cfg(feature = "http3")]
-                http3: shares.next(),
+                http3: http3_workers.next(),
             };
             let thread = std::thread::Builder::new().name(format!("dgate-worker-{index}"));
             threads.push(thread.spawn(move || worker.run(sockets))?);
@@ -359,7 +360,7 @@ impl Server {
         Ok(Self {
             conditions: ServerConditions {
                 limiter: Arc::downgrade(&limiter),
-                workers: Arc::downgrade(&watched),
+                workers: Arc::downgrade(&monitored_workers),
             },
             drain,
             limiter,
@@ -500,7 +501,7 @@ struct Worker<H> {
     limiter: Arc<ConnectionLimiter>,
     balancer: Arc<Balancer>,
     inbox: Inbox,
-    watched: Arc<Workers>,
+    monitored_workers: Arc<Workers>,
     #[cfg(feature = "http3")]
     http3: Option<http3::Http3Worker>,
 }
@@ -519,7 +520,7 @@ impl<H: Host> Worker<H> {
                 return;
             }
         };
-        let _watched = self.watched.watch(self.index, runtime.metrics());
+        let _watched = self.monitored_workers.watch(self.index, runtime.metrics());
         runtime.block_on(async {
             batch::start();
             dgate_core::internal::pipeline::reuse_timers();

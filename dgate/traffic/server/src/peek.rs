@@ -18,17 +18,17 @@ pub(super) async fn is_silent(stream: &TcpStream) -> bool {
         .is_err()
 }
 
-/// Waits until more than `known` bytes are available. Returns `false` if the peer closes first.
+/// Waits until more than `peeked_len` bytes are available. Returns `false` if the peer closes first.
 ///
 /// This is not cancel safe. After cancellation, the runtime no longer reports the socket as
 /// readable, so the connection must be closed.
-pub(super) async fn has_more_than(stream: &TcpStream, known: usize) -> io::Result<bool> {
-    let mut buffer = vec![MaybeUninit::uninit(); known + 1];
+pub(super) async fn has_more_than(stream: &TcpStream, peeked_len: usize) -> io::Result<bool> {
+    let mut buffer = vec![MaybeUninit::uninit(); peeked_len + 1];
     loop {
         let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
         // After `WouldBlock`, the socket is not ready until further bytes arrive.
         let peek_more = || match SockRef::from(stream).peek(&mut buffer)? {
-            available if available > known || is_closed => Ok(available > known),
+            available if available > peeked_len || is_closed => Ok(available > peeked_len),
             _ => Err(io::ErrorKind::WouldBlock.into()),
         };
         match stream.try_io(Interest::READABLE, peek_more) {

@@ -58,18 +58,18 @@ fn encode(
     let reason = status.canonical_reason().unwrap_or("Error");
     let mut response = format!("HTTP/1.1 {} {reason}\r\n", status.as_u16()).into_bytes();
     let title_case = case == HeaderCase::Title;
-    let own_headers = [
+    let base_headers = [
         ("content-type", media_type),
         ("content-length", &body.len().to_string()),
         ("connection", "close"),
         ("date", &httpdate::fmt_http_date(SystemTime::now())),
     ];
-    for (name, value) in own_headers {
+    for (name, value) in base_headers {
         put_header(&mut response, name, value.as_bytes(), title_case);
     }
     for (name, value) in extra {
-        let is_own = own_headers.iter().any(|(own, _)| name == own);
-        if !is_own && !is_framing(name) {
+        let is_duplicate = base_headers.iter().any(|(generated, _)| name == generated);
+        if !is_duplicate && !is_framing(name) {
             put_header(&mut response, name.as_str(), value.as_bytes(), title_case);
         }
     }
@@ -128,6 +128,7 @@ pub(super) fn hyper_error_status(written: &[u8]) -> Option<StatusCode> {
     if head.windows(4).any(|w| w == b"\r\n\r\n") {
         return None;
     }
+    // The three-digit status code follows `HTTP/1.x `.
     let status = StatusCode::from_bytes(written.get(9..12)?).ok()?;
     let is_error = status.is_client_error() || status.is_server_error();
     is_error.then_some(status)
@@ -139,13 +140,16 @@ mod tests {
 
     #[test]
     fn detects_only_single_empty_error_responses() {
-        let own = b"HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+        let generated = b"HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
         assert_eq!(
-            hyper_error_status(own),
+            hyper_error_status(generated),
             Some(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
         );
         assert_eq!(hyper_error_status(b"HTTP/1.1 200 OK\r\n\r\n"), None);
-        assert_eq!(hyper_error_status(&[own.as_slice(), own].concat()), None);
+        assert_eq!(
+            hyper_error_status(&[generated.as_slice(), generated].concat()),
+            None
+        );
         assert_eq!(
             hyper_error_status(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 2\r\n\r\nno"),
             None

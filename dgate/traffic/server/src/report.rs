@@ -90,7 +90,7 @@ static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         entry(TlsHandshake, REFUSED, "tls_handshake", CLIENT_RATE, "TLS handshake failed", None),
         entry(ProxyHeader, REFUSED, "proxy_protocol", CLIENT_RATE, "cannot read the PROXY protocol header of a load balancer", None),
         entry(ProxyUnlisted, REFUSED, "proxy_protocol_unlisted", CLIENT_RATE, "refused a PROXY protocol header from an address that is not listed", Some("if this is your load balancer, add its network to `proxy.proxy_protocol`")),
-        entry(NoStream, REFUSED, "no_stream", CLIENT_RATE, "closed a connection that no stream matches", Some("a client without a server name needs a stream that alone has this port in `ports`: with `tls: terminate` and `hosts`, or with neither")),
+        entry(NoStream, REFUSED, "no_stream", CLIENT_RATE, "closed a connection that no stream matches", Some("a client without a server name requires exactly one stream that lists this port in `ports`, and that stream must set both `tls: terminate` and `hosts`, or neither")),
         entry(IdleEviction, CLOSED, "full", GATEWAY_RATE, "closed an idle connection to make room for a new one", None),
         entry(Unread, CLOSED, "unread", CLIENT_RATE, "closed a connection whose client does not read", None),
         entry(Unreachable, CLOSED, "unreachable", CLIENT_RATE, "closed a connection whose client is unreachable", None),

@@ -15,8 +15,7 @@ use std::mem::take;
 /// The position of the next byte in a request line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinePart {
-    /// At the start of a request, or in the middle of a head whose start hyper has read with the
-    /// previous request.
+    /// The position is uncertain: either a new request starts here, or hyper already buffered the start of a pipelined request along with the previous one.
     MaybeStart,
     Method,
     Path,

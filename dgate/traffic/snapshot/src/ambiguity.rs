@@ -9,7 +9,7 @@
 //! | `/admin/../x` | 400 | in S3 keys, dots are normal names |
 //! | `/a%2Fb`, `/a;v=1`, `/a/../b` | forwarded unchanged | the same route matches all interpretations |
 //!
-//! Most paths are [plain](path::is_plain) and need no check.
+//! Most paths contain none of these sequences (see [`path::is_plain`]) and skip this check.
 
 use super::CompiledRoute;
 use super::router::Match;
@@ -44,7 +44,7 @@ impl RouteResources {
     }
 
     /// Returns whether these plugins and modules admit every request that `other` admits.
-    fn protect_no_more_than(&self, other: &Self) -> bool {
+    fn is_no_stricter_than(&self, other: &Self) -> bool {
         let Some(route) = self.route_spec() else {
             return false;
         };
@@ -88,10 +88,10 @@ pub(super) fn ambiguous_path_error(detail: &str, reason: String) -> Error {
 }
 
 /// Builds the log message for an interpretation that matches a different route.
-fn other_route_reason(other: &CompiledRoute, read: &str) -> String {
+fn other_route_reason(other: &CompiledRoute, interpreted: &str) -> String {
     let info = &other.info;
     format!(
-        "some servers read `{read}`, which goes to route `{}` in namespace `{}`",
+        "some servers read `{interpreted}`, which goes to route `{}` in namespace `{}`",
         info.name, info.namespace
     )
 }
@@ -100,25 +100,28 @@ fn other_route_reason(other: &CompiledRoute, read: &str) -> String {
 /// segments, if it has any.
 ///
 /// # Errors
-/// An interpretation leads to a route with protection that the `found` route does not have.
+/// An interpretation leads to a route with protection that the `selected` route does not have.
 pub(super) fn check(
     table: &Table,
-    sent: &str,
+    raw_path: &str,
     lookup: &Lookup<'_>,
-    found: &Match<'_, '_, Arc<CompiledRoute>>,
+    selected: &Match<'_, '_, Arc<CompiledRoute>>,
 ) -> Result<Option<DotSegments>, Error> {
-    let is_found = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, found.value());
-    // A wider route that also matches the original path does not protect more, because the found
-    // route was intended to be more specific. This does not apply to dot segments and `;`, which
-    // can remove the specific part.
-    let is_wider = |other: &Arc<CompiledRoute>| table.matches(other, lookup);
-    let route_for = |path: &str| table.find(lookup, path).ok().map(|found| found.value());
+    let is_selected = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, selected.value());
+    // If the other route also matches the path as sent, the selected route is a deliberate exception to it, like a public `/api/docs/**` within a protected `/api/**`. That is not a bypass. The exemption does not cover dot segments and `;`, which can remove the `docs` part of the path.
+    let matches_original_path = |other: &Arc<CompiledRoute>| table.matches(other, lookup);
+    let route_for = |path: &str| {
+        table
+            .find(lookup, path)
+            .ok()
+            .map(|selected| selected.value())
+    };
     let mut dots = None;
-    if path::has_dot_segments(sent) {
-        let literal = interpretation::normalize_keeping_dots(sent);
+    if path::has_dot_segments(raw_path) {
+        let literal = interpretation::normalize_keeping_dots(raw_path);
         dots = Some(match route_for(&literal) {
             None => DotSegments::Resolved,
-            Some(other) if is_found(other) || other.protects_no_more_than(found.value()) => {
+            Some(other) if is_selected(other) || other.is_no_stricter_than(selected.value()) => {
                 DotSegments::Literal
             }
             Some(other) => {
@@ -131,33 +134,37 @@ pub(super) fn check(
         });
     }
     for other in interpretation::alternatives(lookup.path) {
-        let read = interpretation::interpret(lookup.path, other);
+        let interpreted = interpretation::interpret(lookup.path, other);
         let escapes_route =
             |rest: &str| interpretation::interpret(&format!("/{rest}"), other).is_unresolvable;
-        if read.had_dot_segments && (read.is_unresolvable || found.rest.is_some_and(escapes_route))
+        if interpreted.had_dot_segments
+            && (interpreted.is_unresolvable || selected.rest.is_some_and(escapes_route))
         {
             let reason = "some servers read dot segments in it that lead out of the route's path";
             let detail = "send it without encoded dot segments";
             return Err(ambiguous_path_error(detail, reason.to_owned()));
         }
-        let reason = match route_for(&read.path) {
-            None if read.had_dot_segments => {
-                format!("some servers read `{}`, which matches no route", read.path)
+        let reason = match route_for(&interpreted.path) {
+            None if interpreted.had_dot_segments => {
+                format!(
+                    "some servers read `{}`, which matches no route",
+                    interpreted.path
+                )
             }
             None => continue,
-            Some(route) if is_found(route) => continue,
+            Some(route) if is_selected(route) => continue,
             Some(route)
-                if !read.had_dot_segments
+                if !interpreted.had_dot_segments
                     && other & interpretation::PARAMETERS == 0
-                    && is_wider(route) =>
+                    && matches_original_path(route) =>
             {
                 continue;
             }
-            Some(route) if other == SLASH && found.rest.is_some() => {
-                other_route_reason(route, &read.path)
+            Some(route) if other == SLASH && selected.rest.is_some() => {
+                other_route_reason(route, &interpreted.path)
             }
-            Some(route) if route.protects_no_more_than(found.value()) => continue,
-            Some(route) => other_route_reason(route, &read.path),
+            Some(route) if route.is_no_stricter_than(selected.value()) => continue,
+            Some(route) => other_route_reason(route, &interpreted.path),
         };
         let detail = match other {
             interpretation::RESERVED => {
@@ -171,9 +178,9 @@ pub(super) fn check(
 }
 
 impl CompiledRoute {
-    fn protects_no_more_than(&self, other: &Self) -> bool {
+    fn is_no_stricter_than(&self, other: &Self) -> bool {
         match (&self.resources, &other.resources) {
-            (Some(own), Some(others)) => own.protect_no_more_than(others),
+            (Some(resources), Some(others)) => resources.is_no_stricter_than(others),
             // The protection of a route defined in code is unknown.
             _ => false,
         }

@@ -47,18 +47,17 @@ impl ConsumerVersion {
     #[cold]
     fn copy(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
         let copy = Arc::new(info.with_consumers(self.all.clone()));
-        let own = Some(Arc::new((self.number, copy.clone())));
-        let is_current = |known: &(u64, _)| known.0 >= self.number;
-        let before = latest.rcu(|known| {
-            if known.as_deref().is_some_and(is_current) {
-                known.clone()
+        let new_entry = Some(Arc::new((self.number, copy.clone())));
+        let is_current = |cached: &(u64, _)| cached.0 >= self.number;
+        let before = latest.rcu(|cached| {
+            if cached.as_deref().is_some_and(is_current) {
+                cached.clone()
             } else {
-                own.clone()
+                new_entry.clone()
             }
         });
         match before.as_deref() {
-            // Concurrent requests must get the same copy, because it may get a cache scope of its
-            // own.
+            // Another request cached a copy first. Use that one, because each copy can lazily create its own response cache scope, and requests must share a single scope.
             Some((number, first)) if *number == self.number => return first.clone(),
             Some(newer) if is_current(newer) => {}
             _ => self.register(latest),
@@ -68,6 +67,7 @@ impl ConsumerVersion {
 
     fn register(&self, latest: &Arc<LatestInfo>) {
         let mut route_caches = self.route_caches.lock();
+        // Prune deleted routes only when the vector is full, and then double the capacity, so that the cost per insertion stays constant on average.
         if route_caches.len() == route_caches.capacity() {
             route_caches.retain(|cache| cache.strong_count() > 0);
             let remaining = route_caches.len();
@@ -80,9 +80,12 @@ impl ConsumerVersion {
 impl Drop for ConsumerVersion {
     fn drop(&mut self) {
         for latest in self.route_caches.get_mut().iter().filter_map(Weak::upgrade) {
-            let known = latest.load_full();
-            if known.as_deref().is_some_and(|known| known.0 == self.number) {
-                latest.compare_and_swap(&known, None);
+            let cached = latest.load_full();
+            if cached
+                .as_deref()
+                .is_some_and(|cached| cached.0 == self.number)
+            {
+                latest.compare_and_swap(&cached, None);
             }
         }
     }

@@ -11,8 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Routes to
-/// the same service always have the same keys.
+/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Endpoints are sorted, so routes to the same service still get the same keys despite this limit.
 const MAX_KEYS: usize = 8;
 
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -103,7 +102,7 @@ impl Destination {
         Self {
             kind: "folder",
             name: (!plugin.settings.has_secrets).then_some(name),
-            identity: Identity::Folder(without_dots(&folder.resolved)),
+            identity: Identity::Folder(normalize_path(&folder.resolved)),
             require_auth: None,
         }
     }
@@ -161,10 +160,10 @@ impl Destination {
     /// Whether both have a common endpoint, or are the same folder or module.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         match (&self.identity, &other.identity) {
-            (Identity::Endpoints(own), Identity::Endpoints(others)) => own
+            (Identity::Endpoints(this), Identity::Endpoints(others)) => this
                 .iter()
                 .any(|endpoint| others.binary_search(endpoint).is_ok()),
-            (Identity::Folder(own), Identity::Folder(other)) => own == other,
+            (Identity::Folder(this), Identity::Folder(other)) => this == other,
             _ => self.is_module() && other.is_module() && self.name == other.name,
         }
     }
@@ -172,9 +171,9 @@ impl Destination {
     /// Like [`Self::overlaps`], but the URLs of the endpoints may have different paths.
     pub(crate) fn shares_server(&self, other: &Self) -> bool {
         let others = other.endpoints();
-        let is_shared = |own: &Endpoint| {
+        let is_shared = |this: &Endpoint| {
             others
-                .binary_search_by(|other| other.address.cmp(&own.address))
+                .binary_search_by(|other| other.address.cmp(&this.address))
                 .is_ok()
         };
         self.endpoints().iter().any(is_shared) || self.overlaps(other)
@@ -205,11 +204,11 @@ impl Destination {
     /// Returns whether two versions of a destination serve the same content under the same rules.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (&self.identity, &other.identity) {
-            (Identity::Endpoints(own), Identity::Endpoints(others)) => {
-                own == others && self.require_auth == other.require_auth
+            (Identity::Endpoints(this), Identity::Endpoints(others)) => {
+                this == others && self.require_auth == other.require_auth
             }
             #[cfg(feature = "js")]
-            (Identity::Assets(own), Identity::Assets(other)) => Arc::ptr_eq(own, other),
+            (Identity::Assets(this), Identity::Assets(other)) => Arc::ptr_eq(this, other),
             (Identity::Folder(_), Identity::Folder(_)) | (Identity::Module, Identity::Module) => {
                 self.overlaps(other)
             }
@@ -255,11 +254,12 @@ impl Destination {
 
     /// Returns whether `require_auth` covers a full upstream path, including the base path.
     pub(crate) fn requires_auth_for_url(&self, path: &str) -> bool {
-        let mut rests = self
+        let mut relative_paths = self
             .base_paths()
             .into_iter()
             .filter_map(|base| path.strip_prefix(base));
-        rests.any(|rest| (rest.is_empty() || rest.starts_with('/')) && self.requires_auth_for(rest))
+        relative_paths
+            .any(|rest| (rest.is_empty() || rest.starts_with('/')) && self.requires_auth_for(rest))
     }
 
     /// Returns whether `require_auth` still covers every prefix that it covered in `earlier`.
@@ -282,16 +282,16 @@ impl Destination {
 }
 
 /// Resolves `.` and `..` without looking at the disk.
-fn without_dots(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
+fn normalize_path(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
     for component in path.components() {
         match component {
             Component::CurDir => {}
-            Component::ParentDir if plain.file_name().is_some() => drop(plain.pop()),
-            _ => plain.push(component),
+            Component::ParentDir if normalized.file_name().is_some() => drop(normalized.pop()),
+            _ => normalized.push(component),
         }
     }
-    plain
+    normalized
 }
 
 pub(crate) fn hash(value: impl Hash) -> u64 {

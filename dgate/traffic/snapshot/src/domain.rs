@@ -53,8 +53,8 @@ struct PriorityLevel {
 
 impl PriorityLevel {
     /// The index of the best accepted pattern. Lower indexes take precedence.
-    fn find(&self, host: &str, accepted: &impl Fn(&usize) -> bool) -> Option<usize> {
-        if let Some(exact) = self.exact.get(host).copied().filter(accepted) {
+    fn find(&self, host: &str, predicate: &impl Fn(&usize) -> bool) -> Option<usize> {
+        if let Some(exact) = self.exact.get(host).copied().filter(predicate) {
             return Some(exact);
         }
         // Bound the suffix length, so that a host with thousands of dots cannot force thousands of
@@ -63,12 +63,13 @@ impl PriorityLevel {
         let suffixes = starts.filter_map(|at| host.get(at..).filter(|rest| rest.starts_with('.')));
         let suffix = suffixes
             .filter_map(|rest| self.suffixes.get(rest).copied())
-            .find(accepted);
-        let mut better = self
+            .find(predicate);
+        let mut higher_ranked = self
             .patterns
             .iter()
             .take_while(|(_, at)| suffix.is_none_or(|best| *at < best));
-        let other = better.find(|(pattern, at)| pattern.matches_normalized(host) && accepted(at));
+        let other =
+            higher_ranked.find(|(pattern, at)| pattern.matches_normalized(host) && predicate(at));
         other.map(|(_, at)| *at).or(suffix)
     }
 }
@@ -162,16 +163,16 @@ impl<T> DomainTable<T> {
     }
 
     /// The value of the best matching pattern that is accepted.
-    pub(super) fn find_if(&self, host: &str, accepted: impl Fn(&T) -> bool) -> Option<&T> {
+    pub(super) fn find_if(&self, host: &str, predicate: impl Fn(&T) -> bool) -> Option<&T> {
         if self.levels.is_empty() {
             return None;
         }
         let host = normalize_host(host);
-        let accepted = |index: &usize| self.values.get(*index).is_some_and(&accepted);
+        let predicate = |index: &usize| self.values.get(*index).is_some_and(&predicate);
         let index = self
             .levels
             .iter()
-            .find_map(|level| level.find(&host, &accepted))?;
+            .find_map(|level| level.find(&host, &predicate))?;
         self.values.get(index)
     }
 }

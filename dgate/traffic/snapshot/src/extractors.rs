@@ -98,12 +98,12 @@ impl OuterMatch {
     /// axum keeps parameters in a private type, so they can be overwritten but not removed.
     fn restore(self, extensions: &mut Extensions) {
         static EMPTY: LazyLock<Option<Extensions>> = LazyLock::new(|| with_params(&[]));
-        let routed = if self.params.is_empty() {
+        let match_extensions = if self.params.is_empty() {
             EMPTY.clone()
         } else {
             with_params(&self.params)
         };
-        extensions.extend(routed.unwrap_or_default());
+        extensions.extend(match_extensions.unwrap_or_default());
         match self.path {
             Some(path) => extensions.insert(path),
             None => extensions.remove::<MatchedPath>(),
@@ -115,7 +115,7 @@ impl OuterMatch {
 fn with_params(params: &[(String, String)]) -> Option<Extensions> {
     let mut segments = vec!["params".to_owned()];
     segments.extend(params.iter().map(|(name, _)| format!("{{{name}}}")));
-    RouteExtractors::from_segments(segments).routed(params)
+    RouteExtractors::from_segments(segments).match_extensions(params)
 }
 
 /// The extractors of one route.
@@ -161,7 +161,7 @@ impl RouteExtractors {
     }
 
     /// The extensions that axum's router sets for these parameters.
-    fn routed(&self, params: &[(String, String)]) -> Option<Extensions> {
+    fn match_extensions(&self, params: &[(String, String)]) -> Option<Extensions> {
         if params.len() > MAX_PARAMETERS {
             return None;
         }
@@ -201,15 +201,15 @@ impl RouteExtractors {
         if matches!(owner, Some(MatchOwner::Route(known, _)) if *known == address) {
             return;
         }
-        let Some(mut routed) = self.routed(ctx.unchecked_params()) else {
+        let Some(mut match_extensions) = self.match_extensions(ctx.unchecked_params()) else {
             return;
         };
         let outer = OuterMatch::from_request(req);
         if ctx.unchecked_params().is_empty() {
             // Preserve the parameters from an enclosing axum application.
-            std::mem::swap(req.extensions_mut(), &mut routed);
+            std::mem::swap(req.extensions_mut(), &mut match_extensions);
         }
-        req.extensions_mut().extend(routed);
+        req.extensions_mut().extend(match_extensions);
         req.extensions_mut()
             .insert(MatchOwner::Route(address, outer));
     }

@@ -226,7 +226,11 @@ impl CompiledRoute {
 
     /// Like [`Self::rewrites_paths`], but also considers the endpoints' base paths.
     fn changes_paths(&self) -> bool {
-        self.rewrites_paths() || self.destinations.iter().any(|own| own.has_base_path())
+        self.rewrites_paths()
+            || self
+                .destinations
+                .iter()
+                .any(|destination| destination.has_base_path())
     }
 
     /// Creates a route with the same metadata and a different stack.
@@ -473,19 +477,19 @@ impl Site {
         host: Option<&str>,
         ctx: &Exchange,
         req: &Request,
-        sent: &str,
+        raw_path: &str,
     ) -> Result<(Resolved, Option<String>), Error> {
-        let is_plain = path::is_plain(sent);
-        let normal = if is_plain {
-            Cow::Borrowed(sent)
-        } else if interpretation::is_ambiguous(sent) {
+        let is_plain = path::is_plain(raw_path);
+        let canonical_path = if is_plain {
+            Cow::Borrowed(raw_path)
+        } else if interpretation::is_ambiguous(raw_path) {
             let reason = "servers read `..` after `//`, and `..;`, in different ways";
             let detail = "send it without `..` segments";
             return Err(ambiguity::ambiguous_path_error(detail, reason.to_owned()));
         } else {
-            path::normalize(sent)
+            path::normalize(raw_path)
         };
-        let lookup = self.table.lookup(host, ctx.client(), req, &normal);
+        let lookup = self.table.lookup(host, ctx.client(), req, &canonical_path);
         if lookup.has_ambiguous_host() {
             return Err(Error::new(ErrorKind::BadRequest)
                 .with_detail("invalid Host header")
@@ -504,13 +508,13 @@ impl Site {
         let dots = if is_plain {
             None
         } else {
-            ambiguity::check(&self.table, sent, &lookup, &found)?
+            ambiguity::check(&self.table, raw_path, &lookup, &found)?
         };
         let route = found.value();
         let normalizes = route.info.internals.normalizes_path;
-        if normalizes && (!is_plain || sent.contains("//")) {
-            let normalized = interpretation::normalize_fully(sent);
-            if normalized != sent {
+        if normalizes && (!is_plain || raw_path.contains("//")) {
+            let normalized = interpretation::normalize_fully(raw_path);
+            if normalized != raw_path {
                 // The route and its parameters must match the path that the upstream receives.
                 let (resolved, hook_path) =
                     self.find_route_for_path(host, ctx, req, &normalized)?;
@@ -519,18 +523,18 @@ impl Site {
         }
         if !is_plain {
             for (name, text) in found.params() {
-                let written = match dots {
-                    None => path::as_sent(sent, &normal, text),
+                let raw_value = match dots {
+                    None => path::as_sent(raw_path, &canonical_path, text),
                     Some(_) => None,
                 };
-                record_raw_parameter(ctx, name, written.unwrap_or(text));
+                record_raw_parameter(ctx, name, raw_value.unwrap_or(text));
             }
         }
         ctx.note_pattern(&route.info, found.pattern());
-        let mut hook_path = route.path_for_hooks(ctx, sent, &normal, dots);
+        let mut hook_path = route.path_for_hooks(ctx, raw_path, &canonical_path, dots);
         if normalizes && req.uri().query() == Some("") {
             // `replace_path` drops the `?`.
-            hook_path.get_or_insert_with(|| sent.to_owned());
+            hook_path.get_or_insert_with(|| raw_path.to_owned());
         }
         let mut params = found.decoded_params();
         route.host_groups.add_values(lookup.host, &mut params);
@@ -608,33 +612,35 @@ impl CompiledRoute {
         *req.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
     }
 
-    /// Returns the path that hooks see, if it differs from `sent`. Dot segments are resolved, and
+    /// Returns the path that hooks see, if it differs from `raw_path`. Dot segments are resolved, and
     /// the `strip_path` prefix is spelled as configured.
     fn path_for_hooks(
         &self,
         ctx: &Exchange,
-        sent: &str,
-        normal: &str,
+        raw_path: &str,
+        canonical_path: &str,
         dots: Option<DotSegments>,
     ) -> Option<String> {
         let Some(dots) = dots else {
-            if self.info.internals.prefixes.is_empty() || self.below_prefix(sent).is_some() {
+            if self.info.internals.prefixes.is_empty()
+                || self.strip_route_prefix(raw_path).is_some()
+            {
                 return None;
             }
-            let hook_path = interpretation::with_normal_start(sent, self.prefix_segments());
+            let hook_path = interpretation::with_normal_start(raw_path, self.prefix_segments());
             return Some(hook_path.into_owned());
         };
         let segments = self.prefix_segments();
-        let hook_path = interpretation::with_normal_start(normal, segments).into_owned();
-        let sent = interpretation::with_normal_start(sent, segments);
-        let below = match segments {
-            0 => Some(&*sent),
-            _ => self.below_prefix(&sent),
+        let hook_path = interpretation::with_normal_start(canonical_path, segments).into_owned();
+        let raw_path = interpretation::with_normal_start(raw_path, segments);
+        let remainder = match segments {
+            0 => Some(&*raw_path),
+            _ => self.strip_route_prefix(&raw_path),
         };
-        let climbs = below.is_none_or(interpretation::climbs_above_root);
-        // After the prefix was removed, the rest of the path must not lead above it.
-        if dots == DotSegments::Literal && (segments == 0 || !climbs) {
-            ctx.set_original_path(&hook_path, &sent, climbs);
+        let escapes_root = remainder.is_none_or(interpretation::climbs_above_root);
+        // Forward the unresolved dot segments only if they cannot climb above the prefix that `strip_path` removes. Otherwise the upstream receives the resolved path.
+        if dots == DotSegments::Literal && (segments == 0 || !escapes_root) {
+            ctx.set_original_path(&hook_path, &raw_path, escapes_root);
         }
         Some(hook_path)
     }
@@ -647,14 +653,14 @@ impl CompiledRoute {
             .map_or(0, |p| p.matches('/').count())
     }
 
-    fn below_prefix<'p>(&self, path: &'p str) -> Option<&'p str> {
-        let mut below = self
+    fn strip_route_prefix<'p>(&self, path: &'p str) -> Option<&'p str> {
+        let mut remainder = self
             .info
             .internals
             .prefixes
             .iter()
             .filter_map(|p| path.strip_prefix(&**p));
-        below.find(|rest| rest.is_empty() || rest.starts_with('/'))
+        remainder.find(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 

@@ -106,7 +106,7 @@ impl StreamConnection {
         });
         let port = self.info.listener_port;
         let name = self.record.server_name.as_deref().unwrap_or_default();
-        // Boxed, because the task keeps its size for the whole connection.
+        // Box the large handshake future. Stored inline, it would enlarge the task for the connection's entire lifetime.
         let client =
             match Box::pin(dgate_server::terminate(client, port, &tls, gateway, name)).await {
                 Ok(Some(client)) => client,
@@ -146,7 +146,7 @@ impl StreamConnection {
             self.record.detail = Some(detail.to_owned());
             return;
         };
-        let ctx = exchange_of(&self.info);
+        let ctx = new_exchange(&self.info);
         let upstream = match stream.upstream.connect_tcp(&ctx).await {
             Ok(upstream) => upstream,
             Err(error) => return self.record.fail(&error),
@@ -190,7 +190,7 @@ impl StreamConnection {
 
 /// Creates an exchange with the client information that the load balancer and the PROXY protocol
 /// need.
-fn exchange_of(info: &Arc<ConnInfo>) -> Exchange {
+fn new_exchange(info: &Arc<ConnInfo>) -> Exchange {
     let mut client = Client::default();
     client.connection = Some(Connection::new(info, Version::HTTP_11));
     client.peer = Some(info.peer);

@@ -51,9 +51,9 @@ impl ConnectionMonitor {
         endpoint_health: impl Fn(&Upstream) -> Option<bool>,
     ) -> CloseReason {
         let mut revisions = self.gateway.control().revisions();
-        while let Some(stream) = self.allowing_stream() {
-            let follows_endpoint = stream.closes_removed || stream.closes_unhealthy;
-            if follows_endpoint {
+        while let Some(stream) = self.stream_if_allowed() {
+            let monitors_endpoint = stream.closes_removed || stream.closes_unhealthy;
+            if monitors_endpoint {
                 match endpoint_health(&stream.upstream) {
                     None if stream.closes_removed => return CloseReason::EndpointRemoved,
                     Some(false) if stream.closes_unhealthy => {
@@ -65,14 +65,14 @@ impl ConnectionMonitor {
             drop(stream);
             tokio::select! {
                 changed = revisions.changed() => if changed.is_err() { break },
-                () = tokio::time::sleep(ENDPOINT_POLL), if follows_endpoint => {}
+                () = tokio::time::sleep(ENDPOINT_POLL), if monitors_endpoint => {}
             }
         }
         CloseReason::Revoked
     }
 
     /// The current version of the stream, if it still allows the client.
-    fn allowing_stream(&mut self) -> Option<Arc<Stream>> {
+    fn stream_if_allowed(&mut self) -> Option<Arc<Stream>> {
         let snapshot = self.gateway.0.data_plane.snapshot.load();
         #[cfg(feature = "tls")]
         if let Some(session) = &mut self.session

@@ -127,8 +127,7 @@ impl Balancer {
 
     /// Chooses a worker and counts the connection for it.
     fn assign(self: &Arc<Self>, listener: usize, acceptor: usize) -> Assignment {
-        // Workers that accept concurrently choose the same target. Only the first finds its count
-        // unchanged.
+        // Workers that accept concurrently may choose the same target. If the target's count rose after it was read, another worker won the race, so drop this assignment and choose again.
         for _ in 0..self.workers.len() {
             let chosen = self.choose(listener, acceptor);
             let (mut assignment, previous_count) = self.assign_to(listener, chosen.worker);
@@ -156,16 +155,16 @@ impl Balancer {
     }
 
     fn choose(&self, listener: usize, acceptor: usize) -> Candidate {
-        let own = self.candidate(listener, acceptor);
-        if own.total == 0 || self.budgets[listener].is_exhausted() {
-            return own;
+        let current = self.candidate(listener, acceptor);
+        if current.total == 0 || self.budgets[listener].is_exhausted() {
+            return current;
         }
         (0..self.workers.len())
             .filter(|worker| self.workers[*worker].inbox.capacity() > 0)
             .map(|worker| self.candidate(listener, worker))
-            .filter(|other| other.is_clearly_emptier_than(own))
+            .filter(|other| other.is_significantly_less_loaded(current))
             .min()
-            .unwrap_or(own)
+            .unwrap_or(current)
     }
 
     fn candidate(&self, listener: usize, worker: usize) -> Candidate {
@@ -181,7 +180,7 @@ impl Balancer {
 impl Candidate {
     /// Tolerates a difference of one eighth, so that few connections are balanced exactly and many
     /// are rarely transferred.
-    fn is_clearly_emptier_than(self, other: Self) -> bool {
+    fn is_significantly_less_loaded(self, other: Self) -> bool {
         let is_clearly_less = |count: usize, than: usize| count + count / 8 < than;
         if self.on_listener == other.on_listener {
             return is_clearly_less(self.total, other.total);

@@ -119,7 +119,7 @@ impl ConnectionLimiter {
     }
 
     /// Warns once if the open file limit is the effective limit. That is common, so a high limit is
-    /// reported only when nearly reached.
+    /// reported only at 80% usage.
     fn warn_if_descriptor_limited(&self, open: usize) {
         if let Some((limit, Reason::Descriptors)) = self.lowest_limit()
             && (limit < FEW_CONNECTIONS || open >= limit / 5 * 4)

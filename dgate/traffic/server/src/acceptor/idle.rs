@@ -1,7 +1,6 @@
 //! Tracks idle connections that can be closed, oldest first, when the connection limit is reached.
 //!
-//! A connection's timer offers its slot. A request withdraws the offer with one atomic store, and
-//! the timer removes it later, so requests never take the lock.
+//! When a connection's timer finds it idle, it adds an *offer* to this queue, which marks the connection as evictable. The acceptor *takes* the oldest offer to free a slot for a new client. A new request *withdraws* the offer with one atomic store, and the timer removes it later, so requests never lock the queue.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

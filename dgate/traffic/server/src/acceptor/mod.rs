@@ -242,9 +242,7 @@ async fn accept_loop(
     Ok(())
 }
 
-/// Restarts a timer that nothing waits for. tokio wakes its own thread with a system call whenever
-/// a new timer is the earliest one, which would otherwise happen for each connection of a lightly
-/// loaded worker.
+/// Keeps a dummy timer scheduled ahead of every new connection's timer. tokio makes a wake-up system call whenever a newly registered timer is the earliest one. Without the dummy, a lightly loaded worker would pay for that on each connection.
 fn rearm_early_timer(early_timer: Pin<&mut Sleep>) {
     let now = Instant::now();
     if early_timer.deadline() <= now {

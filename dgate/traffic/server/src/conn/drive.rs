@@ -1,5 +1,4 @@
-//! Runs the HTTP protocol of a client connection, and moves the connection from one stage to the
-//! next.
+//! Drives a client connection through its stages: `Direct` (idle, or the HTTP/1.1 fast path), `Hyper` (all other HTTP/1 requests), `Http2` and `Closing`. `Wire` is the socket wrapper that each stage passes to the next.
 
 use super::linger::LingeringClose;
 use super::timers::{self, DRAIN_GRACE};

@@ -23,7 +23,7 @@ pub(super) struct LingeringClose<S> {
     unsent: Bytes,
     linger: bool,
     /// Whether all output has been written to the kernel and the write side is shut down.
-    sent: bool,
+    is_write_closed: bool,
     discard_budget: usize,
     watch: Option<Watch>,
     /// Bytes to send and to discard at the last [`Self::has_progressed`].
@@ -39,7 +39,7 @@ impl<S: Transport> LingeringClose<S> {
             remaining_bytes: unsent.len() + LINGER_BYTES,
             unsent,
             linger,
-            sent: false,
+            is_write_closed: false,
             discard_budget: LINGER_BYTES,
             watch,
         }
@@ -47,7 +47,7 @@ impl<S: Transport> LingeringClose<S> {
 
     /// Whether everything has been sent. The connection then only waits for the client.
     pub(super) fn is_sent(&self) -> bool {
-        self.sent
+        self.is_write_closed
     }
 
     /// Whether bytes were sent, acknowledged or discarded since the last call.
@@ -71,13 +71,13 @@ impl<S: Transport> LingeringClose<S> {
                 Ok(n) => self.unsent.advance(n),
             }
         }
-        if !self.sent {
+        if !self.is_write_closed {
             // The shutdown also flushes, so the end of the response, TLS's `close_notify` and the
             // FIN share one packet.
             if ready!(Pin::new(&mut self.stream).poll_shutdown(cx)).is_err() {
                 return Poll::Ready(());
             }
-            self.sent = true;
+            self.is_write_closed = true;
         }
         loop {
             let mut storage = [const { MaybeUninit::<u8>::uninit() }; LINGER_READ];

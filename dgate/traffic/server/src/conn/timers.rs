@@ -152,9 +152,9 @@ where
             max_stall = half_close.max_stall(state);
         }
 
-        let may_have_left = self.half_close.is_some() && phase == Phase::Response;
+        let may_have_disconnected = self.half_close.is_some() && phase == Phase::Response;
         let is_blocked = state.is_blocked();
-        let is_stalled = was_inactive && (may_have_left || is_blocked);
+        let is_stalled = was_inactive && (may_have_disconnected || is_blocked);
         if !is_stalled {
             self.inactive_since = None;
             return next;
@@ -178,19 +178,19 @@ where
     /// Sends GOAWAY after `idle_timeout`, and ends a connection whose client ignores it.
     fn tick_http2(&mut self, now: Instant, no_request: bool, was_inactive: bool) -> Instant {
         // Data from finished streams may still be buffered for a slow client.
-        let unsent = self.info.state.is_blocked();
+        let has_unsent_data = self.info.state.is_blocked();
         let streams = self.info.state.streams();
-        if streams > 0 || unsent {
+        if streams > 0 || has_unsent_data {
             self.info.state.request_liveness_check();
         }
-        if streams > 0 || !no_request || (unsent && !was_inactive) {
+        if streams > 0 || !no_request || (has_unsent_data && !was_inactive) {
             self.inactive_since = None;
         } else if self.sent_goaway
             && was_inactive
-            && (!unsent || now >= self.idle_deadline(now, now))
+            && (!has_unsent_data || now >= self.idle_deadline(now, now))
         {
             // The client neither acknowledged the shutdown nor closed the connection.
-            if unsent {
+            if has_unsent_data {
                 Reason::Unread.report_for(self.info.peer);
             }
             self.stage = Stage::Closed;

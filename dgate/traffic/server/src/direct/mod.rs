@@ -97,15 +97,15 @@ impl<H: Handler> Direct<H> {
     ) -> Poll<io::Result<bool>> {
         let state = &service.info.state;
         loop {
-            let sent = self.as_mut().poll_response(wire, service, cx)?.is_ready();
+            let is_response_sent = self.as_mut().poll_response(wire, service, cx)?.is_ready();
             let feed_slot = self.as_mut().project().feed;
             let Some(feed) = feed_slot else {
-                if sent {
+                if is_response_sent {
                     return Poll::Ready(Ok(!self.closes_connection && state.has_read_body()));
                 }
                 return Poll::Pending;
             };
-            if sent && state.is_closing() && feed.is_reader_dropped() {
+            if is_response_sent && state.is_closing() && feed.is_reader_dropped() {
                 return Poll::Ready(Ok(false));
             }
             ready!(feed.poll(wire, state, cx));

@@ -124,8 +124,8 @@ impl Socket {
             return Poll::Ready(Ok(0));
         }
         // A larger reservation would take window space from other streams.
-        let wanted = data.len().min(MAX_WRITE_SIZE);
-        self.out.reserve_capacity(wanted);
+        let requested = data.len().min(MAX_WRITE_SIZE);
+        self.out.reserve_capacity(requested);
         let mut capacity = self.out.capacity();
         while capacity == 0 {
             match self.out.poll_capacity(cx) {
@@ -134,9 +134,9 @@ impl Socket {
                 Poll::Pending => return Poll::Pending,
             }
         }
-        let length = wanted.min(capacity);
-        let piece = Bytes::copy_from_slice(&data[..length]);
-        Poll::Ready(match self.out.send_data(piece, false) {
+        let length = requested.min(capacity);
+        let chunk = Bytes::copy_from_slice(&data[..length]);
+        Poll::Ready(match self.out.send_data(chunk, false) {
             Ok(()) => Ok(length),
             Err(error) => Err(io::Error::new(io::ErrorKind::BrokenPipe, error)),
         })

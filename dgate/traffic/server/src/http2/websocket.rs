@@ -50,7 +50,7 @@ where
         request: Request<RecvStream>,
         reply: SendResponse<Bytes>,
     ) {
-        let counted = self.count_websocket();
+        let websocket_guard = self.count_websocket();
         let info = self.service.info.clone();
         let in_flight = InFlight::begin(&info, false);
         let meter = self.windows.get_or_insert_default().meter();
@@ -75,17 +75,17 @@ where
         };
         let call = Box::pin(stream.hints.during(&info, call, drop));
         tokio::spawn(async move {
-            let _held = (counted, in_flight);
-            let mut opened = None;
+            let _guards = (websocket_guard, in_flight);
+            let mut send_stream = None;
             let mut needs_shutdown_reset = false;
             let respond = async {
                 let call = pin!(call);
                 let take_over = |reply: &mut SendResponse<Bytes>, head: &mut response::Parts| {
                     needs_shutdown_reset = head.extensions.get::<NeedsShutdownReset>().is_some();
                     if let Some(head) = accepting_head(head, has_key) {
-                        opened = Some(reply.send_response(head, false)?);
+                        send_stream = Some(reply.send_response(head, false)?);
                     }
-                    Ok(opened.is_some())
+                    Ok(send_stream.is_some())
                 };
                 stream.run(call, take_over).await
             };
@@ -93,7 +93,7 @@ where
             if let Err(error) = Box::pin(respond).await {
                 tracing::debug!(target: LOG_TARGET, %error, "an HTTP/2 response ended early");
             }
-            let Some(output) = opened else {
+            let Some(output) = send_stream else {
                 return;
             };
             let (socket, mut receiver) = socket::open(input, output, meter);
@@ -111,7 +111,7 @@ where
     /// the client open another connection for new requests. Existing WebSockets stay open.
     fn count_websocket(&mut self) -> Arc<()> {
         let websockets = self.websockets.get_or_insert_default();
-        // The connection's own reference stands for the new socket.
+        // `strong_count` includes the connection's reference, so it already equals the number of WebSockets including the new one.
         if Arc::strong_count(websockets) >= self.max_long_lived_streams as usize
             && let Stage::Open(open) = &mut self.stage
         {

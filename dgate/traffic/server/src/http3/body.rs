@@ -39,7 +39,7 @@ impl From<StreamError> for ReadError {
 /// Reads a request's data frames and trailers.
 pub(super) struct BodyReader {
     stream: RequestHalf,
-    part: ReadState,
+    state: ReadState,
     /// The number of bytes still expected, if the request has a `Content-Length`.
     remaining: Option<u64>,
     peeked: Option<Frame<Bytes>>,
@@ -57,7 +57,7 @@ impl BodyReader {
     pub(super) fn new(stream: RequestHalf, length: Option<u64>) -> Self {
         Self {
             stream,
-            part: ReadState::Data,
+            state: ReadState::Data,
             remaining: length,
             peeked: None,
         }
@@ -67,7 +67,7 @@ impl BodyReader {
     pub(super) fn poll_peek(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
         if self.peeked.is_none() {
             self.peeked = ready!(self.poll_stream(cx)).inspect_err(|error| {
-                self.part = ReadState::Failed;
+                self.state = ReadState::Failed;
                 if let ReadError::Violation(violation) = error {
                     self.stream.stop_sending(violation.code());
                 }
@@ -77,7 +77,7 @@ impl BodyReader {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.part == ReadState::End && self.peeked.is_none()
+        self.state == ReadState::End && self.peeked.is_none()
     }
 
     fn poll_stream(
@@ -86,7 +86,7 @@ impl BodyReader {
     ) -> Poll<Result<Option<Frame<Bytes>>, ReadError>> {
         let malformed =
             |reason| Poll::Ready(Err(ReadError::Violation(Violation::Malformed(reason))));
-        if self.part == ReadState::Data {
+        if self.state == ReadState::Data {
             let data = ready!(self.stream.poll_recv_data(cx))?;
             if let Some(data) = data.map(|mut data| data.copy_to_bytes(data.remaining())) {
                 if let Some(remaining) = &mut self.remaining {
@@ -100,15 +100,15 @@ impl BodyReader {
             if self.remaining.is_some_and(|remaining| remaining > 0) {
                 return malformed("the body is shorter than Content-Length");
             }
-            self.part = ReadState::Trailers;
+            self.state = ReadState::Trailers;
         }
-        match self.part {
+        match self.state {
             ReadState::Trailers => {
                 let trailers = ready!(self.stream.poll_recv_trailers(cx))?;
                 if let Some(Err(reason)) = trailers.as_ref().map(check_trailers) {
                     return malformed(reason);
                 }
-                self.part = ReadState::End;
+                self.state = ReadState::End;
                 Poll::Ready(Ok(trailers.map(Frame::trailers)))
             }
             // quinn reports a reset once, and then a clean end.

@@ -35,8 +35,7 @@ const LONG_TICK: Duration = Duration::from_secs(4);
 /// How long a closing connection waits for an unresponsive client to acknowledge the last
 /// responses.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
-/// h3 panics on a head with more lines than a `HeaderMap` holds. Each line counts at least 32
-/// bytes.
+/// An upper bound on the head size, because h3 panics if the fields overflow a `HeaderMap`. A map holds 24,576 entries, and each field counts at least 32 bytes towards the size.
 const LARGEST_HEAD: usize = 24_576 * 32;
 
 /// Serves a connection until it closes. Graceful shutdown waits for `guard`.
@@ -220,7 +219,7 @@ impl<H: Handler> Connection<H> {
                 }
                 Continue(())
             }
-            // The client has had a whole tick to read what it has acknowledged.
+            // The connection has been idle for a whole tick, so the client has had time to read the responses that it acknowledged.
             _ if was_idle && idle.is_some() => Break(()),
             Stage::Draining => self.send_final_goaway().await,
             _ if self.is_client_gone() => {

@@ -93,7 +93,7 @@ fn check_name(name: &HeaderName) -> Result<(), &'static str> {
     }
     // The only invalid character that `http` accepts in a name.
     if name.as_str().contains('"') {
-        return Err("the name of a field is invalid");
+        return Err("invalid field name");
     }
     Ok(())
 }

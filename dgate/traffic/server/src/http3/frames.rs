@@ -69,9 +69,9 @@ impl<S> CheckedStream<S> {
         Self::new(stream, ReadState::StreamType, false, CONTROL_BYTES)
     }
 
-    fn new(stream: S, part: ReadState, is_request: bool, limit: usize) -> Self {
+    fn new(stream: S, state: ReadState, is_request: bool, limit: usize) -> Self {
         let parser = FrameParser {
-            part,
+            state,
             is_request,
             limit,
             buffered: Vec::new(),
@@ -126,7 +126,7 @@ impl<S: RecvStream<Buf = Bytes>> RecvStream for CheckedStream<S> {
 
 /// An incremental parser for a stream's frames.
 struct FrameParser {
-    part: ReadState,
+    state: ReadState,
     is_request: bool,
     limit: usize,
     /// The received part of a frame that must be passed to h3 in one chunk.
@@ -143,8 +143,8 @@ enum ReadState {
     /// The type and the length of a frame.
     Header,
     Data(u64),
-    Collected(u64),
-    Skipped(u64),
+    Buffering(u64),
+    Skipping(u64),
     /// A stream without frames, of which h3 reads only the start.
     Unframed,
 }
@@ -153,7 +153,7 @@ impl FrameParser {
     /// Returns the next non-empty chunk for h3, or `None` if `input` is exhausted.
     fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, Violation> {
         while !input.is_empty() {
-            let complete = match self.part {
+            let complete = match self.state {
                 ReadState::Unframed => return Ok(Some(take(input))),
                 ReadState::StreamType => {
                     self.buffered.push(input.get_u8());
@@ -164,13 +164,13 @@ impl FrameParser {
                     self.begin_frame()?
                 }
                 ReadState::Data(left) => return Ok(Some(self.take(input, left, ReadState::Data))),
-                ReadState::Collected(left) => {
-                    let piece = self.take(input, left, ReadState::Collected);
+                ReadState::Buffering(left) => {
+                    let piece = self.take(input, left, ReadState::Buffering);
                     self.buffered.extend_from_slice(&piece);
-                    matches!(self.part, ReadState::Header)
+                    matches!(self.state, ReadState::Header)
                 }
-                ReadState::Skipped(left) => {
-                    self.take(input, left, ReadState::Skipped);
+                ReadState::Skipping(left) => {
+                    self.take(input, left, ReadState::Skipping);
                     false
                 }
             };
@@ -195,23 +195,23 @@ impl FrameParser {
     }
 
     /// Consumes up to `left` bytes of the current frame.
-    fn take(&mut self, input: &mut Bytes, left: u64, part: fn(u64) -> ReadState) -> Bytes {
+    fn take(&mut self, input: &mut Bytes, left: u64, state: fn(u64) -> ReadState) -> Bytes {
         let length = left.min(input.len() as u64);
-        self.expect(left - length, part);
+        self.expect(left - length, state);
         input.split_to(length as usize)
     }
 
-    fn expect(&mut self, left: u64, part: fn(u64) -> ReadState) {
-        self.part = if left == 0 {
+    fn expect(&mut self, left: u64, state: fn(u64) -> ReadState) {
+        self.state = if left == 0 {
             ReadState::Header
         } else {
-            part(left)
+            state(left)
         };
     }
 
     /// Parses the stream type, and returns whether it is complete.
     fn begin_stream(&mut self) -> bool {
-        self.part = match parse_varint(&self.buffered) {
+        self.state = match parse_varint(&self.buffered) {
             None => return false,
             Some((CONTROL, _)) => ReadState::Header,
             Some(_) => ReadState::Unframed,
@@ -227,20 +227,19 @@ impl FrameParser {
         let Some((length, _)) = parse_varint(after_kind) else {
             return Ok(false);
         };
-        // This includes the reserved HTTP/2 frame types, which are errors in HTTP/3 (RFC 9114
-        // §7.2.8).
-        let known = matches!(kind, 0..=9 | 0xd);
-        if known && self.is_request != matches!(kind, DATA | HEADERS) {
+        // RFC 9114 defines frame types 0x0 to 0x9 and MAX_PUSH_ID (0xd). The range includes the reserved HTTP/2 types, which are errors in HTTP/3 (§7.2.8).
+        let is_known_type = matches!(kind, 0..=9 | 0xd);
+        if is_known_type && self.is_request != matches!(kind, DATA | HEADERS) {
             return Err(Violation::Unexpected);
         }
-        if !known || (kind == DATA && length == 0) {
+        if !is_known_type || (kind == DATA && length == 0) {
             // The control stream is exempt, because browsers keep sending priority updates on it.
             self.ignored += u32::from(self.is_request);
             if self.ignored > MAX_IGNORED_FRAMES {
                 return Err(Violation::Flood);
             }
             self.buffered.clear();
-            self.expect(length, ReadState::Skipped);
+            self.expect(length, ReadState::Skipping);
             return Ok(false);
         }
         self.ignored = 0;
@@ -256,15 +255,15 @@ impl FrameParser {
         if !self.is_request {
             self.limit = rest as usize;
         }
-        self.expect(length, ReadState::Collected);
+        self.expect(length, ReadState::Buffering);
         Ok(length == 0)
     }
 
     fn may_end(&self) -> bool {
-        match self.part {
+        match self.state {
             ReadState::StreamType | ReadState::Unframed => true,
             ReadState::Header => self.buffered.is_empty(),
-            ReadState::Data(_) | ReadState::Collected(_) | ReadState::Skipped(_) => false,
+            ReadState::Data(_) | ReadState::Buffering(_) | ReadState::Skipping(_) => false,
         }
     }
 }

@@ -53,11 +53,11 @@ impl Http3Worker {
             return Vec::new();
         }
         let mut queues = Vec::new();
-        let mut shares = Vec::new();
+        let mut http3_workers = Vec::new();
         for _ in 0..workers {
             let (queue, new_connections) = unbounded_channel();
             queues.push(queue);
-            shares.push(Self {
+            http3_workers.push(Self {
                 endpoints: Vec::new(),
                 new_connections,
             });
@@ -65,14 +65,14 @@ impl Http3Worker {
         for (binding, owner) in ports.into_iter().zip((0..workers).cycle()) {
             let mut workers = queues.clone();
             workers.rotate_left(owner);
-            shares[owner].endpoints.push(Endpoint {
+            http3_workers[owner].endpoints.push(Endpoint {
                 port: binding.port,
                 default: binding.default,
                 reset_secret: binding.reset_secret,
                 workers,
             });
         }
-        shares
+        http3_workers
     }
 
     /// Spawns the tasks on the current worker's runtime.

@@ -90,11 +90,14 @@ impl<'a> Iterator for FieldLines<'a> {
 
     fn next(&mut self) -> Option<FieldLine<'a>> {
         let name = match self.0.first()? >> 4 {
+            // An indexed field line from the static table (§4.5.2).
             0b1100..=0b1111 => {
                 let name = static_name(self.integer(6)?);
                 return Some(FieldLine { name, value: None });
             }
+            // A literal value with a name from the static table (§4.5.4).
             0b0101 | 0b0111 => static_name(self.integer(4)?),
+            // A literal name and value (§4.5.6).
             0b0010 | 0b0011 => self.string(3)?,
             // A reference to the dynamic table.
             _ => return None,
@@ -167,6 +170,7 @@ impl Iterator for FieldString<'_> {
         if !self.is_huffman {
             return self.unread.split_off_first().copied();
         }
+        // Refill the 64-bit buffer while it has room for another byte.
         while self.bit_count <= 56
             && let Some(byte) = self.unread.split_off_first()
         {

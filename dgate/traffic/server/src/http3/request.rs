@@ -120,7 +120,7 @@ pub(super) async fn serve<H: Handler>(
     stopped: impl Stopped,
     _in_flight: InFlight,
 ) {
-    let _used = shared.credit.begin_request();
+    let _credit_guard = shared.credit.begin_request();
     let mut stopped = pin!(stopped);
     let opened = match shared.open(resolver).await {
         Ok(opened) => opened,
@@ -219,8 +219,8 @@ impl<H> Shared<H> {
         } else {
             Duration::ZERO
         };
-        let ahead = lazy_timeout(Some(wait), pin!(poll_fn(|cx| content.poll_peek(cx)))).await;
-        ahead.transpose()?;
+        let peeked = lazy_timeout(Some(wait), pin!(poll_fn(|cx| content.poll_peek(cx)))).await;
+        peeked.transpose()?;
         reply.reset_code = Some(Code::H3_INTERNAL_ERROR);
         let (body, discarder) = if content.has_ended() {
             (
@@ -345,7 +345,7 @@ impl Reply<'_> {
             !request.body().is_end_stream() && request.headers().contains_key(EXPECT);
         let mut hints = EarlyHints::new(stream.send_id().index() as u32);
         let mut interim = Vec::new();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut call = pin!(hints.during(info, || handler.call(info, request), drop));
         let (mut head, mut body) = loop {
             let event = poll_fn(|cx| {
@@ -377,7 +377,7 @@ impl Reply<'_> {
                 Event::Interim => (),
                 Event::Cancelled => return Err(ResponseError::Cancelled),
                 Event::Closed => {
-                    Box::pin(finish_forwarding(call.as_mut(), begun, &info.state)).await;
+                    Box::pin(finish_forwarding(call.as_mut(), started_at, &info.state)).await;
                     return Err(ResponseError::Cancelled);
                 }
             }

@@ -76,7 +76,7 @@ impl Port {
         tracing::warn!(
             target: LOG_TARGET,
             address = %self.address,
-            "another process still has the UDP port: HTTP/3 starts when the port is free"
+            "another process still holds the UDP port: HTTP/3 starts when the port is free"
         );
         loop {
             sleep(BIND_RETRY_INTERVAL).await;
@@ -119,6 +119,7 @@ fn with_hint(error: &io::Error) -> io::Error {
 /// Enlarges the kernel buffers. Linux silently applies its limit, and macOS rejects a size above
 /// its own.
 fn enlarge_buffers(socket: &SockRef<'_>, address: SocketAddr) {
+    // Try 4 MiB first, and halve the size down to 256 KiB.
     let mut sizes = (0..5).map(|halved| BUFFER_SIZE >> halved);
     if socket
         .send_buffer_size()

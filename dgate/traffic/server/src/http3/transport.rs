@@ -124,7 +124,7 @@ impl Stream {
             outgoing: Outgoing {
                 stream: send,
                 unsent: Bytes::new(),
-                begun: false,
+                has_started: false,
             },
             incoming: CheckedStream::request(incoming, limit),
         }
@@ -135,7 +135,7 @@ impl Stream {
     fn reject(&mut self, violation: Violation, cx: &mut Context<'_>) {
         use quic::{RecvStream, SendStream};
         if violation == Violation::TooLarge {
-            self.outgoing.begun = true;
+            self.outgoing.has_started = true;
             self.outgoing.unsent = Bytes::from_static(HEADERS_TOO_LARGE);
             let _ = self.outgoing.poll_ready(cx);
         } else {
@@ -241,7 +241,7 @@ pub(super) struct Outgoing {
     stream: quinn::SendStream,
     /// The rest of the current frame.
     unsent: Bytes,
-    begun: bool,
+    has_started: bool,
 }
 
 impl quic::SendStream<Bytes> for Outgoing {
@@ -257,7 +257,7 @@ impl quic::SendStream<Bytes> for Outgoing {
     fn send_data<T: Into<WriteBuf<Bytes>>>(&mut self, data: T) -> Result<(), StreamErrorIncoming> {
         let mut frame = data.into();
         self.unsent = frame.copy_to_bytes(frame.remaining());
-        self.begun = true;
+        self.has_started = true;
         Ok(())
     }
 
@@ -278,7 +278,7 @@ impl Drop for Outgoing {
     /// Resets the stream if nothing was sent or a frame is incomplete. Otherwise, quinn finishes it
     /// cleanly, which h3's 431 response relies on.
     fn drop(&mut self) {
-        if !self.begun || !self.unsent.is_empty() {
+        if !self.has_started || !self.unsent.is_empty() {
             let _ = self.stream.reset(code(Code::H3_REQUEST_INCOMPLETE));
         }
     }

@@ -29,13 +29,13 @@ pub(super) struct Hello {
 pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> {
     let mut acceptor = Acceptor::default();
     let mut bytes = vec![0; INITIAL_BUFFER_SIZE];
-    let mut known = 0;
+    let mut peeked_len = 0;
     loop {
         let available = stream.peek(&mut bytes).await?;
         if !TLS_RECORD_PREFIX.starts_with(&bytes[..available.min(TLS_RECORD_PREFIX.len())]) {
             return Ok(None);
         }
-        let mut unread = bytes.get(known..available).unwrap_or_default();
+        let mut unread = bytes.get(peeked_len..available).unwrap_or_default();
         while !unread.is_empty() {
             acceptor.read_tls(&mut unread)?;
             let accepted = match acceptor.accept() {
@@ -52,17 +52,17 @@ pub(super) async fn peek(stream: &TcpStream) -> Result<Option<Hello>, BoxError> 
                 protocol: protocol.map(<[u8]>::to_vec),
             }));
         }
-        known = available;
-        if known >= MAX_BYTES {
+        peeked_len = available;
+        if peeked_len >= MAX_BYTES {
             return Err(format!("the ClientHello has more than {MAX_BYTES} bytes").into());
         }
-        if known == bytes.len() {
-            bytes.resize(2 * known, 0);
+        if peeked_len == bytes.len() {
+            bytes.resize(2 * peeked_len, 0);
         }
-        if has_more_than(stream, known).await? {
+        if has_more_than(stream, peeked_len).await? {
             continue;
         }
-        if known < TLS_RECORD_PREFIX.len() {
+        if peeked_len < TLS_RECORD_PREFIX.len() {
             return Ok(None);
         }
         return Err("the connection ended within the ClientHello".into());

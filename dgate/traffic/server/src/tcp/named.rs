@@ -41,7 +41,7 @@ pub(crate) fn accept_tls<H: Host>(
     tokio::spawn(async move {
         match read_start(&accepted).await {
             FirstBytes::Silent | FirstBytes::Failed => return,
-            FirstBytes::Tls(hello) if !is_own_challenge(&host, &hello) => {
+            FirstBytes::Tls(hello) if !is_acme_challenge(&host, &hello) => {
                 let name = hello.server_name.as_deref();
                 if let Some(stream) = name.and_then(|name| host.find_stream(port, Some(name))) {
                     return stream(Incoming {
@@ -59,8 +59,8 @@ pub(crate) fn accept_tls<H: Host>(
 
 /// Serves a connection on a stream listener, falling back to the stream without `hosts`.
 pub(super) async fn serve(accepted: Accepted, port: StreamPort, host: impl Host) {
-    let has_unnamed = host.find_stream(port, None).is_some();
-    let start = if !has_unnamed {
+    let has_default_stream = host.find_stream(port, None).is_some();
+    let start = if !has_default_stream {
         read_start(&accepted).await
     } else if is_silent(&accepted.stream).await {
         FirstBytes::Other
@@ -100,7 +100,7 @@ async fn read_hello(accepted: &Accepted, deadline: Instant) -> FirstBytes {
 
 /// Returns whether this is an ACME TLS-ALPN challenge for a certificate that this gateway has
 /// ordered.
-fn is_own_challenge(host: &impl Host, hello: &Hello) -> bool {
+fn is_acme_challenge(host: &impl Host, hello: &Hello) -> bool {
     match (&hello.server_name, &hello.protocol) {
         (Some(name), Some(protocol)) => host.challenge(name, protocol).is_some(),
         _ => false,

@@ -295,8 +295,8 @@ async fn handshake(
         started.io.shutdown().await?;
         return Err(OLD_VERSION.into());
     }
-    if is_for_domain && let Some(arrival) = host.wait_for_certificate(name) {
-        arrival.await;
+    if is_for_domain && let Some(certificate_ready) = host.wait_for_certificate(name) {
+        certificate_ready.await;
     }
     let chosen = match tls {
         _ if let Some(config) = challenge => Some(Handshake {

@@ -29,16 +29,17 @@ pub(super) fn find_route_bypass(
             path: alias.target.clone(),
             ..probe.clone()
         };
-        let owner = direct.route_in(table, Some(protected.route));
-        owner.is_some_and(|owner| std::ptr::eq(owner, protected.route))
+        let target_route = direct.route_in(table, Some(protected.route));
+        target_route.is_some_and(|target_route| std::ptr::eq(target_route, protected.route))
     };
     let others = &protected.route.destinations;
     let destinations = public.route.destinations.iter();
-    let shared = destinations.filter(|own| others.iter().any(|other| own.overlaps(other)));
+    let shared =
+        destinations.filter(|destination| others.iter().any(|other| destination.overlaps(other)));
     for module in shared.filter_map(Destination::assets) {
         let prefixes = protected.paths().iter().map(|path| path.literal_prefix());
         for alias in prefixes.flat_map(|prefix| module.asset_detours(prefix)) {
-            let probe = find_get(overlap, &alias, |probe| {
+            let probe = find_get_request(overlap, &alias, |probe| {
                 public.admits(probe) && is_protected(probe, &alias)
             });
             if let Some(probe) = probe {
@@ -66,7 +67,7 @@ pub(super) fn find_handler_bypass(
     }
     let overlap = route.overlap(route);
     aliases.into_iter().find_map(|alias| {
-        let probe = find_get(&overlap, &alias, |probe| route.admits(probe))?;
+        let probe = find_get_request(&overlap, &alias, |probe| route.admits(probe))?;
         Some((probe, alias))
     })
 }
@@ -78,21 +79,21 @@ pub(super) fn is_page(module: &Destination, path: &str) -> bool {
     !path.ends_with('/') && aliases.iter().flatten().any(is_alias)
 }
 
-fn find_get(
+fn find_get_request(
     overlap: &Overlap,
     alias: &AssetAlias,
-    is_wanted: impl Fn(&Probe) -> bool,
+    predicate: impl Fn(&Probe) -> bool,
 ) -> Option<Probe> {
     let paths = std::slice::from_ref(&alias.path);
     overlap.find(paths, |probe| {
-        probe.method == Method::GET && is_wanted(probe)
+        probe.method == Method::GET && predicate(probe)
     })
 }
 
 /// Returns a warning for each pair of a `_redirects` rule and a route whose access check the rule
 /// skips. Unlike the bypass search, this also reports routes that merely have weaker
 /// authentication.
-pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Vec<Warning> {
+pub(crate) fn asset_rewrite_warnings(table: &Table, key: &Key, module: &JsModule) -> Vec<Warning> {
     if !module.has_asset_rewrites() {
         return Vec::new();
     }
@@ -113,19 +114,22 @@ pub(crate) fn weaker_rewrites(table: &Table, key: &Key, module: &JsModule) -> Ve
         };
         for AssetAlias { rule, path, target } in &aliases {
             if let Some(rule) = rule
-                && let Some(owner) = route_at(target)
+                && let Some(target_route) = route_at(target)
                 && let Some(entry) = route_at(path).filter(|route| uses_module(route, &key.name))
-                && let Some(check) = entry.order.checks().first_skipped(owner.order.checks())
+                && let Some(check) = entry
+                    .order
+                    .checks()
+                    .first_skipped(target_route.order.checks())
             {
                 let detail = format!(
                     "the rule `{rule}` of `_redirects` serves {target} at {path} on route `{}`, without {} of route `{}`: \
                      use status 302, or give both routes the same authentication",
                     entry.info.name,
                     check.title(),
-                    owner.info.name
+                    target_route.info.name
                 );
                 let key = key.clone();
-                let case = (rule, &owner.info.name);
+                let case = (rule, &target_route.info.name);
                 warnings.entry(case).or_insert(Warning { key, detail });
             }
         }
@@ -154,7 +158,7 @@ fn hosts_and_ports(table: &Table, module: &str) -> Vec<(String, u16)> {
     };
     for name in table.index.rewriting(&query) {
         if let Some(spec) = table.declared.get(name).and_then(|route| route.spec()) {
-            let patterns = hosts::parse_plain(&spec.hosts);
+            let patterns = hosts::parse_non_regex(&spec.hosts);
             all_hosts.extend(patterns.iter().filter_map(hosts::example));
             ports.extend(&spec.ports);
         }

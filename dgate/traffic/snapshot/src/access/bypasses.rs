@@ -10,6 +10,8 @@
 //! | regular expression | `/admin/**` | `~\.css$` |
 //! | rewrite | `/admin/**` | `/v1/**` with `strip_path` |
 //! | assets | `/report.html` | `/**`, which serves it as `/report` |
+//!
+//! Each `by_*` method of `RoutePair` checks one cause. It generates sample requests (`Probe`) and confirms them with the real router. A *deny route* has no upstream and rejects every request, such as a route that blocks `/.git/**`.
 
 #[cfg(feature = "js")]
 use super::assets;
@@ -67,13 +69,13 @@ impl AuthBypass {
 pub(super) fn find_all(
     version: NamespaceVersion<'_>,
     findings: &mut Findings,
-    is_wanted: Filter<'_>,
+    should_report: Filter<'_>,
 ) {
     for route in version.route_versions() {
         if findings.is_full() {
             return;
         }
-        find_for_route(&route, findings, is_wanted);
+        find_for_route(&route, findings, should_report);
     }
 }
 
@@ -81,15 +83,15 @@ pub(super) fn find_all(
 pub(super) fn find_for_route(
     route: &RouteVersion<'_>,
     findings: &mut Findings,
-    is_wanted: Filter<'_>,
+    should_report: Filter<'_>,
 ) {
     if route.level.is_protected() {
-        find_in_region(route, route.region(), findings, is_wanted);
+        find_in_region(route, route.region(), findings, should_report);
         return;
     }
     for destination in &route.route.destinations {
         if let Some(bypass) = find_module_bypass(route, destination)
-            && is_wanted(route.name(), destination.name())
+            && should_report(route.name(), destination.name())
         {
             bypass.report(route, destination.name(), destination, findings);
         }
@@ -101,7 +103,7 @@ pub(super) fn find_in_region(
     route: &RouteVersion<'_>,
     region: Region<'_>,
     findings: &mut Findings,
-    is_wanted: Filter<'_>,
+    should_report: Filter<'_>,
 ) {
     if !route.version.may_have_protected_routes() {
         return;
@@ -116,7 +118,7 @@ pub(super) fn find_in_region(
             return;
         }
         if let Some((bypass, destination)) = find_between(public, protected)
-            && is_wanted(public.name(), protected.name())
+            && should_report(public.name(), protected.name())
         {
             bypass.report(public, protected.name(), destination, findings);
         }
@@ -159,15 +161,14 @@ fn neighbours<'a>(
     }
     let destinations = route.route.destinations.iter();
     let rewrites = destinations.flat_map(|destination| route.rewrites_to(destination));
-    let mut sent: Vec<_> = rewrites.map(|rewrite| rewrite.sent).collect();
+    let mut forwarded: Vec<_> = rewrites.map(|rewrite| rewrite.forwarded).collect();
     if is_protected {
-        // A public route matters only if it forwards all of these paths, so routes for subpaths can
-        // be skipped.
-        sent.iter_mut().for_each(|path| path.rest = None);
+        // A rewrite counts as a bypass only if the public route forwards every path under the protected prefix. Drop the catch-all from each pattern, so that the search skips routes that cover only a subpath.
+        forwarded.iter_mut().for_each(|path| path.rest = None);
     }
     if route.route.changes_paths() {
         let region = Region {
-            paths: &sent,
+            paths: &forwarded,
             ..region
         };
         found.extend(version.routes_in(region, &is_neighbour));
@@ -180,7 +181,7 @@ fn neighbours<'a>(
         &[Protection::Protected, Protection::Conditional]
     };
     for destination in &route.route.destinations {
-        let mut prefixes: Vec<_> = sent.iter().map(Pattern::literal_prefix).collect();
+        let mut prefixes: Vec<_> = forwarded.iter().map(Pattern::literal_prefix).collect();
         if destination.has_assets() {
             prefixes = vec![""];
         }
@@ -263,7 +264,7 @@ impl RoutePair<'_, '_> {
         if !self.exposes(probe) || !self.matches_protected(probe) {
             return false;
         }
-        // A deny route is not meant to protect a different application on its own host.
+        // A deny route has no destination, so it protects whichever destination the request would otherwise reach. Require another matching route to this destination: without one, the public route probably serves an unrelated application.
         !self.protected.is_deny_route()
             || probe.matches_route_to(table, self.destination, Some(self.public.route))
     }
@@ -290,6 +291,7 @@ impl RoutePair<'_, '_> {
         }
     }
 
+    /// Finds a request that the public route wins through its priority or host, although its path is no more specific than the protected path.
     fn by_precedence(&self, public_path: &Pattern, protected_path: &Pattern) -> Option<AuthBypass> {
         let priorities = self.public.spec.priority.cmp(&self.protected.spec.priority);
         if priorities.is_lt() || priorities.is_eq() && self.public.spec.hosts.is_empty() {
@@ -309,8 +311,8 @@ impl RoutePair<'_, '_> {
         }
         let examples = common_examples(public_path, protected_path);
         let probe = self.overlap().find(&examples, |probe| {
-            let public_host = self.public.rank_of_host(&probe.host);
-            let by_host = public_host.cmp(&self.protected.rank_of_host(&probe.host));
+            let public_host = self.public.host_rank(&probe.host);
+            let by_host = public_host.cmp(&self.protected.host_rank(&probe.host));
             let outranks = priorities.is_gt() || by_host.is_lt();
             let is_narrower = by_path.then(by_host).is_lt();
             outranks
@@ -346,6 +348,7 @@ impl RoutePair<'_, '_> {
         })
     }
 
+    /// Finds a request that falls through to a wider public route, because the client is not in the protected route's `clients` list.
     fn by_fallthrough(
         &self,
         public_path: &Pattern,
@@ -370,6 +373,7 @@ impl RoutePair<'_, '_> {
         })
     }
 
+    /// Finds a public subpath of a protected path that was probably meant as a prefix, such as `/api/x` for `/api`.
     fn by_subpath(&self, public_path: &Pattern, protected_path: &Pattern) -> Option<AuthBypass> {
         let is_shorter_prefix = public_path.rest.is_some()
             && public_path.segments.len() < protected_path.segments.len();
@@ -384,9 +388,9 @@ impl RoutePair<'_, '_> {
             return None;
         }
         let mut examples = Vec::new();
-        for own in common_examples(public_path, protected_path) {
-            let own = own.trim_end_matches('/');
-            examples.extend(FILLERS.map(|filler| format!("{own}/{filler}")));
+        for parent in common_examples(public_path, protected_path) {
+            let parent = parent.trim_end_matches('/');
+            examples.extend(FILLERS.map(|filler| format!("{parent}/{filler}")));
         }
         let probe = self.overlap().find(&examples, |probe| {
             self.exposes(probe) && !self.matches_protected(probe)
@@ -402,9 +406,10 @@ impl RoutePair<'_, '_> {
         })
     }
 
+    /// Finds a request such as `/login.php/x`, which misses the protected route for `/login.php` but runs the same script.
     fn by_path_info(&self) -> Option<AuthBypass> {
-        let mut texts = self.protected.route.info.paths.iter();
-        if self.destination.endpoints().is_empty() || !texts.any(|text| text.contains('.')) {
+        let mut patterns = self.protected.route.info.paths.iter();
+        if self.destination.endpoints().is_empty() || !patterns.any(|text| text.contains('.')) {
             return None;
         }
         let table = self.public.version.table;
@@ -414,8 +419,8 @@ impl RoutePair<'_, '_> {
             let probe = self.overlap().find(&with_path_info, |probe| {
                 let direct = probe.with_path(script);
                 // A public route for only the script's subpaths is a deliberate exception.
-                let is_shielded = direct.matches_route(table, self.public.route) && !self.public.admits(&direct);
-                is_shielded && self.matches_protected(&direct) && self.exposes(probe) && !self.matches_protected(probe)
+                let is_script_protected = direct.matches_route(table, self.public.route) && !self.public.admits(&direct);
+                is_script_protected && self.matches_protected(&direct) && self.exposes(probe) && !self.matches_protected(probe)
             })?;
             let name = self.protected.name();
             Some(AuthBypass {
@@ -428,7 +433,7 @@ impl RoutePair<'_, '_> {
 
     fn by_regex(&self) -> Option<AuthBypass> {
         let mut pairs = self.public.regex_pairs(self.protected).into_iter();
-        pairs.find_map(|(public, protected)| self.overlapping(public, protected))
+        pairs.find_map(|(public, protected)| self.by_regex_overlap(public, protected))
     }
 
     /// Finds a bypass between two paths of which at least one contains a regular expression.
@@ -436,13 +441,17 @@ impl RoutePair<'_, '_> {
     /// A sample of the public path that already matches the protected route is a deliberate
     /// exception, like `/api/health` in `/api/**`. Only variations of the other samples count as
     /// bypasses.
-    fn overlapping(&self, public: &PathSamples, protected: &PathSamples) -> Option<AuthBypass> {
+    fn by_regex_overlap(
+        &self,
+        public: &PathSamples,
+        protected: &PathSamples,
+    ) -> Option<AuthBypass> {
         // A deny route such as `~/\.` overlaps with nearly every route.
         if protected.has_regex && self.protected.is_deny_route() {
             return None;
         }
         let probe = public.paths.iter().find_map(|sample| {
-            let mut variations = public.vary(sample, protected);
+            let mut variations = public.combine_samples(sample, protected);
             variations.retain(|path| !public.paths.contains(path));
             if variations.is_empty() {
                 return None;
@@ -472,6 +481,7 @@ impl RoutePair<'_, '_> {
         })
     }
 
+    /// Finds a request that the public route rewrites to the same upstream path as the protected route.
     fn by_rewrite(&self) -> Option<AuthBypass> {
         let routes = [self.public, self.protected];
         // A module receives the whole path, even with `strip_path`.
@@ -481,24 +491,24 @@ impl RoutePair<'_, '_> {
             return None;
         }
         let destinations = self.protected.route.destinations.iter();
-        let shared = destinations.filter(|own| own.shares_server(self.destination));
-        for protected in shared.flat_map(|own| self.protected.rewrites_to(own)) {
+        let shared = destinations.filter(|destination| destination.shares_server(self.destination));
+        for protected in shared.flat_map(|destination| self.protected.rewrites_to(destination)) {
             for public in self.public.rewrites_to(self.destination) {
-                if !paths::covers(&public.sent, &protected.sent) {
+                if !paths::covers(&public.forwarded, &protected.forwarded) {
                     continue;
                 }
-                for sent in common_examples(&protected.sent, &protected.sent) {
+                for forwarded in common_examples(&protected.forwarded, &protected.forwarded) {
                     // If both routes forward the same request to the same path, the other checks
                     // cover the case.
-                    let request = public.request_for(&sent);
-                    if request == protected.request_for(&sent) {
+                    let request = public.request_for(&forwarded);
+                    if request == protected.request_for(&forwarded) {
                         continue;
                     }
                     let probe = self
                         .overlap()
                         .find(request.as_slice(), |probe| self.public.admits(probe));
                     if let Some(probe) = probe {
-                        return Some(self.rewrite_bypass(probe, &sent));
+                        return Some(self.rewrite_bypass(probe, &forwarded));
                     }
                 }
             }
@@ -506,15 +516,15 @@ impl RoutePair<'_, '_> {
         None
     }
 
-    fn rewrite_bypass(&self, probe: Probe, sent: &str) -> AuthBypass {
+    fn rewrite_bypass(&self, probe: Probe, forwarded: &str) -> AuthBypass {
         let name = self.protected.name();
         AuthBypass {
             probe,
             cause: format!(
-                "because it sends `{sent}` and every other path that the protected route `{name}` sends"
+                "because it sends `{forwarded}` and every other path that the protected route `{name}` sends"
             ),
             remedy: format!(
-                "{}, or let the open route send fewer paths",
+                "{}, or narrow the paths that the public route forwards",
                 self.shared_auth_advice()
             ),
         }
@@ -535,7 +545,7 @@ impl RoutePair<'_, '_> {
             ),
             None => (
                 format!(
-                    "because that is the address of `{}`, which route `{name}` protects",
+                    "because that URL serves `{}`, which route `{name}` protects",
                     alias.target
                 ),
                 format!("add `{}` to the paths of route `{name}`", alias.path),
@@ -559,14 +569,14 @@ impl RoutePair<'_, '_> {
 #[cfg(feature = "js")]
 fn find_module_bypass(route: &RouteVersion<'_>, module: &Destination) -> Option<AuthBypass> {
     let (probe, alias) = assets::find_handler_bypass(route, module)?;
-    let how = match &alias.rule {
+    let mechanism = match &alias.rule {
         Some(rule) => format!("the rule `{rule}` of `_redirects` serves"),
-        None => "that is the address of".to_owned(),
+        None => "that URL serves".to_owned(),
     };
     Some(AuthBypass {
         probe,
         cause: format!(
-            "because {how} `{}`, for which the module's code must run first",
+            "because {mechanism} `{}`, for which the module's code must run first",
             alias.target
         ),
         remedy: format!("add `{}` to `run_worker_first`", alias.path),

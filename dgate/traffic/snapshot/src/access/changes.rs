@@ -22,8 +22,7 @@ use dgate_model::resource::TrailingSlash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Scanning the whole table is faster once a change affects more than this many routes, and more
-/// than one route in this many.
+/// The whole table is scanned if a change affects more than `N` routes and more than `1/N` of all routes, where `N` is this value. That is faster than searching around each affected route.
 const FULL_SCAN_THRESHOLD: usize = 16;
 
 /// A namespace before and after a change.
@@ -43,8 +42,8 @@ impl Snapshot {
     #[doc(hidden)]
     #[doc(alias = "exposures_since")]
     pub fn openings_since(&self, old: &Self) -> ExposureFindings {
-        let moved = ChangedHost::all(old, self);
-        let changes = self.changes_since(old, &moved);
+        let changed_hosts = ChangedHost::all(old, self);
+        let changes = self.changes_since(old, &changed_hosts);
         let mut findings = Findings::default();
         // Report bypasses first, because only the first warning for a pair of routes is kept.
         for change in &changes {
@@ -59,19 +58,25 @@ impl Snapshot {
             change.find_newly_public(&mut findings);
             change.add_notes(&mut findings);
         }
-        for host in &moved {
+        for host in &changed_hosts {
             host.find_newly_public(old, self, &mut findings);
         }
         findings.finish()
     }
 
-    fn changes_since<'a>(&'a self, old: &'a Self, moved: &[ChangedHost]) -> Vec<Change<'a>> {
+    fn changes_since<'a>(
+        &'a self,
+        old: &'a Self,
+        changed_hosts: &[ChangedHost],
+    ) -> Vec<Change<'a>> {
         let mut namespaces: BTreeSet<&str> =
             old.artifacts.changed_tables(&self.artifacts).collect();
-        let sites = moved.iter().filter_map(|moved| self.site(&moved.example));
+        let sites = changed_hosts
+            .iter()
+            .filter_map(|host| self.site(&host.example));
         namespaces.extend(sites.map(|site| &**site.namespace()));
-        if !moved.is_empty() {
-            // These may have lost their last domain with `mtls`.
+        if !changed_hosts.is_empty() {
+            // Removing a namespace's last `mtls` domain can make its routes public without changing its routing table, so include every namespace that uses mTLS.
             let all = self.artifacts.tables().map(|table| &*table.namespace);
             namespaces.extend(all.filter(|name| old.has_mtls(name) || self.has_mtls(name)));
         }
@@ -99,7 +104,7 @@ impl Snapshot {
             Change::new(
                 before.map(|table| old.version(table)),
                 self.version(table),
-                moved,
+                changed_hosts,
             )
         };
         pairs.into_iter().map(change).collect()
@@ -110,7 +115,7 @@ impl<'a> Change<'a> {
     fn new(
         old: Option<NamespaceVersion<'a>>,
         new: NamespaceVersion<'a>,
-        moved: &[ChangedHost],
+        changed_hosts: &[ChangedHost],
     ) -> Self {
         let all_names = new.table.declared.iter().map(|(name, _)| &**name);
         let Some(before) = old else {
@@ -124,7 +129,7 @@ impl<'a> Change<'a> {
         let mut affected: BTreeSet<&str> = compiled.into_iter().map(|(name, ..)| &**name).collect();
         let namespace = new.namespace();
         let has_mtls = before.snapshot.has_mtls(namespace) || new.snapshot.has_mtls(namespace);
-        if has_mtls && !moved.is_empty() || anonymous_consumers_differ(before, new) {
+        if has_mtls && !changed_hosts.is_empty() || anonymous_consumers_differ(before, new) {
             affected.extend(all_names);
         }
         affected.retain(
@@ -133,9 +138,9 @@ impl<'a> Change<'a> {
                 _ => true,
             },
         );
-        for host in moved {
-            let was_closed = host.has_ports || !before.is_publicly_reachable_on(&host.example);
-            if was_closed && new.is_publicly_reachable_on(&host.example) {
+        for host in changed_hosts {
+            let was_restricted = host.has_ports || !before.is_publicly_reachable_on(&host.example);
+            if was_restricted && new.is_publicly_reachable_on(&host.example) {
                 affected.extend(host.routes_in(new).into_keys());
             }
         }
@@ -175,20 +180,20 @@ impl<'a> Change<'a> {
             return;
         }
         // A route that stops matching some requests may uncover a bypass between two other routes.
-        for former in self.affected_routes(self.old) {
-            let now = self.new.route_version(former.name());
-            if now.is_some_and(|now| former.matches_same_requests(&now)) {
+        for old_route in self.affected_routes(self.old) {
+            let now = self.new.route_version(old_route.name());
+            if now.is_some_and(|now| old_route.matches_same_requests(&now)) {
                 continue;
             }
-            let vacated = former.region();
+            let old_region = old_route.region();
             let may_take_over = |successor: &RouteVersion<'_>| {
                 !successor.level.is_protected() && !self.affected.contains(successor.name())
             };
-            for successor in self.new.routes_in(vacated, &may_take_over).into_values() {
+            for successor in self.new.routes_in(old_region, &may_take_over).into_values() {
                 bypasses::find_for_route(&successor, findings, &is_new);
                 bypasses::find_in_region(
                     &successor,
-                    narrower(vacated, successor.region()),
+                    intersect_regions(old_region, successor.region()),
                     findings,
                     &is_new,
                 );
@@ -199,7 +204,7 @@ impl<'a> Change<'a> {
     fn add_notes(&self, findings: &mut Findings) {
         for route in self.affected_routes(Some(self.new)) {
             let before = self.old_route(route.name());
-            require_auth::find_locked_out(&route, before.as_ref(), findings);
+            require_auth::find_unsatisfiable(&route, before.as_ref(), findings);
             require_auth::find_stripped_prefixes(&route, findings);
             for part in route.skipped_parts() {
                 findings.note(route.key(), not_analyzed(&route, &part));
@@ -219,7 +224,8 @@ impl<'a> Change<'a> {
             if let Some(now) = now.filter(|now| !now.level.is_protected()) {
                 report_lost_protection(protected.level, &now, findings);
             }
-            let may_take_over = |public: &RouteVersion<'_>| is_successor(&protected, public);
+            let may_take_over =
+                |public: &RouteVersion<'_>| exposes_same_destination(&protected, public);
             for public in self
                 .new
                 .routes_in(protected.region(), &may_take_over)
@@ -233,13 +239,14 @@ impl<'a> Change<'a> {
                 continue;
             }
             let is_unchanged_predecessor = |protected: &RouteVersion<'_>| {
-                is_successor(protected, &public) && !self.affected.contains(protected.name())
+                exposes_same_destination(protected, &public)
+                    && !self.affected.contains(protected.name())
             };
             for protected in old
                 .routes_in(public.region(), &is_unchanged_predecessor)
                 .into_values()
             {
-                if may_take_from(&public, &protected) {
+                if may_outrank(&public, &protected) {
                     find_moved_request(&protected, &public, None, findings);
                 }
             }
@@ -258,10 +265,10 @@ fn not_analyzed(route: &RouteVersion<'_>, reason: &str) -> String {
 }
 
 /// Returns whether a public route can take precedence over an unchanged protected route.
-fn may_take_from(public: &RouteVersion<'_>, protected: &RouteVersion<'_>) -> bool {
-    let is_not_wider = |own: &Pattern| {
+fn may_outrank(public: &RouteVersion<'_>, protected: &RouteVersion<'_>) -> bool {
+    let is_not_wider = |public_path: &Pattern| {
         let mut others = protected.paths().iter();
-        others.any(|other| paths::compare(own, other).is_le())
+        others.any(|other| paths::compare(public_path, other).is_le())
     };
     public.spec.priority > protected.spec.priority
         || !public.spec.hosts.is_empty()
@@ -291,7 +298,7 @@ fn anonymous_consumers_differ(old: NamespaceVersion<'_>, new: NamespaceVersion<'
 
 /// Approximates the intersection of two regions by taking the more specific hosts and the more
 /// specific paths.
-fn narrower<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
+fn intersect_regions<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
     let depth = |region: Region<'_>| region.paths.iter().map(|path| path.segments.len()).min();
     Region {
         hosts: if one.hosts.is_empty() {
@@ -309,7 +316,7 @@ fn narrower<'r>(one: Region<'r>, other: Region<'r>) -> Region<'r> {
 
 /// Returns whether a public route in the new version reaches the destination of a protected route
 /// in the old version.
-fn is_successor(protected: &RouteVersion<'_>, public: &RouteVersion<'_>) -> bool {
+fn exposes_same_destination(protected: &RouteVersion<'_>, public: &RouteVersion<'_>) -> bool {
     protected.level.is_protected()
         && !public.level.is_protected()
         && public.exposed_destination(protected).is_some()
@@ -318,7 +325,7 @@ fn is_successor(protected: &RouteVersion<'_>, public: &RouteVersion<'_>) -> bool
 fn report_lost_protection(before: AccessLevel, route: &RouteVersion<'_>, findings: &mut Findings) {
     let probe = route.example();
     let mut problem = format!(
-        "the access of route `{}` changes from `{}` to `{}`",
+        "the access level of route `{}` changes from `{}` to `{}`",
         route.name(),
         before.as_str(),
         route.level.as_str()
@@ -405,7 +412,9 @@ fn find_moved_request(
     });
     let probe = probe.or_else(|| {
         let mut pairs = public.regex_pairs(protected).into_iter();
-        pairs.find_map(|(own, other)| overlap.find(&own.shared_with(other), is_moved))
+        pairs.find_map(|(public_path, other)| {
+            overlap.find(&public_path.common_paths(other), is_moved)
+        })
     });
     let Some(probe) = probe else { return };
     let bypassed = relative_name(public.version.namespace(), &protected.key());
@@ -427,7 +436,7 @@ fn find_moved_request(
         public.name()
     );
     let remedy = format!(
-        "leave it with that route, or protect this one too{}",
+        "restore the previous routing, or protect this route too{}",
         destination.require_auth_advice()
     );
     findings.add(public.exposure_finding(bypassed, Some(&probe), problem, &remedy));
@@ -484,7 +493,7 @@ fn find_for_streams(
             !before.is_some_and(|before| {
                 before.spec == stream.spec
                     && before.endpoints == stream.endpoints
-                    && !old.level_of_stream(before).is_protected()
+                    && !old.stream_access_level(before).is_protected()
             })
         });
     let mut before = Findings::default();
@@ -551,7 +560,7 @@ impl ChangedHost {
         general.chain(Self::with_ports(old, new)).collect()
     }
 
-    /// The patterns whose `mtls` on a port has changed.
+    /// Returns the patterns of port-specific domains whose `mtls` settings changed.
     fn with_ports(old: &Snapshot, new: &Snapshot) -> Vec<Self> {
         let [before, now] = [old, new].map(|snapshot| {
             let mut rules = BTreeSet::new();
@@ -571,7 +580,7 @@ impl ChangedHost {
 
     fn new(text: &str, has_ports: bool) -> Option<Self> {
         let pattern = DomainPattern::parse(text).ok()?;
-        // A regular expression may have no example, but still changes the levels of routes.
+        // Keep a regular expression even if no sample host can be generated, because changing it can still change the access level of routes.
         let example = hosts::example(&pattern).unwrap_or_default();
         Some(Self {
             pattern,
@@ -600,11 +609,12 @@ impl ChangedHost {
         }
         let routes = self.routes_in(before).into_values();
         for protected in routes.filter(|route| route.level.is_protected()) {
-            let own = protected.hosts().iter().filter_map(hosts::example);
-            let own = own.filter(|host| self.pattern.matches(host));
-            for host in own.chain([self.example.clone()]) {
+            let route_hosts = protected.hosts().iter().filter_map(hosts::example);
+            let route_hosts = route_hosts.filter(|host| self.pattern.matches(host));
+            for host in route_hosts.chain([self.example.clone()]) {
                 let Some(now) = new.site(&host) else { continue };
-                let may_take_over = |public: &RouteVersion<'_>| is_successor(&protected, public);
+                let may_take_over =
+                    |public: &RouteVersion<'_>| exposes_same_destination(&protected, public);
                 let successors = new
                     .version(&now.table)
                     .routes_in(protected.region(), &may_take_over);

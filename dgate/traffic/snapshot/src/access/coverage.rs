@@ -10,7 +10,9 @@ impl RouteVersion<'_> {
     /// rewrite.
     pub(super) fn skipped_parts(&self) -> Vec<String> {
         let mut parts = Vec::new();
-        if !(self.is_sampled() || self.spec.upstream_path.is_some()) || !self.relies_on_audit() {
+        if !(self.needs_generated_values() || self.spec.upstream_path.is_some())
+            || !self.relies_on_audit()
+        {
             return parts;
         }
         let overlap = self.overlap(self);

@@ -73,7 +73,7 @@ impl Findings {
                 key.kind, key.name
             ),
         };
-        let opening = AccessFinding {
+        let access_finding = AccessFinding {
             warning: Warning {
                 key: key.clone(),
                 detail,
@@ -83,7 +83,9 @@ impl Findings {
             method: finding.method,
             url: finding.url,
         };
-        self.by_pair.entry((key, bypassed)).or_insert(opening);
+        self.by_pair
+            .entry((key, bypassed))
+            .or_insert(access_finding);
     }
 
     pub(super) fn note(&mut self, key: Key, detail: String) {
@@ -95,9 +97,9 @@ impl Findings {
 
     /// Adds the findings that are in `new` but not in `old`.
     pub(super) fn add_difference(&mut self, new: Self, old: &Self) {
-        for (pair, opening) in new.by_pair {
+        for (pair, access_finding) in new.by_pair {
             if !old.by_pair.contains_key(&pair) && !self.is_full() {
-                self.by_pair.entry(pair).or_insert(opening);
+                self.by_pair.entry(pair).or_insert(access_finding);
             }
         }
     }

@@ -54,7 +54,7 @@ pub(super) fn joint_example(start: &DomainPattern, end: &DomainPattern) -> Optio
 }
 
 /// Parses host patterns, skipping regular expressions because they are slow to compile.
-pub(super) fn parse_plain(hosts: &[String]) -> Vec<DomainPattern> {
+pub(super) fn parse_non_regex(hosts: &[String]) -> Vec<DomainPattern> {
     let plain = hosts.iter().filter(|text| !text.starts_with('/'));
     plain
         .filter_map(|text| DomainPattern::parse(text).ok())
@@ -69,14 +69,14 @@ impl Site {
 }
 
 impl Snapshot {
-    pub(super) fn hosts_of(&self, namespace: &str) -> Option<&NamespaceHosts> {
+    pub(super) fn namespace_hosts(&self, namespace: &str) -> Option<&NamespaceHosts> {
         self.domains.hosts.get(namespace)
     }
 
     /// Returns the namespace's domain patterns that may be reachable without a client certificate
     /// on at least one port.
     pub(super) fn public_patterns(&self, namespace: &str) -> impl Iterator<Item = &DomainPattern> {
-        let on_all_ports = self.hosts_of(namespace).into_iter();
+        let on_all_ports = self.namespace_hosts(namespace).into_iter();
         let ports = self.domains.by_port.values();
         let on_some_ports = ports
             .flat_map(|port| &port.mtls_hosts)
@@ -89,7 +89,8 @@ impl Snapshot {
 
     pub(super) fn has_mtls(&self, namespace: &str) -> bool {
         let mut ports = self.domains.by_port.values();
-        self.hosts_of(namespace).is_some_and(|all| all.has_mtls)
+        self.namespace_hosts(namespace)
+            .is_some_and(|all| all.has_mtls)
             || namespace == "default" && ports.any(|port| !port.mtls_hosts.is_empty())
     }
 
@@ -140,8 +141,7 @@ impl Snapshot {
         })
     }
 
-    /// Whether the domains of a port require a certificate for all hosts of a pattern in the
-    /// namespace `default`.
+    /// Returns whether the port-specific domains require a client certificate for every host that matches `pattern`. These domains apply only to the `default` namespace.
     fn port_requires_certificate(&self, port: u16, pattern: &str) -> bool {
         let Some(domains) = self.domains.by_port.get(&port) else {
             return false;
@@ -167,18 +167,18 @@ impl Snapshot {
 
     /// Like [`Self::all_require_certificate`], but considers only domains without `ports`.
     fn require_certificate_everywhere(&self, namespace: &str, hosts: &[String]) -> bool {
-        let Some(domains) = self.hosts_of(namespace).filter(|all| all.has_mtls) else {
+        let Some(domains) = self.namespace_hosts(namespace).filter(|all| all.has_mtls) else {
             return false;
         };
         // If every domain requires a certificate, so do hosts that match no domain.
         if domains.public.is_empty() {
             return true;
         }
-        let patterns = parse_plain(hosts);
+        let patterns = parse_non_regex(hosts);
         if patterns.len() < hosts.len() {
             return false;
         }
-        let mut is_reached = false;
+        let mut is_reachable = false;
         for pattern in &patterns {
             let site = example(pattern).and_then(|host| self.site_in(namespace, &host));
             if site.is_some_and(|site| !site.requires_certificate()) {
@@ -188,16 +188,15 @@ impl Snapshot {
             if public.any(|domain| may_overlap(domain, pattern)) {
                 return false;
             }
-            is_reached |= site.is_some() || !matches!(pattern.kind, Kind::Exact);
+            is_reachable |= site.is_some() || !matches!(pattern.kind, Kind::Exact);
         }
-        is_reached
+        is_reachable
     }
 }
 
 /// Returns whether `domain` is guaranteed to match every host that the wildcard `pattern` matches.
 fn covers(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
-    // The literal part of the domain has no `*`, so it can only match within the literal part of
-    // the pattern.
+    // Match the pattern's source as if it were a host: `*.example.com` matches the string `*.eu.example.com`. The domain's literal part cannot match a `*`, so the match holds whatever replaces the wildcard.
     matches!(domain.kind, Kind::Wildcard { .. }) && domain.matches(pattern.as_str())
 }
 
@@ -208,7 +207,7 @@ fn may_overlap(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
     match (&pattern.kind, &domain.kind) {
         (Kind::Exact, _) => false,
         (_, Kind::Exact) => pattern.matches(domain.as_str()),
-        (own, other) if is_suffix(own) && is_suffix(other) => {
+        (pattern_kind, other) if is_suffix(pattern_kind) && is_suffix(other) => {
             example(domain).is_some_and(|host| pattern.matches(&host))
         }
         _ => true,

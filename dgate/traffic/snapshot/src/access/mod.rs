@@ -42,7 +42,7 @@ mod streams;
 mod version;
 
 #[cfg(feature = "js")]
-pub(crate) use assets::weaker_rewrites;
+pub(crate) use assets::asset_rewrite_warnings;
 pub use findings::ExposureFindings;
 pub(crate) use hosts::NamespaceHosts;
 pub(crate) use samples::ParsedPatterns;
@@ -69,7 +69,7 @@ impl Snapshot {
             streams::find_bypasses(self, routes(), &mut findings);
             require_auth::find_aliases(self, routes(), &mut findings);
             for route in routes() {
-                require_auth::find_locked_out(&route, None, &mut findings);
+                require_auth::find_unsatisfiable(&route, None, &mut findings);
                 require_auth::find_stripped_prefixes(&route, &mut findings);
             }
             findings.finish()

@@ -21,11 +21,11 @@ pub(super) fn fill(segment: &Segment, filler: &str) -> String {
 }
 
 /// Returns paths that probably match both patterns, or none if the patterns are clearly disjoint.
-pub(super) fn common_examples(one: &Pattern, other: &Pattern) -> Vec<String> {
-    let (shorter, longer) = if one.segments.len() <= other.segments.len() {
-        (one, other)
+pub(super) fn common_examples(left: &Pattern, right: &Pattern) -> Vec<String> {
+    let (shorter, longer) = if left.segments.len() <= right.segments.len() {
+        (left, right)
     } else {
-        (other, one)
+        (right, left)
     };
     let mut examples = Vec::new();
     if shorter.rest.is_none() && shorter.segments.len() < longer.segments.len() {
@@ -35,10 +35,10 @@ pub(super) fn common_examples(one: &Pattern, other: &Pattern) -> Vec<String> {
         let mut stem = String::new();
         for (position, segment) in longer.segments.iter().enumerate() {
             let segment = match (segment, shorter.segments.get(position)) {
-                (Segment::Static(own), Some(Segment::Static(other))) if own != other => {
+                (Segment::Static(left), Some(Segment::Static(right))) if left != right => {
                     return examples;
                 }
-                (_, Some(other)) if rank(other) < rank(segment) => other,
+                (_, Some(right)) if rank(right) < rank(segment) => right,
                 _ => segment,
             };
             stem += &format!("/{}", fill(segment, filler));
@@ -71,34 +71,35 @@ fn rank(segment: &Segment) -> u8 {
 
 /// Compares two patterns that match the same path by router precedence. The more specific pattern
 /// sorts first.
-pub(super) fn compare(one: &Pattern, other: &Pattern) -> Ordering {
-    for pair in one.segments.iter().zip(&other.segments) {
+pub(super) fn compare(left: &Pattern, right: &Pattern) -> Ordering {
+    for pair in left.segments.iter().zip(&right.segments) {
         let order = match pair {
-            (Segment::Mixed(own), Segment::Mixed(other)) if own.precedes(other) => Ordering::Less,
-            (Segment::Mixed(own), Segment::Mixed(other)) if own != other => Ordering::Greater,
-            (own, other) => rank(own).cmp(&rank(other)),
+            (Segment::Mixed(left), Segment::Mixed(right)) if left.precedes(right) => Ordering::Less,
+            (Segment::Mixed(left), Segment::Mixed(right)) if left != right => Ordering::Greater,
+            (left, right) => rank(left).cmp(&rank(right)),
         };
         if order.is_ne() {
             return order;
         }
     }
-    let longer_first = other.segments.len().cmp(&one.segments.len());
-    longer_first.then(one.rest.is_some().cmp(&other.rest.is_some()))
+    let longer_first = right.segments.len().cmp(&left.segments.len());
+    longer_first.then(left.rest.is_some().cmp(&right.rest.is_some()))
 }
 
 /// Returns whether `wide` matches every path that `narrow` matches, ignoring the case of an empty
 /// catch-all.
 pub(super) fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
     let lengths = wide.segments.len().cmp(&narrow.segments.len());
-    let has_room = match (wide.rest, lengths) {
+    let has_compatible_length = match (wide.rest, lengths) {
         (_, Ordering::Greater) | (None, Ordering::Less) => false,
         (Some(_), Ordering::Less) | (Some(Rest::Any), Ordering::Equal) => true,
         (rest, Ordering::Equal) => rest.is_some() == narrow.rest.is_some(),
     };
     let mut pairs = wide.segments.iter().zip(&narrow.segments);
-    has_room
-        && pairs
-            .all(|(own, other)| own == other || matches!(own, Segment::Parameter | Segment::Star))
+    has_compatible_length
+        && pairs.all(|(left, right)| {
+            left == right || matches!(left, Segment::Parameter | Segment::Star)
+        })
 }
 
 /// Returns the prefix pattern that the user probably intended: `/api/**` for `/api` or `/api/*`. A

@@ -12,8 +12,9 @@ const MAX_LENGTH: usize = 512;
 
 /// Returns samples that together cover each branch of the expression, up to [`MAX_SAMPLES`].
 pub(super) fn samples(regex: &str) -> Vec<String> {
-    let all = parse(regex).map(|hir| generate(&hir)).unwrap_or_default();
-    all.into_iter()
+    let results = parse(regex).map(|hir| generate(&hir)).unwrap_or_default();
+    results
+        .into_iter()
         .filter_map(|bytes| String::from_utf8(bytes).ok())
         .collect()
 }
@@ -38,7 +39,7 @@ fn parse(regex: &str) -> Option<Hir> {
 }
 
 fn generate(hir: &Hir) -> Vec<Vec<u8>> {
-    let mut all: Vec<Vec<u8>> = match hir.kind() {
+    let mut results: Vec<Vec<u8>> = match hir.kind() {
         HirKind::Empty | HirKind::Look(_) => vec![Vec::new()],
         HirKind::Literal(literal) => vec![literal.0.to_vec()],
         HirKind::Class(class) => members(class).map(|byte| vec![byte]).collect(),
@@ -47,41 +48,44 @@ fn generate(hir: &Hir) -> Vec<Vec<u8>> {
         HirKind::Concat(parts) => concatenate(parts),
         HirKind::Repetition(repetition) => {
             let count = (repetition.min as usize).clamp(1, MAX_LENGTH + 1);
-            let once = generate(&repetition.sub);
-            let mut all: Vec<_> = once.iter().map(|sample| sample.repeat(count)).collect();
+            let inner_samples = generate(&repetition.sub);
+            let mut results: Vec<_> = inner_samples
+                .iter()
+                .map(|sample| sample.repeat(count))
+                .collect();
             if repetition.min == 0 {
-                all.push(Vec::new());
+                results.push(Vec::new());
             }
-            all
+            results
         }
     };
-    all.retain(|sample| sample.len() <= MAX_LENGTH);
-    all.truncate(MAX_SAMPLES);
-    all
+    results.retain(|sample| sample.len() <= MAX_LENGTH);
+    results.truncate(MAX_SAMPLES);
+    results
 }
 
 /// Varies one part at a time, because the number of combinations grows exponentially.
 fn concatenate(parts: &[Hir]) -> Vec<Vec<u8>> {
-    let mut all: Vec<Vec<u8>> = vec![Vec::new()];
+    let mut results: Vec<Vec<u8>> = vec![Vec::new()];
     for part in parts {
         let choices = generate(part);
         let Some((first, others)) = choices.split_first() else {
             return Vec::new();
         };
-        let start = all[0].clone();
-        for sample in &mut all {
+        let start = results[0].clone();
+        for sample in &mut results {
             sample.extend_from_slice(first);
         }
-        all.extend(others.iter().map(|other| [&start[..], &other[..]].concat()));
-        all.truncate(MAX_SAMPLES);
+        results.extend(others.iter().map(|other| [&start[..], &other[..]].concat()));
+        results.truncate(MAX_SAMPLES);
     }
-    all
+    results
 }
 
 /// Returns every member of a small class such as `[12]`, or one member of a large class. Letters
 /// that differ only in case count once.
 fn members(class: &Class) -> impl Iterator<Item = u8> {
-    const SMALL: usize = 4;
+    const MAX_ENUMERATED_MEMBERS: usize = 4;
     let contains = |byte: u8| match class {
         Class::Bytes(class) => class
             .iter()
@@ -90,11 +94,11 @@ fn members(class: &Class) -> impl Iterator<Item = u8> {
             .iter()
             .any(|range| (range.start()..=range.end()).contains(&char::from(byte))),
     };
-    let mut all: Vec<u8> = (b' '..=b'~').filter(|byte| contains(*byte)).collect();
-    all.retain(|byte| !byte.is_ascii_uppercase() || !contains(byte.to_ascii_lowercase()));
-    if all.len() > SMALL {
-        all.sort_by_key(|byte| (*byte != b'x', !byte.is_ascii_alphanumeric()));
-        all.truncate(1);
+    let mut results: Vec<u8> = (b' '..=b'~').filter(|byte| contains(*byte)).collect();
+    results.retain(|byte| !byte.is_ascii_uppercase() || !contains(byte.to_ascii_lowercase()));
+    if results.len() > MAX_ENUMERATED_MEMBERS {
+        results.sort_by_key(|byte| (*byte != b'x', !byte.is_ascii_alphanumeric()));
+        results.truncate(1);
     }
-    all.into_iter()
+    results.into_iter()
 }

@@ -45,7 +45,7 @@ impl Snapshot {
             self.streams
                 .all
                 .values()
-                .map(|stream| streams::key_of(stream)),
+                .map(|stream| streams::stream_key(stream)),
         );
         keys
     }
@@ -55,14 +55,15 @@ impl Snapshot {
     pub fn access_of(&self, key: &Key, can_read: &dyn Fn(&str) -> bool) -> Option<AccessItem> {
         let item = match key.kind {
             Kind::Stream => self.stream_item(key)?,
-            _ => self.weakest_version(key)?.item(),
+            _ => self.most_permissive_version(key)?.item(),
         };
         let all = &self.side_doors().all;
         let first = all.partition_point(|bypass| bypass.warning.key < *key);
-        let own = all[first..]
+        let resource_bypasses = all[first..]
             .iter()
             .take_while(|bypass| bypass.warning.key == *key);
-        let visible = own.filter(|bypass| bypass.other_namespace().is_none_or(can_read));
+        let visible =
+            resource_bypasses.filter(|bypass| bypass.other_namespace().is_none_or(can_read));
         Some(AccessItem {
             kind: key.kind.singular().to_owned(),
             key: key.path(),
@@ -72,15 +73,15 @@ impl Snapshot {
     }
 
     /// Returns the value of a route's `access` field in the report.
-    pub(crate) fn access_of_route(&self, key: &Key) -> Option<&'static str> {
-        Some(self.weakest_version(key)?.level.as_str())
+    pub(crate) fn route_access_level(&self, key: &Key) -> Option<&'static str> {
+        Some(self.most_permissive_version(key)?.level.as_str())
     }
 
     /// Returns the live version of a route, or a rollout's candidate if that is more permissive.
-    fn weakest_version(&self, key: &Key) -> Option<RouteAccess<'_>> {
+    fn most_permissive_version(&self, key: &Key) -> Option<RouteAccess<'_>> {
         let versions = self.versions_of(&key.namespace).into_iter().rev();
-        let listed = versions.filter_map(|version| RouteAccess::find(version, &key.name));
-        listed.max_by_key(|listed| listed.level)
+        let access = versions.filter_map(|version| RouteAccess::find(version, &key.name));
+        access.max_by_key(|access| access.level)
     }
 
     fn stream_item(&self, key: &Key) -> Option<AccessItem> {
@@ -95,7 +96,7 @@ impl Snapshot {
             hosts: spec.hosts.clone(),
             ports: spec.ports.clone(),
             to: vec![format!("service {}", spec.service)],
-            access: self.level_of_stream(stream).as_str().to_owned(),
+            access: self.stream_access_level(stream).as_str().to_owned(),
             checks,
             ..AccessItem::default()
         })
@@ -149,7 +150,7 @@ impl<'a> RouteAccess<'a> {
             .into_iter()
             .collect();
         checks.extend(clients_check("route", &fields.clients));
-        checks.extend(route.order.checks().iter().map(listed_check));
+        checks.extend(route.order.checks().iter().map(describe_check));
         if route.is_behind_require_auth {
             checks.push(AccessCheck {
                 name: "require_auth".to_owned(),
@@ -158,7 +159,9 @@ impl<'a> RouteAccess<'a> {
             });
         }
         let destinations = route.destinations.iter();
-        let prefixes: BTreeSet<_> = destinations.flat_map(|own| own.auth_prefixes()).collect();
+        let prefixes: BTreeSet<_> = destinations
+            .flat_map(|destination| destination.auth_prefixes())
+            .collect();
         let route_version = version.route_version_for(route);
         let mut to = Vec::new();
         for destination in &route.destinations {
@@ -228,27 +231,27 @@ fn clients_check(origin: &str, clients: &[String]) -> Option<AccessCheck> {
     })
 }
 
-fn listed_check(check: &Check) -> AccessCheck {
-    let mut listed = AccessCheck {
+fn describe_check(check: &Check) -> AccessCheck {
+    let mut access = AccessCheck {
         name: check.name.to_string(),
         origin: check.owner.map_or("global", Kind::singular).to_owned(),
         ..AccessCheck::default()
     };
     let Some(role) = check.declared.as_ref().map(|declared| &declared.role) else {
-        return listed;
+        return access;
     };
     if let Some(rule) = &role.group_rule {
-        listed.allow.extend_from_slice(&rule.allow);
-        listed.deny.extend_from_slice(&rule.deny);
+        access.allow.extend_from_slice(&rule.allow);
+        access.deny.extend_from_slice(&rule.deny);
     }
     if let Some(rule) = &role.address_rule {
-        listed.allow.extend_from_slice(&rule.allow);
-        listed.deny.extend_from_slice(&rule.deny);
+        access.allow.extend_from_slice(&rule.allow);
+        access.deny.extend_from_slice(&rule.deny);
     }
     if check.settings.has_secrets {
-        for item in listed.allow.iter_mut().chain(&mut listed.deny) {
+        for item in access.allow.iter_mut().chain(&mut access.deny) {
             "<hidden>".clone_into(item);
         }
     }
-    listed
+    access
 }

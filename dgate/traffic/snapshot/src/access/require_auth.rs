@@ -22,8 +22,7 @@ pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
         && pairs.all(|((old_key, old), (new_key, new))| old_key == new_key && old.is_same(new))
 }
 
-/// Finds the routes that reach the protected paths of a service through another service with the
-/// same address.
+/// Reports public routes that bypass `require_auth` through an alias: a second service that points to the same host and port.
 pub(super) fn find_aliases<'a>(
     snapshot: &Snapshot,
     routes: impl Iterator<Item = RouteVersion<'a>>,
@@ -45,9 +44,9 @@ pub(super) fn find_aliases<'a>(
     for route in routes.filter(|route| !route.level.is_protected()) {
         for alias in &route.route.destinations {
             let endpoints = alias.endpoints().iter();
-            let sharing = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
-            let sharing: BTreeMap<_, _> = sharing.flatten().copied().collect();
-            for (key, service) in sharing {
+            let same_address = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
+            let same_address: BTreeMap<_, _> = same_address.flatten().copied().collect();
+            for (key, service) in same_address {
                 let bypassed = relative_name(route.version.namespace(), key);
                 if bypassed != alias.name() && !findings.is_full() {
                     report_alias(&route, alias, service, bypassed, findings);
@@ -139,20 +138,23 @@ fn find_newly_public_request(
     service: &Destination,
 ) -> Option<Probe> {
     let mut destinations = route.route.destinations.iter();
-    destinations.find_map(|own| {
-        if own.name() != service.name() && !own.shares_server(service) {
+    destinations.find_map(|destination| {
+        if destination.name() != service.name() && !destination.shares_server(service) {
             return None;
         }
-        find_covered_request(route, own, service, |probe| {
+        find_covered_request(route, destination, service, |probe| {
             let before = old
                 .route_for_unauthenticated(probe)
                 .and_then(|route| old.route_version_for(route));
             let was_public = before.is_some_and(|before| {
                 let mut all = before.route.destinations.iter();
                 !before.level.is_protected()
-                    && all.any(|used| used.overlaps(own) && !before.is_rejected_by(used, probe))
+                    && all.any(|old_destination| {
+                        old_destination.overlaps(destination)
+                            && !before.is_rejected_by(old_destination, probe)
+                    })
             });
-            route.admits(probe) && !route.is_rejected_by(own, probe) && !was_public
+            route.admits(probe) && !route.is_rejected_by(destination, probe) && !was_public
         })
     })
 }
@@ -163,7 +165,7 @@ fn may_use_indirectly(route: &RouteVersion<'_>, service: &str) -> bool {
         .route
         .destinations
         .iter()
-        .any(|own| own.kind == "service" && own.name() == service)
+        .any(|destination| destination.kind == "service" && destination.name() == service)
     {
         return false;
     }
@@ -190,14 +192,14 @@ fn find_covered_request(
     route: &RouteVersion<'_>,
     destination: &Destination,
     service: &Destination,
-    is_wanted: impl Fn(&Probe) -> bool,
+    predicate: impl Fn(&Probe) -> bool,
 ) -> Option<Probe> {
     let requests = sample_requests(route, destination, service);
     route.overlap(route).find(&requests, |probe| {
-        let sent = route.forwarded_path(probe).unwrap_or_default();
+        let forwarded = route.forwarded_path(probe).unwrap_or_default();
         let mut bases = destination.base_paths().into_iter();
-        bases.any(|base| service.requires_auth_for_url(&format!("{base}{sent}")))
-            && is_wanted(probe)
+        bases.any(|base| service.requires_auth_for_url(&format!("{base}{forwarded}")))
+            && predicate(probe)
     })
 }
 
@@ -212,45 +214,53 @@ fn sample_requests(
     for prefix in service.auth_prefixes() {
         let prefix = prefix.trim_end_matches(['*', '/']);
         for prefix in [prefix.to_owned(), prefix.to_ascii_uppercase()] {
-            let Some(covered) = PathSamples::new(&format!("{prefix}/**")) else {
+            let Some(protected_paths) = PathSamples::new(&format!("{prefix}/**")) else {
                 continue;
             };
-            for own in route.samples() {
-                requests.extend(own.shared_with(&covered));
+            for samples in route.samples() {
+                requests.extend(samples.common_paths(&protected_paths));
             }
             for rewrite in route.rewrites_to(destination) {
                 for base in service.base_paths().into_iter().chain([""]) {
-                    let urls = covered.paths.iter().map(|path| format!("{base}{path}"));
+                    let urls = protected_paths
+                        .paths
+                        .iter()
+                        .map(|path| format!("{base}{path}"));
                     requests.extend(urls.filter_map(|url| rewrite.request_for(&url)));
                 }
             }
         }
     }
-    requests.extend(route.samples().iter().flat_map(|own| own.paths.clone()));
+    requests.extend(
+        route
+            .samples()
+            .iter()
+            .flat_map(|samples| samples.paths.clone()),
+    );
     requests
 }
 
 /// Warns if no client can satisfy `require_auth` on a route. That is normal for a public route that
 /// only partly overlaps a protected prefix, so such a route is reported only if its previous
 /// version, `before`, could authenticate clients.
-pub(super) fn find_locked_out(
+pub(super) fn find_unsatisfiable(
     route: &RouteVersion<'_>,
     before: Option<&RouteVersion<'_>>,
     findings: &mut Findings,
 ) {
     if !route.route.info.may_require_auth
-        || route.may_verify()
-        || route.route.order.checks().ends_early()
+        || route.can_satisfy_require_auth()
+        || route.route.order.checks().short_circuits()
     {
         return;
     }
-    let could_verify = before.is_some_and(|before| before.may_verify());
+    let was_satisfiable = before.is_some_and(|before| before.can_satisfy_require_auth());
     let was_covered = before.is_some_and(|before| before.route.is_behind_require_auth);
     let is_newly_covered = route.route.is_behind_require_auth && !was_covered;
     for service in &route.route.destinations {
         let matches_route = |probe: &Probe| probe.matches_route(route.version.table, route.route);
         if is_newly_covered
-            || could_verify
+            || was_satisfiable
                 && find_covered_request(route, service, service, matches_route).is_some()
         {
             let detail = format!(
@@ -274,17 +284,17 @@ pub(super) fn find_stripped_prefixes(route: &RouteVersion<'_>, findings: &mut Fi
         for prefix in service.auth_prefixes() {
             let Some(rest) = route
                 .route
-                .below_prefix(prefix.trim_end_matches(['*', '/']))
+                .strip_route_prefix(prefix.trim_end_matches(['*', '/']))
             else {
                 continue;
             };
-            let sent = if rest.is_empty() { "/" } else { rest };
-            if service.requires_auth_for(sent) {
+            let forwarded = if rest.is_empty() { "/" } else { rest };
+            if service.requires_auth_for(forwarded) {
                 continue;
             }
             let detail = format!(
                 "{}`{prefix}` is public although `require_auth` of service `{}` lists it, because `strip_path` \
-                 forwards it as `{sent}`: list `{sent}`, the path that the upstream receives",
+                 forwards it as `{forwarded}`: list `{forwarded}`, the path that the upstream receives",
                 route.version.message_prefix(),
                 service.name()
             );
@@ -305,8 +315,8 @@ pub(super) fn protected_client_paths(route: &RouteVersion<'_>) -> Vec<String> {
             continue;
         }
         for rewrite in route.rewrites_to(service) {
-            if service.requires_auth_for_url(rewrite.sent.literal_prefix()) {
-                paths.insert(rewrite.received.as_str().to_owned());
+            if service.requires_auth_for_url(rewrite.forwarded.literal_prefix()) {
+                paths.insert(rewrite.route_pattern.as_str().to_owned());
                 continue;
             }
             for prefix in prefixes {
@@ -324,9 +334,9 @@ pub(super) fn protected_client_paths(route: &RouteVersion<'_>) -> Vec<String> {
 
 /// The request path that leads to a prefix on the upstream server, if the route can reach it.
 fn client_path(rewrite: &Rewrite<'_>, prefix: &str) -> Option<String> {
-    let covered = PathSamples::new(&format!("{prefix}/**"))?;
-    let reachable = PathSamples::new(rewrite.sent.as_str())?;
-    if reachable.shared_with(&covered).is_empty() {
+    let protected_paths = PathSamples::new(&format!("{prefix}/**"))?;
+    let reachable = PathSamples::new(rewrite.forwarded.as_str())?;
+    if reachable.common_paths(&protected_paths).is_empty() {
         return None;
     }
     rewrite.request_for(prefix)

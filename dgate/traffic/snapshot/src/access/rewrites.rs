@@ -9,11 +9,11 @@ use std::collections::HashMap;
 
 /// How a route rewrites the requests that match one of its path patterns.
 pub(super) struct Rewrite<'a> {
-    pub(super) received: &'a Pattern,
+    pub(super) route_pattern: &'a Pattern,
     /// The path in the endpoint's URL.
     pub(super) base_path: &'a str,
     /// The paths that the destination receives, including the base path.
-    pub(super) sent: Pattern,
+    pub(super) forwarded: Pattern,
     /// The prefix replacement, or `None` if the upstream path is built from parameters.
     prefixes: Option<Prefixes<'a>>,
 }
@@ -25,10 +25,14 @@ struct Prefixes<'a> {
 
 impl<'a> Rewrite<'a> {
     /// Returns `None` if the upstream path depends on more than the pattern's parameters.
-    pub(super) fn new(route: &'a Route, received: &'a Pattern, base_path: &'a str) -> Option<Self> {
+    pub(super) fn new(
+        route: &'a Route,
+        route_pattern: &'a Pattern,
+        base_path: &'a str,
+    ) -> Option<Self> {
         let prefixes = match &route.upstream_path {
             None if route.strip_path => Some(Prefixes {
-                removed: received.literal_prefix().trim_end_matches('/'),
+                removed: route_pattern.literal_prefix().trim_end_matches('/'),
                 added: "",
             }),
             None => Some(Prefixes {
@@ -41,43 +45,50 @@ impl<'a> Rewrite<'a> {
                 added.map(|added| Prefixes { removed: "", added })
             }
         };
-        let mut sent = match &prefixes {
-            Some(prefixes) => prefixes.apply(received)?,
-            None => from_template(route.upstream_path.as_deref()?, received)?,
+        let mut forwarded = match &prefixes {
+            Some(prefixes) => prefixes.apply(route_pattern)?,
+            None => from_template(route.upstream_path.as_deref()?, route_pattern)?,
         };
         if !base_path.is_empty() {
             // If `strip_path` removes the whole path, the endpoint receives only its base path.
-            let is_bare = route.strip_path && sent.as_str() == "/";
-            let rest = if is_bare { "" } else { sent.as_str() };
-            sent = Pattern::parse(&format!("{base_path}{rest}")).ok()?;
+            let is_fully_stripped = route.strip_path && forwarded.as_str() == "/";
+            let rest = if is_fully_stripped {
+                ""
+            } else {
+                forwarded.as_str()
+            };
+            forwarded = Pattern::parse(&format!("{base_path}{rest}")).ok()?;
         }
         Some(Self {
-            received,
+            route_pattern,
             base_path,
-            sent,
+            forwarded,
             prefixes,
         })
     }
 
-    /// Reverses the rewrite: returns a request path that is forwarded as `sent`, which must match
-    /// [`Self::sent`].
-    pub(super) fn request_for(&self, sent: &str) -> Option<String> {
+    /// Reverses the rewrite: returns a request path that is forwarded as `forwarded`, which must match
+    /// [`Self::forwarded`].
+    pub(super) fn request_for(&self, forwarded: &str) -> Option<String> {
         if let Some(Prefixes { removed, added }) = self.prefixes {
-            let rest = sent.strip_prefix(self.base_path)?.strip_prefix(added)?;
-            let is_bare = rest == "/" && self.received.rest.is_none() && !removed.is_empty();
-            if is_bare && !self.received.as_str().ends_with('/') {
+            let rest = forwarded
+                .strip_prefix(self.base_path)?
+                .strip_prefix(added)?;
+            let is_fully_stripped =
+                rest == "/" && self.route_pattern.rest.is_none() && !removed.is_empty();
+            if is_fully_stripped && !self.route_pattern.as_str().ends_with('/') {
                 return Some(removed.to_owned());
             }
             return Some(format!("{removed}{rest}"));
         }
-        let values = parameters_of(&self.sent, sent)?;
-        let mut names = self.received.parameters();
+        let values = extract_parameters(&self.forwarded, forwarded)?;
+        let mut names = self.route_pattern.parameters();
         let mut next_value = || {
             let value = names.next().and_then(|name| values.get(name));
             value.map_or(FILLERS[0], |value| *value)
         };
         let mut path = String::new();
-        for segment in &self.received.segments {
+        for segment in &self.route_pattern.segments {
             path.push('/');
             match segment {
                 Segment::Parameter => path += next_value(),
@@ -85,7 +96,7 @@ impl<'a> Rewrite<'a> {
                 _ => path += &fill(segment, FILLERS[0]),
             }
         }
-        match self.received.rest {
+        match self.route_pattern.rest {
             Some(Rest::Named) => path += &format!("/{}", next_value()),
             _ if path.is_empty() => path.push('/'),
             _ => {}
@@ -95,10 +106,10 @@ impl<'a> Rewrite<'a> {
 }
 
 impl Prefixes<'_> {
-    fn apply(&self, received: &Pattern) -> Option<Pattern> {
+    fn apply(&self, route_pattern: &Pattern) -> Option<Pattern> {
         // Count segments, because the pattern's source may spell the prefix differently.
         let removed_count = self.removed.matches('/').count();
-        let mut rest = received.as_str();
+        let mut rest = route_pattern.as_str();
         for _ in 0..removed_count {
             rest = rest.trim_start_matches('/');
             rest = rest.find('/').map_or("", |end| &rest[end..]);
@@ -110,22 +121,25 @@ impl Prefixes<'_> {
 
 /// Parses `upstream_path` as a pattern. `/v2/{params.rest}` becomes `/v2/{*rest}` if `rest` is the
 /// route's catch-all parameter.
-fn from_template(template: &str, received: &Pattern) -> Option<Pattern> {
+fn from_template(template: &str, route_pattern: &Pattern) -> Option<Pattern> {
     let mut text = template.replace("{params.", "{");
-    if received.rest == Some(Rest::Named)
-        && let Some(rest) = received.parameters().last()
+    if route_pattern.rest == Some(Rest::Named)
+        && let Some(rest) = route_pattern.parameters().last()
     {
         text = text.replace(&format!("{{{rest}}}"), &format!("{{*{rest}}}"));
     }
-    let sent = Pattern::parse(&text).ok()?;
-    let is_known = |name| received.parameters().any(|known| known == name);
-    let has_only_known = sent.parameters().all(is_known);
-    has_only_known.then_some(sent)
+    let forwarded = Pattern::parse(&text).ok()?;
+    let is_known = |name| route_pattern.parameters().any(|known| known == name);
+    let has_only_known = forwarded.parameters().all(is_known);
+    has_only_known.then_some(forwarded)
 }
 
 /// Extracts the pattern's parameter values from `path`. Returns `None` if a parameter covers only
 /// part of a segment.
-fn parameters_of<'a>(pattern: &'a Pattern, path: &'a str) -> Option<HashMap<&'a str, &'a str>> {
+fn extract_parameters<'a>(
+    pattern: &'a Pattern,
+    path: &'a str,
+) -> Option<HashMap<&'a str, &'a str>> {
     let mut values = HashMap::new();
     let mut names = pattern.parameters();
     let mut parts = path

@@ -1,5 +1,7 @@
 //! The access audit's view of a route: its access level, its neighbours in the router, and the
 //! requests that may match both it and another route.
+//!
+//! A *version* of a namespace is either the live configuration or a rollout's candidate. A `Probe` is a generated sample request.
 
 use super::conditions::{self, ConditionSample};
 use super::findings::Finding;
@@ -89,18 +91,21 @@ impl<'a> NamespaceVersion<'a> {
         })
     }
 
-    /// The routes in a region that `is_wanted` accepts, by name.
+    /// Returns the routes in `region` that satisfy `predicate`, keyed by name.
     pub(super) fn routes_in(
         self,
         region: Region<'_>,
-        is_wanted: &dyn Fn(&RouteVersion<'a>) -> bool,
+        predicate: &dyn Fn(&RouteVersion<'a>) -> bool,
     ) -> BTreeMap<&'a str, RouteVersion<'a>> {
         let mut found = BTreeMap::new();
         for path in region.paths {
             self.table.router.near(region.hosts, path, &mut |route| {
-                if let Some(route) = self.route_version_for(route).filter(is_wanted)
+                if let Some(route) = self.route_version_for(route).filter(predicate)
                     && (!route.has_regex_path()
-                        || route.samples().iter().any(|own| own.is_near(path)))
+                        || route
+                            .samples()
+                            .iter()
+                            .any(|samples| samples.may_overlap_with(path)))
                 {
                     found.insert(route.name(), route);
                 }
@@ -129,7 +134,7 @@ impl<'a> RouteVersion<'a> {
 
     /// Returns whether a matching request needs generated values for regular expressions or
     /// conditions.
-    pub(super) fn is_sampled(&self) -> bool {
+    pub(super) fn needs_generated_values(&self) -> bool {
         self.has_regex_path() || self.has_regex_host() || conditions::count(self.spec) > 0
     }
 
@@ -178,12 +183,12 @@ impl<'a> RouteVersion<'a> {
     ) -> Vec<(&'s PathSamples, &'s PathSamples)> {
         let mut pairs = Vec::new();
         if self.has_regex_path() || other.has_regex_path() {
-            for own in self.samples() {
+            for path in self.samples() {
                 let others = other.samples().iter();
                 pairs.extend(
                     others
-                        .filter(|other| own.has_regex || other.has_regex)
-                        .map(|other| (own, other)),
+                        .filter(|other| path.has_regex || other.has_regex)
+                        .map(|other| (path, other)),
                 );
             }
         }
@@ -220,7 +225,7 @@ impl<'a> RouteVersion<'a> {
     /// more than the request path.
     pub(super) fn forwarded_path(&self, probe: &Probe) -> Option<String> {
         let Some(template) = &self.spec.upstream_path else {
-            let stripped = self.route.below_prefix(&probe.path);
+            let stripped = self.route.strip_route_prefix(&probe.path);
             return Some(stripped.unwrap_or(&probe.path).to_owned());
         };
         let mut path = template
@@ -241,8 +246,8 @@ impl<'a> RouteVersion<'a> {
     }
 
     /// Returns whether any client can satisfy `require_auth` on this route.
-    pub(super) fn may_verify(&self) -> bool {
-        self.version.verified_level(self.route) != AccessLevel::Nobody
+    pub(super) fn can_satisfy_require_auth(&self) -> bool {
+        self.version.require_auth_level(self.route) != AccessLevel::Nobody
     }
 
     /// Returns whether the route exists only to reject requests. Such a route has no upstream, and
@@ -261,11 +266,12 @@ impl<'a> RouteVersion<'a> {
     ) -> Option<&'a Destination> {
         let mut all = self.route.destinations.iter();
         if protected.is_deny_route() {
-            return all.find(|own| !own.is_plugin());
+            return all.find(|destination| !destination.is_plugin());
         }
         let others = &protected.route.destinations;
-        self.destination_shared_with(protected.route)
-            .or_else(|| all.find(|own| others.iter().any(|other| own.shares_server(other))))
+        self.destination_shared_with(protected.route).or_else(|| {
+            all.find(|destination| others.iter().any(|other| destination.shares_server(other)))
+        })
     }
 
     /// Returns whether both routes forward the request to the same content. The result depends on
@@ -281,7 +287,7 @@ impl<'a> RouteVersion<'a> {
     }
 
     fn upstream_urls(&self, probe: &Probe) -> Vec<(&'a Address, String)> {
-        let Some(sent) = self.forwarded_path(probe) else {
+        let Some(forwarded) = self.forwarded_path(probe) else {
             return Vec::new();
         };
         let endpoints = self
@@ -290,7 +296,12 @@ impl<'a> RouteVersion<'a> {
             .iter()
             .flat_map(Destination::endpoints);
         endpoints
-            .map(|endpoint| (&endpoint.address, format!("{}{sent}", endpoint.base_path)))
+            .map(|endpoint| {
+                (
+                    &endpoint.address,
+                    format!("{}{forwarded}", endpoint.base_path),
+                )
+            })
             .collect()
     }
 
@@ -308,7 +319,7 @@ impl<'a> RouteVersion<'a> {
             code: AccessFinding::OPENED,
             bypassed,
             method: probe.map(|probe| probe.method.to_string()),
-            url: probe.map(|probe| self.version.url_of(probe)),
+            url: probe.map(|probe| self.version.probe_url(probe)),
             problem: self.version.message_prefix() + &problem,
             remedy: remedy.to_owned(),
         }
@@ -317,7 +328,12 @@ impl<'a> RouteVersion<'a> {
     /// Returns the first destination that this route shares with `other`.
     pub(super) fn destination_shared_with(&self, other: &CompiledRoute) -> Option<&'a Destination> {
         let mut destinations = self.route.destinations.iter();
-        destinations.find(|own| other.destinations.iter().any(|other| own.overlaps(other)))
+        destinations.find(|destination| {
+            other
+                .destinations
+                .iter()
+                .any(|other| destination.overlaps(other))
+        })
     }
 
     /// Returns the checks that run custom code, whose outcome the audit cannot predict.
@@ -327,7 +343,7 @@ impl<'a> RouteVersion<'a> {
         let consumers = self.version.consumers();
         let checks = self.route.order.checks().iter();
         checks.filter(move |check| {
-            snapshot.level_of_check(check, name, consumers) == AccessLevel::Code
+            snapshot.check_access_level(check, name, consumers) == AccessLevel::Code
         })
     }
 
@@ -346,51 +362,52 @@ impl<'a> RouteVersion<'a> {
         let found = self.version.route_for_unauthenticated(probe);
         let mut destinations = self.route.destinations.iter();
         found.is_some_and(|route| std::ptr::eq(route, self.route))
-            && !destinations.all(|own| self.is_rejected_by(own, probe))
+            && !destinations.all(|destination| self.is_rejected_by(destination, probe))
     }
 
     /// Returns whether two versions of a route are equivalent for the audit, so that the new one
     /// exposes nothing new.
     pub(super) fn is_equivalent(&self, other: &Self) -> bool {
-        let own = self.spec;
+        let old = self.spec;
         let new = other.spec;
         let destinations = &self.route.destinations;
         let mut pairs = destinations.iter().zip(&other.route.destinations);
         let code_name = |check: &'a Check| &*check.name;
         self.level.is_protected() == other.level.is_protected()
-            && (!other.route.info.may_require_auth || self.may_verify() == other.may_verify())
+            && (!other.route.info.may_require_auth
+                || self.can_satisfy_require_auth() == other.can_satisfy_require_auth())
             && self.matches_same_requests(other)
-            && own.strip_path == new.strip_path
-            && own.upstream_path == new.upstream_path
-            && own.modules == new.modules
-            && own.tags == new.tags
+            && old.strip_path == new.strip_path
+            && old.upstream_path == new.upstream_path
+            && old.modules == new.modules
+            && old.tags == new.tags
             && self
                 .custom_code_checks()
                 .map(code_name)
                 .eq(other.custom_code_checks().map(code_name))
             && destinations.len() == other.route.destinations.len()
-            && pairs.all(|(own, other)| own.is_same(other))
+            && pairs.all(|(destination, other)| destination.is_same(other))
     }
 
     /// Returns whether two versions of a route match the same requests.
     pub(super) fn matches_same_requests(&self, other: &Self) -> bool {
-        let own = self.spec;
+        let old = self.spec;
         let new = other.spec;
-        own.hosts == new.hosts
-            && own.paths == new.paths
-            && own.trailing_slash == new.trailing_slash
-            && own.methods == new.methods
-            && own.headers == new.headers
-            && own.query == new.query
-            && own.query_string == new.query_string
-            && own.ports == new.ports
-            && own.clients == new.clients
-            && own.priority == new.priority
+        old.hosts == new.hosts
+            && old.paths == new.paths
+            && old.trailing_slash == new.trailing_slash
+            && old.methods == new.methods
+            && old.headers == new.headers
+            && old.query == new.query
+            && old.query_string == new.query_string
+            && old.ports == new.ports
+            && old.clients == new.clients
+            && old.priority == new.priority
     }
 
     /// Returns the rank of the route's best pattern for `host`. More specific patterns sort first,
     /// and a route without hosts sorts last.
-    pub(super) fn rank_of_host(&self, host: &str) -> impl Ord + use<> {
+    pub(super) fn host_rank(&self, host: &str) -> impl Ord + use<> {
         let matching = self.hosts().iter().filter(|pattern| pattern.matches(host));
         let best = matching.map(DomainPattern::rank).min();
         (best.is_none(), best)
@@ -439,10 +456,10 @@ impl<'a> RouteVersion<'a> {
         if self.has_only_exact_hosts() || other.has_only_exact_hosts() {
             return all;
         }
-        for own in self.hosts() {
+        for pattern in self.hosts() {
             for other in other.hosts() {
-                let joint =
-                    hosts::joint_example(own, other).or_else(|| hosts::joint_example(other, own));
+                let joint = hosts::joint_example(pattern, other)
+                    .or_else(|| hosts::joint_example(other, pattern));
                 all.extend(joint.filter(is_common));
             }
         }
@@ -484,11 +501,11 @@ pub(super) struct Overlap {
 }
 
 impl Overlap {
-    /// The first request for one of these paths that `is_wanted` accepts.
+    /// Combines these properties with each of `paths`, and returns the first request that satisfies `predicate`.
     pub(super) fn find(
         &self,
         paths: &[String],
-        is_wanted: impl Fn(&Probe) -> bool,
+        predicate: impl Fn(&Probe) -> bool,
     ) -> Option<Probe> {
         let mut remaining = MAX_PROBES;
         for (method, conditions) in pairs(&self.methods, &self.conditions) {
@@ -502,7 +519,7 @@ impl Overlap {
                         path: path.clone(),
                         conditions: conditions.clone(),
                     };
-                    if is_wanted(&probe) {
+                    if predicate(&probe) {
                         return Some(probe);
                     }
                 }

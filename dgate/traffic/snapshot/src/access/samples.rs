@@ -63,7 +63,7 @@ impl PathSamples {
             ),
         };
         let region = Pattern::parse(&format!("{prefix}/**")).or_else(|_| Pattern::parse("/**"));
-        let mut own = Self {
+        let mut result = Self {
             region: region.ok()?,
             has_regex: true,
             paths: Vec::new(),
@@ -71,14 +71,14 @@ impl PathSamples {
         };
         for path in paths {
             let path = normalize(&utf8_percent_encode(&path, ENCODED).to_string()).into_owned();
-            if own.may_match(&path) && !own.paths.contains(&path) {
-                own.paths.push(path);
+            if result.may_match(&path) && !result.paths.contains(&path) {
+                result.paths.push(path);
             }
         }
-        Some(own)
+        Some(result)
     }
 
-    /// A quick test that saves most lookups in the router.
+    /// Returns `false` if `path` cannot match. This cheap filter avoids most router lookups.
     fn may_match(&self, path: &str) -> bool {
         match &self.pattern.regex {
             Some(regex) if self.pattern.is_whole_path_regex() => {
@@ -89,22 +89,23 @@ impl PathSamples {
     }
 
     /// Returns `false` if the literal prefixes rule out a common path.
-    pub(super) fn is_near(&self, other: &Pattern) -> bool {
-        let own = self.region.literal_prefix();
+    pub(super) fn may_overlap_with(&self, other: &Pattern) -> bool {
+        let prefix = self.region.literal_prefix();
         let other = other.literal_prefix();
-        own.starts_with(other) || other.starts_with(own)
+        prefix.starts_with(other) || other.starts_with(prefix)
     }
 
     /// Returns paths that may match both patterns.
-    pub(super) fn shared_with(&self, other: &Self) -> Vec<String> {
+    pub(super) fn common_paths(&self, other: &Self) -> Vec<String> {
         let all = self.paths.iter();
-        all.flat_map(|sample| self.vary(sample, other)).collect()
+        all.flat_map(|sample| self.combine_samples(sample, other))
+            .collect()
     }
 
     /// Combines `sample` with another pattern's samples. For example, `/x.css` and `/admin` produce
     /// `/admin/x.css`.
-    pub(super) fn vary(&self, sample: &str, other: &Self) -> Vec<String> {
-        if !self.is_near(&other.region) {
+    pub(super) fn combine_samples(&self, sample: &str, other: &Self) -> Vec<String> {
+        if !self.may_overlap_with(&other.region) {
             return Vec::new();
         }
         let mut all = vec![sample.to_owned()];

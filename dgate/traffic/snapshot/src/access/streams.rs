@@ -16,10 +16,10 @@ use std::sync::Arc;
 /// The port used in the sample URL for a stream without `ports`.
 const HTTPS_PORT: u16 = 443;
 
-const REMEDY: &str = "list the addresses that may connect in `clients` of the stream";
+const REMEDY: &str = "add an IP allowlist to the stream's `clients` setting";
 
 impl Snapshot {
-    pub(super) fn level_of_stream(&self, stream: &Stream) -> AccessLevel {
+    pub(super) fn stream_access_level(&self, stream: &Stream) -> AccessLevel {
         if self.stream_requires_certificate(stream) {
             AccessLevel::Certificate
         } else if stream.clients.is_empty() || stream.clients.covers_a_protocol() {
@@ -34,11 +34,10 @@ impl Snapshot {
             return false;
         }
         let spec = &stream.spec;
-        // A wildcard may match a host in another namespace, to which domains with `ports` do not
-        // apply.
-        let may_get_foreign_name = spec.hosts.iter().any(|host| host.contains(['*', '/']))
+        // Port-specific `mtls` rules apply only to hosts in the `default` namespace. A wildcard or regex may also match a host in another namespace, so it cannot rely on those rules. An empty port list ignores them.
+        let may_match_other_namespace = spec.hosts.iter().any(|host| host.contains(['*', '/']))
             && self.domains.hosts.keys().any(|name| &**name != "default");
-        let ports: &[u16] = if may_get_foreign_name {
+        let ports: &[u16] = if may_match_other_namespace {
             &[]
         } else {
             &spec.ports
@@ -48,11 +47,11 @@ impl Snapshot {
 
     pub(super) fn public_streams(&self) -> impl Iterator<Item = &Arc<Stream>> {
         let all = self.streams.all.values();
-        all.filter(|stream| !self.level_of_stream(stream).is_protected())
+        all.filter(|stream| !self.stream_access_level(stream).is_protected())
     }
 
     /// Returns a URL at which an unauthenticated client reaches the stream.
-    fn url_of_stream(&self, stream: &Stream) -> Option<String> {
+    fn stream_url(&self, stream: &Stream) -> Option<String> {
         if stream.spec.ports.is_empty() {
             return self.url_on_port(stream, HTTPS_PORT);
         }
@@ -69,8 +68,7 @@ impl Snapshot {
         if spec.hosts.is_empty() {
             return reaches_stream(None).then(|| format!("tcp://{}:{port}", OTHER_HOSTS[0]));
         }
-        // A stream without `ports` may be reachable on other listeners too, so ignore port-specific
-        // domains.
+        // A stream without `ports` is reachable on other listeners too, so a rule for one port does not protect it. Port 0 matches no port-specific domain.
         let rules_port = if spec.ports.is_empty() { 0 } else { port };
         let needs_certificate = |host: &str| {
             stream.terminates_tls
@@ -78,7 +76,7 @@ impl Snapshot {
                     .site(host)
                     .is_some_and(|site| self.requires_certificate_on(site, host, rules_port))
         };
-        let mut patterns = hosts::parse_plain(&spec.hosts);
+        let mut patterns = hosts::parse_non_regex(&spec.hosts);
         if stream.terminates_tls {
             patterns.extend(self.public_patterns(&stream.namespace).cloned());
         }
@@ -104,8 +102,11 @@ pub(super) fn find_bypasses<'a>(
         }
         let consumers = snapshot.consumers(&stream.namespace).map(Arc::as_ref);
         for check in stream.skipped_checks.iter() {
-            // A consumer's `routes` list never includes a stream.
-            if snapshot.level_of_check(check, "", consumers).is_protected() {
+            // Pass an empty route name, because a consumer's `routes` allowlist never includes a stream.
+            if snapshot
+                .check_access_level(check, "", consumers)
+                .is_protected()
+            {
                 let owner = if check.owner.is_some() {
                     "its namespace"
                 } else {
@@ -125,10 +126,10 @@ pub(super) fn find_bypasses<'a>(
             .destinations
             .iter()
             .flat_map(Destination::endpoints);
-        let sharing = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
-        for stream in sharing.flatten() {
+        let same_address = endpoints.filter_map(|endpoint| by_address.get(&endpoint.address));
+        for stream in same_address.flatten() {
             let bypassed = relative_name(&stream.namespace, &route.key());
-            let cause = format!("which has an endpoint of the protected route `{bypassed}`");
+            let cause = format!("which shares an endpoint with the protected route `{bypassed}`");
             report(snapshot, stream, bypassed, &cause, findings);
         }
     }
@@ -144,11 +145,11 @@ fn report(
     if findings.is_full() {
         return;
     }
-    let Some(url) = snapshot.url_of_stream(stream) else {
+    let Some(url) = snapshot.stream_url(stream) else {
         return;
     };
     findings.add(Finding {
-        key: key_of(stream),
+        key: stream_key(stream),
         tags: &stream.spec.tags,
         code: AccessFinding::AUTH_BYPASS,
         bypassed,
@@ -166,22 +167,22 @@ fn report(
 pub(super) fn find_newly_public(old: &Snapshot, new: &Snapshot, findings: &mut Findings) {
     for stream in new.public_streams() {
         let before = old.stream(&[stream.namespace.clone(), stream.name.clone()]);
-        let Some(level) = before.map(|before| old.level_of_stream(before)) else {
+        let Some(level) = before.map(|before| old.stream_access_level(before)) else {
             continue;
         };
         if !level.is_protected() {
             continue;
         }
-        let url = new.url_of_stream(stream);
+        let url = new.stream_url(stream);
         let location = url.as_ref().map(|url| format!(" at `{url}`"));
         findings.add(Finding {
-            key: key_of(stream),
+            key: stream_key(stream),
             tags: &stream.spec.tags,
             code: AccessFinding::OPENED,
             bypassed: stream.name.to_string(),
             method: None,
             problem: format!(
-                "the access of stream `{}` changes from `{}` to `everyone`, so any client can connect{}",
+                "the access level of stream `{}` changes from `{}` to `everyone`, so any client can connect{}",
                 stream.name,
                 level.as_str(),
                 location.unwrap_or_default()
@@ -192,6 +193,6 @@ pub(super) fn find_newly_public(old: &Snapshot, new: &Snapshot, findings: &mut F
     }
 }
 
-pub(super) fn key_of(stream: &Stream) -> Key {
+pub(super) fn stream_key(stream: &Stream) -> Key {
     Key::new(Kind::Stream, &*stream.namespace, &*stream.name)
 }

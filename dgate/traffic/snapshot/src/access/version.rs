@@ -49,15 +49,16 @@ impl Probe {
     }
 
     /// Returns the route selected for an unauthenticated client. The client is assumed to be in the
-    /// `clients` list of `listed_by`.
+    /// `clients` list of `allowlisted_route`.
     pub(super) fn route_in<'t>(
         &self,
         table: &'t Table,
-        listed_by: Option<&CompiledRoute>,
+        allowlisted_route: Option<&CompiledRoute>,
     ) -> Option<&'t CompiledRoute> {
         self.search(table, &|conditions, route| {
             conditions.is_none_or(|conditions| {
-                let is_listed = listed_by.is_some_and(|own| std::ptr::eq(own, &**route));
+                let is_listed =
+                    allowlisted_route.is_some_and(|candidate| std::ptr::eq(candidate, &**route));
                 self.meets(conditions) && (is_listed || conditions.audience.allows_any_client())
             })
         })
@@ -85,7 +86,7 @@ impl Probe {
                 && route
                     .destinations
                     .iter()
-                    .any(|own| own.overlaps(destination))
+                    .any(|candidate| candidate.overlaps(destination))
                 && conditions.is_none_or(|all| self.meets(all))
         });
         found.is_some()
@@ -111,10 +112,10 @@ impl Probe {
     fn search<'t>(
         &self,
         table: &'t Table,
-        admitted: &dyn Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
+        predicate: &dyn Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Option<&'t CompiledRoute> {
         let path = dgate_pattern::path::normalize(&self.path);
-        let found = table.search(&self.host, &self.method, &path, &admitted);
+        let found = table.search(&self.host, &self.method, &path, &predicate);
         Some(found.ok()?.value())
     }
 }
@@ -130,8 +131,8 @@ impl Snapshot {
     /// The live version of a namespace, and then its candidate.
     pub(super) fn versions_of(&self, namespace: &str) -> Vec<NamespaceVersion<'_>> {
         let candidates = self.splits.iter().map(|split| &split.candidate.table);
-        let own = candidates.filter(|table| *table.namespace == *namespace);
-        let tables = self.artifacts.table(namespace).into_iter().chain(own);
+        let candidate = candidates.filter(|table| *table.namespace == *namespace);
+        let tables = self.artifacts.table(namespace).into_iter().chain(candidate);
         tables.map(|table| self.version(table)).collect()
     }
 
@@ -143,7 +144,7 @@ impl Snapshot {
     }
 
     /// Returns the access level that `check` imposes on the named route.
-    pub(super) fn level_of_check(
+    pub(super) fn check_access_level(
         &self,
         check: &Check,
         route: &str,
@@ -170,8 +171,8 @@ impl<'a> NamespaceVersion<'a> {
     /// Returns the rollout's ID if this version is a candidate.
     pub(super) fn rollout(&self) -> Option<u64> {
         let mut splits = self.snapshot.splits.iter();
-        let own = splits.find(|split| std::ptr::eq(&*split.candidate.table, self.table));
-        own.map(|split| split.rollout.id)
+        let candidate = splits.find(|split| std::ptr::eq(&*split.candidate.table, self.table));
+        candidate.map(|split| split.rollout.id)
     }
 
     /// Returns a message prefix that names the rollout, or an empty string for the live version.
@@ -192,7 +193,10 @@ impl<'a> NamespaceVersion<'a> {
         let mut level = AccessLevel::Everyone;
         let name = &route.info.name;
         for check in route.order.checks().iter() {
-            level = level.min(self.snapshot.level_of_check(check, name, self.consumers()));
+            level = level.min(
+                self.snapshot
+                    .check_access_level(check, name, self.consumers()),
+            );
         }
         if level > AccessLevel::Certificate
             && self
@@ -207,14 +211,14 @@ impl<'a> NamespaceVersion<'a> {
         // Custom code may respond without calling the service, or change the path.
         if !level.is_protected() && route.is_behind_require_auth && !route.order.checks().has_code()
         {
-            return self.verified_level(route);
+            return self.require_auth_level(route);
         }
         level
     }
 
     /// Returns the access level that `require_auth` imposes on a route.
-    pub(super) fn verified_level(&self, route: &CompiledRoute) -> AccessLevel {
-        if route.order.checks().may_verify() || self.snapshot.has_app_layers {
+    pub(super) fn require_auth_level(&self, route: &CompiledRoute) -> AccessLevel {
+        if route.order.checks().can_satisfy_require_auth() || self.snapshot.has_app_layers {
             AccessLevel::Authentication
         } else if route.info.internals.has_allowlist {
             AccessLevel::Address
@@ -244,7 +248,7 @@ impl<'a> NamespaceVersion<'a> {
         probe.route_in(self.table, None)
     }
 
-    pub(super) fn url_of(&self, probe: &Probe) -> String {
+    pub(super) fn probe_url(&self, probe: &Probe) -> String {
         let site = self.snapshot.site(&probe.host);
         let access = site.and_then(|site| site.access());
         let needs_tls = access.is_some_and(|access| access.redirect_https) || probe.port == 443;
@@ -267,7 +271,7 @@ impl<'a> NamespaceVersion<'a> {
     /// Formats a request for a warning. Header values are omitted, because a route condition may
     /// contain a secret key.
     pub(super) fn describe_request(&self, probe: &Probe) -> String {
-        let mut text = format!("`{} {}`", probe.method, self.url_of(probe));
+        let mut text = format!("`{} {}`", probe.method, self.probe_url(probe));
         for name in probe.conditions.headers.keys() {
             text += &format!(" and a matching `{name}` header");
         }

@@ -49,7 +49,7 @@ impl MutualTls {
         for certificate in authorities {
             roots
                 .add(certificate)
-                .map_err(|e| format!("holds a certificate that is not valid: {e}"))?;
+                .map_err(|e| format!("contains an invalid certificate: {e}"))?;
         }
         let roots = Arc::new(roots);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone());
@@ -117,8 +117,8 @@ impl Snapshot {
         best.tls.served.as_ref()
     }
 
-    /// The domain whose `mtls` applies to a name on a listener.
-    pub(super) fn client_rules(&self, name: &str, port: u16) -> Option<&DomainTls> {
+    /// Returns the TLS settings of the domain whose `mtls` applies to a server name on `port`.
+    pub(super) fn client_auth_config(&self, name: &str, port: u16) -> Option<&DomainTls> {
         let site = self.site(name)?;
         match self.overriding_rule(site, name, port) {
             Some(rule) => rule.tls.as_deref(),
@@ -142,18 +142,18 @@ impl Snapshot {
             return true;
         }
         let mutual = self
-            .client_rules(name, port)
+            .client_auth_config(name, port)
             .and_then(|tls| tls.mutual.as_ref());
         let Some(mutual) = mutual.filter(|mutual| Arc::ptr_eq(&mutual.auth, auth)) else {
             return false;
         };
-        let Some((own, issuers)) = chain.split_first() else {
+        let Some((leaf, issuers)) = chain.split_first() else {
             return false;
         };
         !mutual.verifier.allows_invalid
             || mutual
                 .verifier
-                .verify(own, issuers, UnixTime::now())
+                .verify(leaf, issuers, UnixTime::now())
                 .is_ok()
     }
 
@@ -180,16 +180,18 @@ impl Snapshot {
             // If the certificate is for another name, the client decides whether to accept it.
             .or_else(|| self.find_certificate(name, port, |_| true))
             .or(default)?;
-        let own = self.client_rules(name, port);
-        let Some((own, mutual)) = own.and_then(|tls| Some((tls, tls.mutual.as_ref()?))) else {
+        let domain_tls = self.client_auth_config(name, port);
+        let Some((domain_tls, mutual)) =
+            domain_tls.and_then(|tls| Some((tls, tls.mutual.as_ref()?)))
+        else {
             return Some(Handshake {
                 config: served.config.clone(),
                 client_auth: None,
             });
         };
         let mut config = mutual.config.clone();
-        let is_own = |own: &Served| Arc::ptr_eq(&own.cert, &served.cert);
-        if !own.served.as_ref().is_some_and(is_own) {
+        let is_selected = |configured: &Served| Arc::ptr_eq(&configured.cert, &served.cert);
+        if !domain_tls.served.as_ref().is_some_and(is_selected) {
             // Clones share the tickets and the session cache of the domain.
             Arc::make_mut(&mut config).cert_resolver =
                 Arc::new(FixedCertificate(Some(served.cert.clone())));

@@ -36,7 +36,7 @@ impl PortRule {
     /// Returns whether this rule's `mtls` overrides the site's. A required certificate takes
     /// precedence, followed by the higher priority.
     fn overrides(&self, site: &Site) -> bool {
-        let Some(own) = &self.client_auth else {
+        let Some(port_auth) = &self.client_auth else {
             return false;
         };
         let Some(other) = site.access().and_then(|access| access.client_auth.as_ref()) else {
@@ -48,7 +48,7 @@ impl PortRule {
             .as_ref()
             .map(|domain| domain.priority)
             .filter(|priority| *priority != i32::MIN);
-        (own.required, self.priority) >= (other.required, priority.unwrap_or(0))
+        (port_auth.required, self.priority) >= (other.required, priority.unwrap_or(0))
     }
 }
 
@@ -93,14 +93,14 @@ impl<'s> ListenerAccess<'s> {
         port: u16,
         server_name: Option<&str>,
     ) -> Option<Self> {
-        let general = site.access().map(Self::from);
+        let domain_access = site.access().map(Self::from);
         let Some(rules) = snapshot.port_rules(site, port) else {
-            return general;
+            return domain_access;
         };
         let Some(rule) = rules.find(host) else {
-            return general;
+            return domain_access;
         };
-        let mut access = general.unwrap_or_default();
+        let mut access = domain_access.unwrap_or_default();
         if let Some(overriding) = snapshot.overriding_rule(site, host, port) {
             access.client_auth = overriding.client_auth.as_ref();
         }

@@ -41,7 +41,7 @@ impl Snapshot {
     // Public only for `dgate-gateway`.
     #[doc(hidden)]
     pub fn still_accepts(&self, session: &mut Session) -> bool {
-        let tls = self.client_rules(&session.name, session.port);
+        let tls = self.client_auth_config(&session.name, session.port);
         let Some(mutual) = tls.and_then(|tls| tls.mutual.as_ref()) else {
             return true;
         };

@@ -68,11 +68,11 @@ impl ChoosableService {
             Some(route) => upstream::for_route(shared, route, prefixes),
             None => shared.clone(),
         };
-        let mut own = with_route_settings(&self.upstream);
+        let mut primary = with_route_settings(&self.upstream);
         if let Some(fallback) = &self.fallback {
-            own = own.with_fallback(with_route_settings(fallback));
+            primary = primary.with_fallback(with_route_settings(fallback));
         }
-        own.pipeline()
+        primary.pipeline()
     }
 }
 
@@ -105,9 +105,9 @@ pub(crate) fn find(
         None => upstream::service_idle_timeout(service.spec()),
     };
     let mut stack = service.upstream_for(route, prefixes);
-    let own_name = route.and_then(|route| route.service.as_deref());
+    let route_service_name = route.and_then(|route| route.service.as_deref());
     // The plugins of the route's own service already ran before the modules.
-    if own_name == Some(name) {
+    if route_service_name == Some(name) {
         return Some(FoundService { choice, stack });
     }
     choice.awaits_plugins = !service.order.plugins().is_empty();
@@ -115,10 +115,16 @@ pub(crate) fn find(
     stack = on_request(|ctx, req| ctx.remove_credentials_of_other_calls(req.headers_mut()))
         .layer(stack);
     stack = service.outer.around(service.order.around_service(stack));
-    let changes_body = |own: &&str| services.get(*own).is_some_and(|own| own.changes_body);
+    let changes_body = |original: &&str| {
+        services
+            .get(*original)
+            .is_some_and(|original| original.changes_body)
+    };
     let entry = ChosenServiceEntry {
-        body_changed_by: own_name.filter(changes_body).map(str::to_owned),
-        own_service: own_name.and_then(|own| services.get(own)).cloned(),
+        body_changed_by: route_service_name.filter(changes_body).map(str::to_owned),
+        route_service: route_service_name
+            .and_then(|original| services.get(original))
+            .cloned(),
         inner: stack,
     };
     let stack = Pipeline::of(entry);
@@ -129,7 +135,7 @@ pub(crate) fn find(
 struct ChosenServiceEntry {
     /// The route's own service, if its plugins change bodies.
     body_changed_by: Option<String>,
-    own_service: Option<Arc<ChoosableService>>,
+    route_service: Option<Arc<ChoosableService>>,
     inner: Pipeline,
 }
 
@@ -139,9 +145,9 @@ impl Answer for ChosenServiceEntry {
     }
 
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        if let Some(own) = &self.body_changed_by {
+        if let Some(original) = &self.body_changed_by {
             let cause = format!(
-                "a plugin of service `{own}` changes the body before the modules run, so no other service may get it: remove `service` from the route, and choose it with `ctx.next`"
+                "a plugin of service `{original}` changes the body before the modules run, so the request cannot be sent to another service: remove `service` from the route, and choose it with `ctx.next`"
             );
             let error = Error::new(ErrorKind::Internal).with_cause(cause);
             return Box::pin(std::future::ready(Err(error.into())));
@@ -160,7 +166,10 @@ impl Answer for ChosenServiceEntry {
         // Undoing a transform may have restored a hidden credential.
         hide_again(&ctx, req.headers_mut());
         enter_chosen_service(&ctx, is_nested, |name| {
-            let mut plugins = self.own_service.iter().flat_map(|own| own.order.plugins());
+            let mut plugins = self
+                .route_service
+                .iter()
+                .flat_map(|original| original.order.plugins());
             plugins.any(|plugin| plugin.hooks.name() == name)
         });
         if let Some(choice) = req.extensions_mut().get_mut::<ServiceChoice>() {

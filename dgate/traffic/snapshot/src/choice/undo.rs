@@ -160,7 +160,7 @@ impl Change {
                 }
                 continue;
             }
-            // A module that appends to a header joins its values.
+            // The header changed again after the plugin ran. A module that appends to a header joins all values into one, so search for the plugin's values as substrings.
             let added: Vec<_> = after
                 .iter()
                 .filter(|value| !before.iter().any(|old| old == *value))
@@ -178,24 +178,24 @@ impl Change {
             return;
         }
         // Compare decoded values, because a module may have re-encoded the query.
-        let has_parameter = |query: &str, wanted: &query::Parameter<'_>| {
+        let has_parameter = |query: &str, expected: &query::Parameter<'_>| {
             query::parameters(query)
-                .any(|other| other.name() == wanted.name() && other.value() == wanted.value())
+                .any(|other| other.name() == expected.name() && other.value() == expected.value())
         };
-        let mut kept = Vec::new();
+        let mut restored_parameters = Vec::new();
         for parameter in query::parameters(uri.query().unwrap_or_default()) {
             if !has_parameter(&self.after.query, &parameter)
                 || has_parameter(&self.before.query, &parameter)
             {
-                kept.push(parameter.raw);
+                restored_parameters.push(parameter.raw);
                 continue;
             }
             let replaced = query::parameters(&self.before.query).find(|old| {
                 old.name() == parameter.name() && !has_parameter(&self.after.query, old)
             });
-            kept.extend(replaced.map(|old| old.raw));
+            restored_parameters.extend(replaced.map(|old| old.raw));
         }
-        let target = match kept.join("&").as_str() {
+        let target = match restored_parameters.join("&").as_str() {
             "" => uri.path().to_owned(),
             query => format!("{}?{query}", uri.path()),
         };

@@ -170,8 +170,8 @@ fn serves_only_status(service: &Stored, port: u16, paths: &[String]) -> bool {
             return false;
         };
         let is_status = |path: &String| {
-            let whole = format!("{}{path}", target.base_path());
-            STATUS_PATHS.contains(&whole.trim_end_matches('/'))
+            let full_path = format!("{}{path}", target.base_path());
+            STATUS_PATHS.contains(&full_path.trim_end_matches('/'))
         };
         target.port() != port || paths.iter().all(is_status)
     })

@@ -153,7 +153,7 @@ struct NotReady;
 
 impl Answer for NotReady {
     fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let cause = "a plugin of the route lacks a secret, a service or a consumer";
+        let cause = "a plugin of the route references a missing secret, service or consumer";
         let error = Error::new(ErrorKind::NotReady).with_cause(cause);
         Box::pin(std::future::ready(Err(error.into())))
     }
@@ -161,7 +161,7 @@ impl Answer for NotReady {
 
 impl Artifacts {
     /// Returns whether this is an application route that runs no plugins.
-    pub(crate) fn is_outside_plugins(&self, info: &RouteInfo) -> bool {
+    pub(crate) fn bypasses_plugins(&self, info: &RouteInfo) -> bool {
         info.internals.extractors.is_some() && !self.app.routes.contains_key(&info.name)
     }
 }
@@ -186,7 +186,7 @@ impl Compilation<'_> {
         let referenced = self.referenced_services(&Key::new(Kind::Route, NAMESPACE, ""), None);
         let is_complete = referenced.is_some()
             && plugins.len() == lists.iter().map(|list| list.len()).sum::<usize>()
-            && self.has_named_consumers(&plugins);
+            && self.referenced_consumers_exist(&plugins);
         self.artifacts.app = AppRouteArtifacts {
             namespace: namespace.cloned(),
             plugins,
@@ -197,10 +197,10 @@ impl Compilation<'_> {
         let has_plugins = lists.iter().any(|list| !list.is_empty());
         let mut all = Vec::new();
         for route in &compiler.app_routes {
-            self.warn_of_patterns(route);
+            self.warn_about_patterns(route);
             if route.has_global_plugins.is_none() {
-                self.warn_of_skipped(route, Key::globals(), lists[0]);
-                self.warn_of_skipped(route, key.clone(), namespace_plugins);
+                self.warn_about_skipped_plugins(route, Key::globals(), lists[0]);
+                self.warn_about_skipped_plugins(route, key.clone(), namespace_plugins);
             }
             let compiled = if route.has_global_plugins != Some(true) || !has_plugins {
                 route.without_plugins.clone()
@@ -208,7 +208,7 @@ impl Compilation<'_> {
                 self.warn_of_ambiguous_stack(route);
                 self.with_plugins(route, &lists)
             } else {
-                self.warn_of_unavailable(route);
+                self.warn_about_unavailable_route(route);
                 route.unavailable()
             };
             all.push((route.matching.clone(), compiled));
@@ -234,12 +234,12 @@ impl Compilation<'_> {
         }
     }
 
-    fn has_named_consumers(&self, plugins: &[Plugged]) -> bool {
+    fn referenced_consumers_exist(&self, plugins: &[Plugged]) -> bool {
         let mut names = plugins.iter().filter_map(|plugin| plugin.consumer.as_ref());
         names.all(|name| self.has_consumer(NAMESPACE, name))
     }
 
-    fn warn_of_patterns(&mut self, route: &AppRoute) {
+    fn warn_about_patterns(&mut self, route: &AppRoute) {
         for detail in route.matching.pattern_warnings() {
             let key = Key::namespace(NAMESPACE);
             let notice = (Warning { key, detail }, String::new());
@@ -247,7 +247,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn warn_of_skipped(&mut self, route: &AppRoute, owner: Key, list: &[PluginUse]) {
+    fn warn_about_skipped_plugins(&mut self, route: &AppRoute, owner: Key, list: &[PluginUse]) {
         if list.is_empty() {
             return;
         }
@@ -265,7 +265,7 @@ impl Compilation<'_> {
 
     /// Reports an unavailable route. This is only a warning, because a global plugin's secrets,
     /// services and consumers may be created after startup.
-    fn warn_of_unavailable(&mut self, route: &AppRoute) {
+    fn warn_about_unavailable_route(&mut self, route: &AppRoute) {
         let detail = format!(
             "application route `{}` responds with 503, because a plugin names a secret, a service or a consumer that does not exist: create it in namespace `{NAMESPACE}`",
             route.name()
@@ -274,7 +274,7 @@ impl Compilation<'_> {
     }
 
     fn add_app_notice(&mut self, key: Key, detail: String) {
-        // A candidate for another namespace contains only part of `default`.
+        // A rollout candidate for another namespace lacks the services and consumers in `default`, so it would report them as missing.
         if self.live.is_some() && key.is_globals() {
             return;
         }
@@ -299,7 +299,7 @@ impl Compilation<'_> {
         let is_unchanged = old.namespace.as_ref().map(Arc::as_ptr)
             == new.namespace.as_ref().map(Arc::as_ptr)
             && are_same_instances(&old.plugins, &new.plugins)
-            && self.are_current(NAMESPACE, &old.referenced)
+            && self.are_services_unchanged(NAMESPACE, &old.referenced)
             && route.order.is_valid_for(consumers);
         is_unchanged.then(|| route.clone())
     }

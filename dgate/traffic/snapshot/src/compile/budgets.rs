@@ -1,5 +1,6 @@
-//! Warnings about quotas and budgets: consumer limits that are not numbers, and changes that
-//! abandon used accounts, which gives every client its full allowance again.
+//! Warns about two quota mistakes: a per-consumer limit that is not a number, and a configuration change that resets recorded usage.
+//!
+//! A *budget* is one configured quota. It tracks each client's usage in an *account*. If a change gives the budget a new `accounts_id`, the old accounts are *abandoned*: nothing reads them any more, so every client gets its full allowance again.
 
 use super::plugins::PluginArtifact;
 use super::{Artifacts, Compilation, Snapshot};
@@ -12,7 +13,7 @@ use std::collections::{BTreeSet, HashSet};
 /// The maximum number of warnings of each kind for one change.
 const MAX_WARNINGS: usize = 20;
 
-/// Checking for usage can scan all accounts, so any further budgets are assumed to be in use.
+/// The maximum number of budgets that are checked for recorded usage, because each check may scan all accounts. Further budgets are assumed to have usage.
 const MAX_USAGE_CHECKS: usize = 50;
 
 /// The result of checking the limits in the consumers' metadata.
@@ -104,7 +105,7 @@ impl Snapshot {
         for (id, candidate) in &self.candidate_artifacts {
             if !before.candidate_artifacts.contains_key(id) {
                 warnings.extend(abandoned_accounts(old, candidate, |key| {
-                    covers(candidate, key)
+                    is_in_rollout_namespace(candidate, key)
                 }));
             }
         }
@@ -120,9 +121,8 @@ impl Snapshot {
     }
 }
 
-/// Whether a resource is in a candidate's namespace. Any candidate may also contain the secrets of
-/// `default`.
-fn covers(candidate: &Artifacts, key: &Key) -> bool {
+/// Returns whether `key` is in the namespace that a rollout changes. Every candidate may contain `default` for its secrets, so `default` counts only if it is the candidate's sole namespace.
+fn is_in_rollout_namespace(candidate: &Artifacts, key: &Key) -> bool {
     let state = &candidate.state;
     state.get(&Key::namespace(&key.namespace)).is_some()
         && (key.namespace != "default" || state.of_kind(Kind::Namespace).count() == 1)
@@ -131,11 +131,11 @@ fn covers(candidate: &Artifacts, key: &Key) -> bool {
 fn abandoned_accounts(
     old: &Artifacts,
     new: &Artifacts,
-    is_compared: impl Fn(&Key) -> bool,
+    is_in_scope: impl Fn(&Key) -> bool,
 ) -> Vec<Warning> {
     let mut warnings: Vec<Warning> = Vec::new();
-    // The accounts that are still charged, or were already checked. Most changes do not need them.
-    let mut known: Option<HashSet<u64>> = None;
+    // The account IDs that are still in use or were already checked. Built lazily, because most changes affect no budget.
+    let mut skipped_ids: Option<HashSet<u64>> = None;
     let mut checks = 0;
     for (owner, plugin) in old.plugins.changed_in(&new.plugins) {
         let Some(budget) = &plugin.declared.budget else {
@@ -145,16 +145,16 @@ fn abandoned_accounts(
             continue;
         };
         let key = owner.cloned().unwrap_or_else(Key::globals);
-        if !is_compared(&key) || is_still_listed(new, owner, plugin) {
+        if !is_in_scope(&key) || is_still_listed(new, owner, plugin) {
             continue;
         }
-        let known = known.get_or_insert_with(|| {
+        let skipped_ids = skipped_ids.get_or_insert_with(|| {
             new.plugins
                 .budgets()
                 .filter_map(|(_, budget)| budget.accounts_id())
                 .collect()
         });
-        if !known.insert(id) {
+        if !skipped_ids.insert(id) {
             continue;
         }
         checks += 1;
@@ -175,7 +175,7 @@ fn abandoned_accounts(
     warnings
 }
 
-/// An unchanged entry keeps its counts at any position in its list.
+/// Returns whether the owner still lists the plugin with the same configuration. Moving a plugin within its list preserves its usage.
 fn is_still_listed(new: &Artifacts, owner: Option<&Key>, plugin: &PluginArtifact) -> bool {
     new.plugins
         .all_of(owner)

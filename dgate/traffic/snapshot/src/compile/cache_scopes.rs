@@ -109,7 +109,7 @@ impl Compilation<'_> {
         modules: &[Arc<dyn Hooks>],
     ) -> Option<Arc<CachedRoute>> {
         let mut has_cache = false;
-        let mut has_shaping_plugin = false;
+        let mut has_transform_plugin = false;
         let mut reads_tags = !modules.is_empty();
         let mut hooks = Vec::new();
         for plugin in plugins {
@@ -117,7 +117,7 @@ impl Compilation<'_> {
             match self.cache_role(plugin) {
                 CacheRole::Outside | CacheRole::ChoosesService => continue,
                 CacheRole::Stores => has_cache = true,
-                CacheRole::Shapes => has_shaping_plugin = true,
+                CacheRole::Shapes => has_transform_plugin = true,
                 CacheRole::Unknown => reads_tags = true,
                 _ => reads_tags = true,
             }
@@ -132,10 +132,10 @@ impl Compilation<'_> {
             namespace_created_at: namespace.created_at,
             route: route.clone(),
             hooks,
-            reads_paths: reads_tags || has_shaping_plugin,
+            reads_paths: reads_tags || has_transform_plugin,
             tags: reads_tags.then(|| tags.map(Vec::clone)),
             services: self.service_lineages(info),
-            secrets: self.secrets_named(&info.namespace, secrets::names_in_resource(route)),
+            secrets: self.find_secrets(&info.namespace, secrets::names_in_resource(route)),
             via: self.compiler.globals.via.clone(),
         };
         let scope = self
@@ -174,7 +174,7 @@ impl Compilation<'_> {
     fn service_lineages(&self, info: &RouteInfo) -> Vec<u64> {
         let mut names = Vec::from_iter(info.service.as_deref());
         if info.internals.referenced_services.is_some() {
-            names.extend(self.services_of_shaping_plugins(info));
+            names.extend(self.services_affecting_responses(info));
             names.sort_unstable();
             names.dedup();
         }
@@ -183,7 +183,8 @@ impl Compilation<'_> {
         found.map(|service| service.lineage.id).collect()
     }
 
-    fn services_of_shaping_plugins(&self, info: &RouteInfo) -> Vec<&str> {
+    /// Returns the services referenced by plugins that can affect a cached response.
+    fn services_affecting_responses(&self, info: &RouteInfo) -> Vec<&str> {
         let namespace = &*info.namespace;
         let mut owners = vec![
             Key::namespace(namespace),

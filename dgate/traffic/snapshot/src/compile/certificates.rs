@@ -150,8 +150,8 @@ impl Compilation<'_> {
                     Err(error) => Err(("/cert", format!("`cert` {error}"))),
                 }
             }
-            (Some(_), None) => Err(("/key", "`cert` needs its `key`, and none is stored".into())),
-            (None, Some(_)) => Err(("/cert", "`key` is given without `cert`: give both".into())),
+            (Some(_), None) => Err(("/key", "`cert` requires `key`, but no key is stored".into())),
+            (None, Some(_)) => Err(("/cert", "`key` is set without `cert`: set both".into())),
             (None, None) => Ok(None),
         };
         let served = served.unwrap_or_else(|(pointer, detail)| {

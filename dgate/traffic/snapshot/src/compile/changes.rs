@@ -35,14 +35,14 @@ impl<'a> Changes<'a> {
         let mut partly_affected = BTreeSet::new();
         // The old versions of services and secrets.
         let mut replaced = BTreeSet::new();
-        let mut with_modules = HashSet::new();
+        let mut module_namespaces = HashSet::new();
         let mut deleted_consumers = HashSet::new();
-        let mut with_consumers = HashSet::new();
+        let mut consumer_namespaces = HashSet::new();
         for (key, old) in base.state.differences(state) {
             keys.insert(key);
             let namespace = key.namespace.as_str();
             if key.kind == Kind::Consumer {
-                with_consumers.insert(namespace);
+                consumer_namespaces.insert(namespace);
             }
             match (key.kind, old) {
                 (Kind::Route | Kind::Domain | Kind::Stream, _)
@@ -50,12 +50,12 @@ impl<'a> Changes<'a> {
                 (Kind::Consumer | Kind::Collection, _) if state.get(key).is_some() => continue,
                 (Kind::Service | Kind::Secret, Some(old)) => replaced.insert(Arc::as_ptr(old)),
                 (Kind::Consumer, _) => deleted_consumers.insert((namespace, key.name.as_str())),
-                (Kind::Module | Kind::Collection, _) => with_modules.insert(namespace),
+                (Kind::Module | Kind::Collection, _) => module_namespaces.insert(namespace),
                 _ => fully_affected.insert(namespace),
             };
             partly_affected.insert(namespace);
         }
-        for namespace in with_consumers {
+        for namespace in consumer_namespaces {
             let first = Key::new(Kind::Route, namespace, "");
             let routes = base
                 .ordered_by_consumers
@@ -68,7 +68,7 @@ impl<'a> Changes<'a> {
             for kind in [Kind::Service, Kind::Module, Kind::Route] {
                 keys.extend(all(kind, namespace));
             }
-            // These only need their namespace to exist.
+            // These kinds do not depend on the namespace's settings, so they need rechecking only if it was deleted.
             if state.get(&Key::namespace(namespace)).is_none() {
                 for kind in [Kind::Secret, Kind::Collection, Kind::Domain] {
                     keys.extend(all(kind, namespace));
@@ -79,7 +79,7 @@ impl<'a> Changes<'a> {
         for namespace in partly_affected.difference(&fully_affected) {
             let key_of = |kind, name: &str| state.key(&Key::new(kind, *namespace, name));
             let modules = base.modules.get(*namespace);
-            let has_modules = with_modules.contains(namespace)
+            let has_modules = module_namespaces.contains(namespace)
                 || modules.is_some_and(|modules| modules.secrets.iter().any(is_replaced));
             if has_modules {
                 keys.extend(all(Kind::Module, namespace));
@@ -107,9 +107,9 @@ impl<'a> Changes<'a> {
             }
         }
         let services = keys.iter().filter(|key| key.kind == Kind::Service);
-        let with_services: BTreeSet<_> = services.map(|key| key.namespace.as_str()).collect();
-        for namespace in with_services {
-            let choosing = base.choosing_routes(namespace);
+        let service_namespaces: BTreeSet<_> = services.map(|key| key.namespace.as_str()).collect();
+        for namespace in service_namespaces {
+            let choosing = base.service_selecting_routes(namespace);
             keys.extend(
                 choosing.filter_map(|name| state.key(&Key::new(Kind::Route, namespace, name))),
             );
@@ -141,7 +141,7 @@ impl<'a> Changes<'a> {
 
 impl Artifacts {
     /// The names of the routes whose modules can choose a service.
-    fn choosing_routes(&self, namespace: &str) -> impl Iterator<Item = &str> {
+    fn service_selecting_routes(&self, namespace: &str) -> impl Iterator<Item = &str> {
         let modules = self.modules.get(namespace);
         let may_choose = modules.is_some_and(|modules| modules.may_choose_services);
         let routes = self.routes.get(namespace).filter(|_| may_choose);
@@ -150,8 +150,8 @@ impl Artifacts {
         choosing.map(|(name, _)| &**name)
     }
 
-    pub(super) fn has_choosing_route(&self, namespace: &str) -> bool {
-        self.choosing_routes(namespace).next().is_some()
+    pub(super) fn has_service_selecting_route(&self, namespace: &str) -> bool {
+        self.service_selecting_routes(namespace).next().is_some()
     }
 
     /// Returns whether an incremental compilation can start from these artifacts.
@@ -160,7 +160,7 @@ impl Artifacts {
             let key = Key::new(Kind::Secret, "default", name);
             self.state.get(&key).map(Arc::as_ptr) == state.get(&key).map(Arc::as_ptr)
         };
-        !self.is_mixed
+        !self.has_candidate_artifacts
             && self.generation == compiler.generation
             && secrets::names_in_plugins(&compiler.globals.plugins)
                 .into_iter()

@@ -65,7 +65,7 @@ impl Compilation<'_> {
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
         for key in changes.keys_of_kind(Kind::Route) {
-            match self.problems_of_route(key) {
+            match self.route_problems(key) {
                 Some(problems) => self
                     .artifacts
                     .plugin_problems
@@ -81,7 +81,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn problems_of_route(&self, key: &Key) -> Option<RouteProblems> {
+    fn route_problems(&self, key: &Key) -> Option<RouteProblems> {
         let route = &self
             .artifacts
             .routes

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-fn consumer_of(stored: &Stored) -> Option<Consumer> {
+fn build_consumer(stored: &Stored) -> Option<Consumer> {
     let Spec::Consumer(spec) = &stored.spec else {
         return None;
     };
@@ -51,7 +51,9 @@ impl Compilation<'_> {
                 .unwrap_or_default();
             let has_consumers = state.of_kind_in(Kind::Consumer, namespace).next().is_some();
             let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
-            let added = keys.iter().filter_map(|key| consumer_of(state.get(key)?));
+            let added = keys
+                .iter()
+                .filter_map(|key| build_consumer(state.get(key)?));
             let mut index = None;
             if has_consumers {
                 let updated = previous.with_changes(&names, added.collect());
@@ -78,7 +80,10 @@ impl Compilation<'_> {
     /// one changed. Returns an empty index.
     fn report_duplicates(&mut self, namespace: &str) -> Consumers {
         let all = self.state.of_kind_in(Kind::Consumer, namespace);
-        let all = Consumers::new(all.filter_map(|(_, stored)| consumer_of(stored)).collect());
+        let all = Consumers::new(
+            all.filter_map(|(_, stored)| build_consumer(stored))
+                .collect(),
+        );
         for duplicate in all.err().into_iter().flatten() {
             let key = Key::new(Kind::Consumer, namespace, &*duplicate.second);
             let pointer = format!("/credentials/{}", duplicate.at);

@@ -109,7 +109,7 @@ fn certificate_entry(
 }
 
 /// One pattern of a domain with `mtls`.
-struct HostAuthority<'d> {
+struct MtlsHost<'d> {
     key: &'d Key,
     spec: &'d Domain,
     pattern: DomainPattern,
@@ -144,7 +144,7 @@ impl PortEntries {
             tls: security.tls.clone(),
         });
         for (_, pattern) in patterns {
-            // With the same key, equal patterns do not conflict.
+            // `DomainTable` reports duplicate patterns only if their keys differ. Duplicates are allowed here, so every entry gets the same empty key.
             self.names
                 .push((pattern.clone(), 0, String::new(), pattern.rank()));
             if !spec.certificate_only {
@@ -170,7 +170,7 @@ impl Compilation<'_> {
         let mut port_entries = BTreeMap::<u16, PortEntries>::new();
         let mut authorities = Vec::new();
         let mut default_security = Vec::new();
-        let mut certified = BTreeMap::new();
+        let mut certificate_only_hosts = BTreeMap::new();
         let mut artifacts = HashMap::new();
         let mut warnings = Vec::new();
         #[cfg(feature = "tls")]
@@ -190,7 +190,7 @@ impl Compilation<'_> {
             if let Some(mtls) = &spec.mtls
                 && key.namespace == "default"
             {
-                authorities.extend(patterns.iter().map(|(_, pattern)| HostAuthority {
+                authorities.extend(patterns.iter().map(|(_, pattern)| MtlsHost {
                     key,
                     spec,
                     pattern: pattern.clone(),
@@ -210,7 +210,7 @@ impl Compilation<'_> {
                 #[cfg(feature = "tls")]
                 certificates.extend(certificate_entry(&pattern, spec.priority, key, &security));
                 if spec.certificate_only {
-                    certified.insert(
+                    certificate_only_hosts.insert(
                         pattern.as_str().to_owned(),
                         (pattern, key, spec.redirect_https),
                     );
@@ -231,14 +231,14 @@ impl Compilation<'_> {
                 default_security.push(security);
             }
         }
-        self.check_authorities(&authorities);
+        self.check_ca_conflicts(&authorities);
         let fallback = fallback_security(default_security);
         // Certificate-only names are routed like hosts without a domain. They are listed so that a
         // stream with a wildcard does not capture them.
         for (pattern, ..) in &all {
-            certified.remove(pattern.as_str());
+            certificate_only_hosts.remove(pattern.as_str());
         }
-        for (text, (pattern, key, redirect_https)) in certified {
+        for (text, (pattern, key, redirect_https)) in certificate_only_hosts {
             let mut security = fallback.clone();
             if redirect_https {
                 let client_auth = security
@@ -292,11 +292,11 @@ impl Compilation<'_> {
     /// Rejects mutually exclusive fields.
     fn check_domain_fields(&mut self, key: &Key, spec: &Domain) {
         if spec.certificate_only && (spec.mtls.is_some() || key.namespace != "default") {
-            let advice = "such a domain needs the `default` namespace, and cannot have `mtls`";
+            let advice = "a `certificate_only` domain must be in the `default` namespace and cannot set `mtls`";
             self.invalid(key, "/certificate_only", advice);
         }
         if !spec.ports.is_empty() && (spec.redirect_https || key.namespace != "default") {
-            let advice = "a domain with `ports` needs the `default` namespace, and cannot have `redirect_https`: use another domain for these";
+            let advice = "a domain with `ports` must be in the `default` namespace and cannot set `redirect_https`: use a separate domain without `ports`";
             self.invalid(key, "/ports", advice);
         }
         if spec
@@ -312,24 +312,29 @@ impl Compilation<'_> {
     /// Rejects a domain with `ports` that is overridden by a domain with a different CA. A
     /// handshake uses only one CA, so the other CA's clients would gain access to the domain's
     /// routes.
-    fn check_authorities(&mut self, all: &[HostAuthority<'_>]) {
-        let (general, with_ports): (Vec<_>, Vec<_>) = all
+    fn check_ca_conflicts(&mut self, all: &[MtlsHost<'_>]) {
+        let (without_ports, with_ports): (Vec<_>, Vec<_>) = all
             .iter()
             .partition(|authority| authority.spec.ports.is_empty());
-        for own in with_ports {
-            let conflicting = general.iter().find(|other| {
-                other.spec.priority > own.spec.priority
-                    && (other.pattern.matches(own.pattern.as_str())
-                        || own.pattern.matches(other.pattern.as_str()))
-                    && other.ca_cert != own.ca_cert
+        for port_domain in with_ports {
+            let conflicting = without_ports.iter().find(|other| {
+                other.spec.priority > port_domain.spec.priority
+                    && (other.pattern.matches(port_domain.pattern.as_str())
+                        || port_domain.pattern.matches(other.pattern.as_str()))
+                    && other.ca_cert != port_domain.ca_cert
             });
             if let Some(conflicting) = conflicting {
                 let detail = format!(
-                    "domain `{}` has another authority for `{}`, and a higher priority: use the same authority, or other hosts",
+                    "domain `{}` has another authority for `{}`, and a higher priority: use the same `ca_cert` or different hosts",
                     conflicting.key.path(),
                     conflicting.pattern.as_str()
                 );
-                self.conflict(own.key, conflicting.key.clone(), "/mtls/ca_cert", detail);
+                self.conflict(
+                    port_domain.key,
+                    conflicting.key.clone(),
+                    "/mtls/ca_cert",
+                    detail,
+                );
             }
         }
     }

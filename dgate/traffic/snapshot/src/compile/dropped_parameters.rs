@@ -32,7 +32,7 @@ pub(super) fn can_omit_from_cache_key(
     };
     later.iter().any(|member| drops(member, &Fact::query("*")))
         && !later.iter().any(may_read_all)
-        && !(0..later.len()).any(|at| passes_on_dropped_value(&later[at], &later[at + 1..]))
+        && !(0..later.len()).any(|at| may_copy_dropped_value(&later[at], &later[at + 1..]))
         && !lists.iter().copied().flatten().any(has_query_placeholder)
 }
 
@@ -42,13 +42,13 @@ fn drops(member: &ChainMember<'_>, parameter: &Fact) -> bool {
 }
 
 /// Whether a plugin may copy the value of a parameter that one of the `later` plugins drops.
-fn passes_on_dropped_value(member: &ChainMember<'_>, later: &[ChainMember<'_>]) -> bool {
+fn may_copy_dropped_value(member: &ChainMember<'_>, later: &[ChainMember<'_>]) -> bool {
     let facts = member.role.inputs.iter().map(|input| &input.fact);
     let mut parameters = facts.filter(|fact| matches!(fact, Fact::Query(_)));
     member.changes_requests()
         && parameters.any(|parameter| {
-            let is_left = member.effect_on(parameter) != Some(Effect::Overwrites);
-            is_left && later.iter().any(|other| drops(other, parameter))
+            let remains_in_query = member.effect_on(parameter) != Some(Effect::Overwrites);
+            remains_in_query && later.iter().any(|other| drops(other, parameter))
         })
 }
 

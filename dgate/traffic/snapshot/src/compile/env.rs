@@ -20,21 +20,23 @@ impl Compilation<'_> {
                 self.invalid(key, join(pointer, name), detail);
                 continue;
             }
-            // This binding controls the lifetime of an engine's sockets, and routes share engines.
+            // A `hyperdrive` binding changes how long a JavaScript engine keeps its sockets open. All routes that use a module share its engines, so the binding cannot vary by route.
             if key.kind == Kind::Route && matches!(value, EnvValue::Hyperdrive(_)) {
                 let detail = "a route cannot bind `hyperdrive`: move this value to `env` of the module, or use `secret`";
                 self.invalid(key, join(pointer, name), detail);
                 continue;
             }
-            let needed = value.needs(&key.namespace);
-            let Some(needed) = needed.filter(|needed| self.state.get(needed).is_none()) else {
+            let dependency = value.needs(&key.namespace);
+            let Some(dependency) =
+                dependency.filter(|dependency| self.state.get(dependency).is_none())
+            else {
                 continue;
             };
             self.problems.push(Problem {
                 key: key.clone(),
                 pointer: join(pointer, name),
-                detail: MissingResource(needed.clone()).to_string(),
-                other: Some(needed),
+                detail: MissingResource(dependency.clone()).to_string(),
+                other: Some(dependency),
                 kind: ProblemKind::Invalid,
                 within: None,
             });

@@ -24,7 +24,7 @@ pub(super) fn plugin_problems(
             problems.extend(detail.map(|detail| PluginProblem::new(member, pointer, &detail)));
         }
         if sets_host(member) && discards_host(state, route) {
-            let detail = "the upstream does not get the changed `Host`: set `preserve_host: true` on the route";
+            let detail = "the modified `Host` header is not sent to the upstream: set `preserve_host: true` on the route";
             problems.push(PluginProblem::new(member, "", detail));
         }
     }
@@ -48,10 +48,10 @@ fn warning(
 ) -> Option<String> {
     match behavior {
         Behavior::NeedsRouteWithoutService if route.service.is_some() => Some(format!(
-            "{subject} has no effect on a route with a service: give the service a route of its own"
+            "{subject} has no effect on a route with a service: move the service to a separate route"
         )),
         Behavior::LimitsBody(limit) if route.max_body.is_some_and(|max| *limit > max) => Some(
-            format!("{subject} has no effect above `max_body` of the route: raise that too"),
+            format!("{subject} has no effect above `max_body` of the route: raise `max_body` too"),
         ),
         Behavior::SetsMethod(method) if !method.is_safe() && accepts_get(route) => {
             let checks_method =
@@ -59,7 +59,7 @@ fn warning(
             let last_check = members.iter().rposition(checks_method)?;
             let name = members[..position].get(last_check)?.name();
             Some(format!(
-                "`{name}` lets a GET from another website pass before {subject} changes it: list `{name}` after this plugin"
+                "`{name}` allows a cross-site GET before {subject} changes it: list `{name}` after this plugin"
             ))
         }
         Behavior::SignsMethod => {
@@ -87,7 +87,7 @@ fn sets_method(member: &ChainMember<'_>) -> bool {
 
 fn sets_host(member: &ChainMember<'_>) -> bool {
     let host = Fact::header("host");
-    // A header that is set from a consumer field is declared as `Overwrites`, like a removal.
+    // Both removing a header and setting it from a consumer field are declared as `Overwrites`. Only a plugin that reads the consumer can be setting it.
     let reads_consumer = member
         .role
         .inputs

@@ -40,7 +40,7 @@ impl Compilation<'_> {
         }
         for namespace in self.changes.namespaces() {
             self.artifacts.job_services.remove(namespace);
-            if self.has_calling_job(namespace) {
+            if self.has_job_that_calls_services(namespace) {
                 let services = self.namespace_services(namespace);
                 self.hide_secrets_in_messages();
                 let problems = std::mem::take(&mut self.problems);
@@ -52,7 +52,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn has_calling_job(&self, namespace: &str) -> bool {
+    fn has_job_that_calls_services(&self, namespace: &str) -> bool {
         let Some(modules) = self.artifacts.modules.get(namespace) else {
             return false;
         };

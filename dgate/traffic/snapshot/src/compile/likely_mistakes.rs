@@ -64,7 +64,7 @@ fn check_resource(compiler: &Compiler, spec: &Spec, warnings: &mut Vec<String>) 
             check_route(spec, warnings);
             warnings.extend(check_route_ports(compiler, spec));
             if compiler.has_acme {
-                warnings.extend(without_certificate(&spec.hosts));
+                warnings.extend(acme_warnings(&spec.hosts));
             }
         }
         _ => {}
@@ -87,7 +87,7 @@ fn check_domain(compiler: &Compiler, domain: &Domain, warnings: &mut Vec<String>
         warnings.extend(check_item(pattern));
     }
     if compiler.has_acme && domain.acme && domain.cert.is_none() {
-        warnings.extend(without_certificate(&domain.patterns));
+        warnings.extend(acme_warnings(&domain.patterns));
     }
     if !compiler.lacks_tls {
         return;
@@ -113,25 +113,25 @@ fn check_domain(compiler: &Compiler, domain: &Domain, warnings: &mut Vec<String>
 }
 
 /// Warnings about the host patterns that get no usable certificate from `proxy.tls.acme`.
-fn without_certificate(patterns: &[String]) -> impl Iterator<Item = String> {
+fn acme_warnings(patterns: &[String]) -> impl Iterator<Item = String> {
     patterns.iter().filter_map(|text| {
         let pattern = DomainPattern::parse(text).ok()?;
         if !pattern.is_certificate_name() {
             return Some(format!("`{text}` gets no automatic certificate: that needs a name such as `example.com` or `*.example.com`"));
         }
-        let top = pattern.as_str().strip_prefix("*.").filter(|rest| !rest.contains('.'))?;
-        Some(format!("most clients reject a certificate for `{text}`: list the names, or use `*.dev.{top}`"))
+        let tld = pattern.as_str().strip_prefix("*.").filter(|rest| !rest.contains('.'))?;
+        Some(format!("most clients reject a certificate for `{text}`: list the names, or use `*.dev.{tld}`"))
     })
 }
 
 fn check_service(service: &Service, warnings: &mut Vec<String>) {
     check_plugins(&service.plugins, warnings);
     let urls = || service.urls.iter().map(|endpoint| endpoint.url());
-    let is_joined = |url: &str| url.contains(",http://") || url.contains(",https://");
+    let has_multiple_urls = |url: &str| url.contains(",http://") || url.contains(",https://");
     // Parts of a URL may be secret, so it is not shown.
-    for (_, number) in urls().zip(1..).filter(|(url, _)| is_joined(url)) {
+    for (_, number) in urls().zip(1..).filter(|(url, _)| has_multiple_urls(url)) {
         warnings.push(format!(
-            "item {number} of `urls` is one endpoint: write each URL as an item of the list"
+            "item {number} of `urls` is one endpoint: use a separate list item for each URL"
         ));
     }
     for target in urls().filter_map(|url| url.parse::<dgate_core::Target>().ok()) {
@@ -146,8 +146,8 @@ fn check_service(service: &Service, warnings: &mut Vec<String>) {
             ));
         }
     }
-    let is_plain = |url: &str| url.starts_with("http://");
-    if service.tls.is_some() && !service.urls.is_empty() && urls().all(is_plain) {
+    let is_cleartext = |url: &str| url.starts_with("http://");
+    if service.tls.is_some() && !service.urls.is_empty() && urls().all(is_cleartext) {
         warnings.push("`tls` has no effect on URLs with `http://`: write `https://`".to_owned());
     }
 }
@@ -172,7 +172,7 @@ pub(super) fn check_patterns(
 ) {
     warnings.extend(hosts.iter().filter_map(|host| check_item(host)));
     for pattern in paths {
-        if has_regex(pattern) || is_between_slashes(pattern) {
+        if has_regex(pattern) || is_slash_delimited_regex(pattern) {
             warnings.extend(check_item(pattern))
         } else {
             check_path(pattern, warnings)
@@ -195,26 +195,26 @@ pub(super) fn check_patterns(
 /// different listeners.
 fn check_route_ports(compiler: &Compiler, route: &Route) -> Option<String> {
     let open = compiler.http_ports.as_ref()?;
-    let mut closed = route.ports.clone();
-    closed.retain(|port| !open.contains(port));
-    if closed.is_empty() {
+    let mut unbound_ports = route.ports.clone();
+    unbound_ports.retain(|port| !open.contains(port));
+    if unbound_ports.is_empty() {
         return None;
     }
-    let closed = port_list(&closed);
+    let unbound_ports = port_list(&unbound_ports);
     if open.is_empty() {
         return Some(format!(
-            "the route gets no request on {closed}, because the gateway has no HTTP listener with a port: remove `ports`"
+            "the route gets no request on {unbound_ports}, because the gateway has no HTTP listener with a port: remove `ports`"
         ));
     }
     Some(format!(
-        "the route gets no request on {closed}, because the gateway listens for HTTP only on {}: \
-         write the listener's own port in `ports`, even if a load balancer or a container maps another one to it",
+        "the route gets no request on {unbound_ports}, because the gateway listens for HTTP only on {}: \
+         set `ports` to the port that the listener binds, even if a load balancer or container publishes a different port",
         port_list(open)
     ))
 }
 
 /// Whether a path is written like a regular expression for a host or a header.
-pub(super) fn is_between_slashes(path: &str) -> bool {
+pub(super) fn is_slash_delimited_regex(path: &str) -> bool {
     path.starts_with("/^") || path.ends_with("$/") && !path.starts_with('~')
 }
 
@@ -223,7 +223,7 @@ fn check_path(path: &str, warnings: &mut Vec<String>) {
         warnings.push(detail);
     } else if [" /", " -/", ",/", ";/"].iter().any(|s| path.contains(s)) {
         warnings.push(format!(
-            "`{path}` is one path: write each path as an item of the list; {INDENT_HINT}"
+            "`{path}` is one path: use a separate list item for each path; {INDENT_HINT}"
         ));
     } else if path.ends_with([' ', ',']) {
         warnings.push(format!(
@@ -292,9 +292,9 @@ fn item_problem(text: &str) -> Option<String> {
     if text.contains(" - ") && !is_prose {
         return Some(format!("is one item, not several: {INDENT_HINT}"));
     }
-    let hidden = u32::from(text.chars().find(|c| is_invisible(*c))?);
+    let code_point = u32::from(text.chars().find(|c| is_invisible(*c))?);
     Some(format!(
-        "contains the invisible character U+{hidden:04X}: type it again"
+        "contains the invisible character U+{code_point:04X}: type it again"
     ))
 }
 

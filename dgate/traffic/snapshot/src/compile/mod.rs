@@ -153,7 +153,7 @@ pub(super) struct Artifacts {
     /// The state that was compiled.
     state: State,
     /// Whether some parts come from the candidate of a rollout, and so do not match `state`.
-    is_mixed: bool,
+    has_candidate_artifacts: bool,
     tables: SharedMap<String, Arc<Table>>,
     services: SharedMap<String, SharedMap<Arc<str>, ServiceArtifact>>,
     modules: SharedMap<String, Arc<ModuleArtifacts>>,
@@ -167,10 +167,10 @@ pub(super) struct Artifacts {
     /// The compiled streams, or `None` if they need recompiling.
     streams: Option<Arc<super::streams::Streams>>,
     routes: SharedMap<String, Routes>,
-    /// The candidate's routes, if `is_mixed` is set. Only their cached responses are reused.
+    /// The candidate's routes, if `has_candidate_artifacts` is set. Only their cached responses are reused.
     candidate_routes: SharedMap<String, Routes>,
     plugins: PluginArtifacts,
-    /// The candidate's plugins, if `is_mixed` is set. Unchanged resources reuse its `module/NAME`
+    /// The candidate's plugins, if `has_candidate_artifacts` is set. Unchanged resources reuse its `module/NAME`
     /// instances.
     candidate_plugins: PluginArtifacts,
     app: app_routes::AppRouteArtifacts,

@@ -129,8 +129,9 @@ fn entries<'a>(state: &'a State, module: &'a Key) -> Vec<(&'a Key, &'a serde_jso
     for kind in [Kind::Namespace, Kind::Service, Kind::Route] {
         for (owner, stored) in state.of_kind_in(kind, &module.namespace) {
             let plugins = stored.spec.plugins().iter();
-            let own = plugins.filter(|usage| usage.module() == Some(module.name.as_str()));
-            found.extend(own.map(|usage| (owner, &usage.config)));
+            let module_entries =
+                plugins.filter(|usage| usage.module() == Some(module.name.as_str()));
+            found.extend(module_entries.map(|usage| (owner, &usage.config)));
         }
     }
     found

@@ -9,27 +9,25 @@ use dgate_model::resource::Key;
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// Returns a plugin with an unchanged configuration, unless it runs an outdated module. In that
-    /// case, a rollout's candidate may have an instance for the new module, which keeps its cached
-    /// responses.
+    /// Returns the instance to reuse for a plugin whose configuration is unchanged, or `None` if it must be recreated. `existing` is reusable unless its module was recompiled. In that case, a rollout's candidate may already have an instance for the new module, and reusing that instance preserves the candidate's cached responses.
     pub(super) fn with_current_module<'p>(
         &'p self,
         slot: &PluginPosition,
-        known: &'p Arc<PluginArtifact>,
+        existing: &'p Arc<PluginArtifact>,
     ) -> Option<&'p Arc<PluginArtifact>> {
-        let Some(used) = &known.module else {
-            return Some(known);
+        let Some(plugin_module) = &existing.module else {
+            return Some(existing);
         };
         let owner = slot.0.as_ref()?;
         let current = self
             .artifacts
-            .module(&owner.namespace, known.usage.module()?)?;
-        if Arc::ptr_eq(used, current) {
-            return Some(known);
+            .module(&owner.namespace, existing.usage.module()?)?;
+        if Arc::ptr_eq(plugin_module, current) {
+            return Some(existing);
         }
         let candidate = self.old?.candidate_plugins.get(slot)?;
         let is_same =
-            candidate.usage == known.usage && Arc::ptr_eq(candidate.module.as_ref()?, current);
+            candidate.usage == existing.usage && Arc::ptr_eq(candidate.module.as_ref()?, current);
         is_same.then_some(candidate)
     }
 
@@ -101,14 +99,13 @@ impl Compilation<'_> {
             &secret_fields,
         );
         let sensitive = marked_fields(schema.json(), &usage.config);
-        // The redaction mask is still present if it was submitted together with the schema that
-        // marks the field as sensitive.
+        // The Admin API replaces a submitted redaction mask with the stored value only for fields already known to be sensitive. If the same change marks the field as sensitive, the mask arrives here and must not be used as the value.
         let mut pointers = sensitive.iter().map(|field| field.pointer.as_str());
         if let Some(masked) =
             pointers.find(|field| usage.config.pointer(field).is_some_and(is_mask))
         {
             let detail = format!(
-                "plugin `{}`: `{}` is hidden, and there is no stored value to keep: set it, best as `${{secret:NAME}}`",
+                "plugin `{}`: `{}` is hidden, and there is no stored value to keep: set a value, preferably as `${{secret:NAME}}`",
                 usage.name,
                 masked.trim_start_matches('/')
             );

@@ -26,7 +26,7 @@ pub struct ModuleWithoutHooks {
 impl ModuleWithoutHooks {
     /// Returns an error for the route if it is being written, otherwise for the module. Returns
     /// `None` if neither is being written or this is only a warning.
-    pub fn problem(&self, written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
+    pub fn problem(&self, is_written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
         if self.is_allowed {
             return None;
         }
@@ -34,7 +34,7 @@ impl ModuleWithoutHooks {
             (&self.warning.key, &*self.pointer),
             (&self.module, "/source"),
         ];
-        let (key, pointer) = targets.into_iter().find(|(key, _)| written(key))?;
+        let (key, pointer) = targets.into_iter().find(|(key, _)| is_written(key))?;
         Some(super::Problem::invalid(key, pointer, &self.warning.detail))
     }
 }
@@ -83,11 +83,11 @@ impl super::Artifacts {
         {
             return module.hooks_of_code();
         }
-        self.hooks_of_module(namespace, name)
+        self.exported_hooks(namespace, name)
     }
 
     /// The hooks that a module exports.
-    pub(crate) fn hooks_of_module(&self, namespace: &str, name: &str) -> HookSet {
+    pub(crate) fn exported_hooks(&self, namespace: &str, name: &str) -> HookSet {
         let modules = self.modules.get(namespace);
         #[cfg(feature = "js")]
         let hooks = modules.and_then(|all| Some(all.compiled.get(name)?.exports()));
@@ -193,21 +193,21 @@ impl Compilation<'_> {
             all.entry(&key.namespace).or_default().push(stored.clone());
         }
         for (namespace, stored) in all {
-            let known = self.old.and_then(|o| o.modules.get(namespace));
+            let existing = self.old.and_then(|o| o.modules.get(namespace));
             let names = stored
                 .iter()
                 .flat_map(|module| super::secrets::names_in_resource(module));
-            let secrets = self.secrets_named(namespace, names.collect());
-            let artifact = match known {
-                Some(known)
-                    if are_same_versions(&known.stored, &stored)
-                        && are_same_versions(&known.secrets, &secrets) =>
+            let secrets = self.find_secrets(namespace, names.collect());
+            let artifact = match existing {
+                Some(existing)
+                    if are_same_versions(&existing.stored, &stored)
+                        && are_same_versions(&existing.secrets, &secrets) =>
                 {
-                    Some(known.clone())
+                    Some(existing.clone())
                 }
                 _ if self.has_slow_module => None,
-                known => self
-                    .compile_modules(namespace, stored, secrets, known.map(|k| &**k))
+                existing => self
+                    .compile_modules(namespace, stored, secrets, existing.map(|k| &**k))
                     .map(Arc::new),
             };
             if let Some(artifact) = artifact {
@@ -243,7 +243,7 @@ impl Compilation<'_> {
             let key = Key::new(Kind::Module, namespace, binding.module);
             self.invalid(&key, join("/env", binding.name), binding.detail);
         }
-        let since = |module: &resource::Module| {
+        let cache_epoch = |module: &resource::Module| {
             let cache_owner = if module.private {
                 Key::new(Kind::Module, namespace, &*module.name)
             } else {
@@ -255,7 +255,7 @@ impl Compilation<'_> {
         let previous = previous.map(|p| &p.compiled);
         let engine = &self.compiler.engine;
         let secret = |name: &str| self.secret(namespace, name);
-        let compiled = engine.compile_since(namespace, &since, &sources, previous, &secret);
+        let compiled = engine.compile_since(namespace, &cache_epoch, &sources, previous, &secret);
         let describe_fault = |fault: &Fault| match fault.position {
             Some((line, column)) => format!("{line}:{column}: {}", fault.detail),
             None => fault.detail.clone(),
@@ -386,7 +386,7 @@ impl Compilation<'_> {
                 }
                 #[cfg(feature = "js")]
                 if modules.compiled.runs_through_import(name, &spec.modules) {
-                    // DGate 1 always ran the first module, which may be a guard.
+                    // DGate 1 always ran the first listed module. A migrated route may rely on it for access control, so warn that its hooks are skipped.
                     if at == 0 && has_hooks {
                         let detail = format!(
                             "the hooks of module `{name}` do not run, because a later module imports it: call them there, and list that module first"
@@ -450,7 +450,8 @@ impl Compilation<'_> {
                     .filter(|stored| stored.spec.assets().is_some());
                 for key in with_assets.map(|stored| stored.spec.key()) {
                     if let Some(module) = modules.compiled.get(&key.name) {
-                        warnings.extend(crate::access::weaker_rewrites(table, &key, &module));
+                        warnings
+                            .extend(crate::access::asset_rewrite_warnings(table, &key, &module));
                     }
                 }
             }

@@ -3,7 +3,7 @@
 
 use super::super::domain::DomainTable;
 use super::super::order::{ChainMember, ListPosition};
-use super::likely_mistakes::is_between_slashes;
+use super::likely_mistakes::is_slash_delimited_regex;
 use super::{Compilation, MatchedDomain, Warning};
 use dgate_core::plugin::Fact;
 use dgate_model::resource::{Key, Kind, Route, Spec};
@@ -66,7 +66,7 @@ impl Compilation<'_> {
                 self.artifacts.unreachable.insert(key.clone(), notices);
             }
         }
-        let mut notices = self.notices_of_plugins(sites);
+        let mut notices = self.plugin_notices(sites);
         notices.extend(self.artifacts.unreachable.values().flatten().cloned());
         notices.append(&mut self.artifacts.app.notices);
         notices.sort_by(|(a, a_pointer), (b, b_pointer)| {
@@ -86,7 +86,7 @@ impl Compilation<'_> {
 
     /// Returns the plugins that `owner` inherits, followed by its own. `None` selects the global
     /// list.
-    fn members_up_to(&self, owner: Option<&Key>) -> Vec<ChainMember<'_>> {
+    fn inherited_chain(&self, owner: Option<&Key>) -> Vec<ChainMember<'_>> {
         let mut owners = Vec::new();
         if let Some(owner) = owner {
             if owner.kind != Kind::Namespace {
@@ -106,9 +106,11 @@ impl Compilation<'_> {
     /// Returns whether, on every route that uses the list, a plugin before `index` removes the
     /// client's value for `fact`.
     fn is_removed_before(&self, owner: Option<&Key>, index: usize, fact: &Fact) -> bool {
-        let own = listing(owner, index);
-        let members = self.members_up_to(owner);
-        let mut earlier = members.iter().take_while(|member| member.listing != own);
+        let position = listing(owner, index);
+        let members = self.inherited_chain(owner);
+        let mut earlier = members
+            .iter()
+            .take_while(|member| member.listing != position);
         earlier.any(|member| member.removes_client_value(fact))
     }
 
@@ -121,10 +123,12 @@ impl Compilation<'_> {
         fact: &Fact,
         routes_by_service: &HashMap<Key, Vec<Key>>,
     ) -> bool {
-        let own = listing(owner, index);
+        let position = listing(owner, index);
         let has_later_auth = |list: Option<&Key>| {
-            let members = self.members_up_to(list);
-            let mut later = members.iter().skip_while(|member| member.listing != own);
+            let members = self.inherited_chain(list);
+            let mut later = members
+                .iter()
+                .skip_while(|member| member.listing != position);
             later.any(|member| member.checks_credential(fact))
         };
         match owner.and_then(|key| routes_by_service.get(key)) {
@@ -146,7 +150,7 @@ impl Compilation<'_> {
         routes
     }
 
-    fn notices_of_plugins(&self, sites: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
+    fn plugin_notices(&self, sites: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
         let mut notices = Vec::new();
         let mut served = HashMap::new();
         let routes_by_service = LazyCell::new(|| self.routes_by_service());
@@ -168,9 +172,9 @@ impl Compilation<'_> {
             for declared in
                 declared.filter(|declared| declared.parameter.as_ref().is_none_or(applies))
             {
-                if let Some(place @ (host, path)) = &declared.unless_served
+                if let Some(location @ (host, path)) = &declared.unless_served
                     && *served
-                        .entry(place)
+                        .entry(location)
                         .or_insert_with(|| self.is_served(sites, host, path))
                 {
                     continue;
@@ -190,11 +194,11 @@ impl Compilation<'_> {
                 {
                     continue;
                 }
-                // Other kinds of notice may quote any part of the field's value.
+                // A notice may quote the field's value, so replace its message if the field contains a secret. Notices with `unless_removed` never quote the value.
                 let may_quote = declared.unless_removed.is_none();
                 let detail = if may_quote && is_secret {
                     format!(
-                        "`{}` is probably wrong with the value of its secret",
+                        "`{}` is probably wrong after its secret is substituted",
                         declared.pointer
                     )
                 } else {
@@ -229,7 +233,7 @@ fn unreachable(
 ) -> Vec<Notice> {
     let mut notices = Vec::new();
     for (at, path) in route.paths.iter().enumerate() {
-        if !is_between_slashes(path) {
+        if !is_slash_delimited_regex(path) {
             continue;
         }
         let detail = format!(
@@ -244,7 +248,7 @@ fn unreachable(
         let site = sites.find(&host.replace('*', "any-name"));
         let namespace = &key.namespace;
         let actual = site.map_or("default", |site| &*site.namespace);
-        // Domains with single names may lead some hosts of a wildcard to the namespace.
+        // Do not warn about a wildcard if the namespace has any domain. That domain may cover some of the wildcard's hosts even though it does not match the sample host.
         if actual != namespace && !(host.starts_with('*') && has_domain()) {
             let detail = format!(
                 "requests for `{host}` go to namespace `{actual}`: add the host to a domain of namespace `{namespace}`"

@@ -41,11 +41,11 @@ fn prefixes(route: &Route, paths: &[Pattern]) -> Result<Prefixes, &'static str> 
         return Ok(Arc::default());
     }
     if route.upstream_path.is_some() {
-        return Err("`strip_path` and `upstream_path` exclude each other: remove `strip_path`");
+        return Err("`strip_path` and `upstream_path` are mutually exclusive: remove `strip_path`");
     }
     if paths.iter().any(Pattern::is_whole_path_regex) {
         return Err(
-            "a regular expression has no fixed part that `strip_path` could remove: use `upstream_path` with a named group",
+            "a regular expression has no literal prefix for `strip_path` to remove: use `upstream_path` with a named group",
         );
     }
     let prefixes: Prefixes = paths

@@ -63,8 +63,8 @@ impl PluginPaths {
             matching.audience = Arc::new(port.map(Audience::for_port).unwrap_or_default());
             matching.priority = i32::MAX;
             let stack = route.outer.around(handler.clone());
-            let own = Arc::new(route.with_stack(stack));
-            entries.extend(matching.entries(&route.info.name, &own));
+            let endpoint_route = Arc::new(route.with_stack(stack));
+            entries.extend(matching.entries(&route.info.name, &endpoint_route));
         }
         entries
     }

@@ -50,7 +50,7 @@ impl PluginArtifacts {
 
     /// Whether a warning or an explanation about any namespace can quote the secret of a global
     /// plugin.
-    pub(super) fn declare_global_secrets(&self) -> bool {
+    pub(super) fn may_expose_global_secrets(&self) -> bool {
         self.all_of(None)
             .any(|(_, plugin)| plugin.secrets.is_some() && has_global_secret(&plugin.declared))
     }
@@ -105,17 +105,18 @@ impl PluginArtifacts {
 
     /// Returns whether a plugin on any service in the namespace provides `fact`.
     pub(super) fn is_provided_by_a_service(&self, namespace: &str, fact: &Fact) -> bool {
-        let is_of_service = |key: &Key| key.kind == Kind::Service && &*key.namespace == namespace;
+        let is_namespace_service =
+            |key: &Key| key.kind == Kind::Service && &*key.namespace == namespace;
         let first = Key::new(Kind::Service, namespace, "");
         self.all
             .iter_from(&(Some(first), 0))
-            .take_while(|((owner, _), _)| owner.as_ref().is_some_and(is_of_service))
+            .take_while(|((owner, _), _)| owner.as_ref().is_some_and(is_namespace_service))
             .flat_map(|(_, plugin)| &plugin.declared.role.outputs)
             .any(|output| output.fact == *fact)
     }
 
     /// Whether a resource lists a plugin with this name that opens this path.
-    fn opens(&self, owner: &Key, name: &str, path: &Path) -> bool {
+    fn opens_path(&self, owner: &Key, name: &str, path: &Path) -> bool {
         self.all_of(Some(owner)).any(|(_, plugin)| {
             plugin.usage.name == name && plugin.declared.local_paths.contains(path)
         })
@@ -187,11 +188,10 @@ fn has_global_secret(declared: &Declarations) -> bool {
 // Public only for `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Returns the secrets to redact from a request explanation for `namespace`. The scope is as
-    /// narrow as possible, because an explanation also echoes the caller's input.
+    /// Returns the secrets to redact from a request explanation for `namespace`. An explanation echoes the caller's input, so a redaction would confirm a guessed secret. The scope therefore includes global secrets only if they can appear in the output.
     pub fn secret_scope<'a>(&self, namespace: Option<&'a str>) -> Scope<'a> {
         let scope = Scope::from(namespace);
-        if self.artifacts.plugins.declare_global_secrets() {
+        if self.artifacts.plugins.may_expose_global_secrets() {
             return scope;
         }
         scope.without_global_plugins()
@@ -227,7 +227,7 @@ impl Snapshot {
                         .candidate_artifacts
                         .values()
                         .chain([&before.artifacts]);
-                    versions.any(|version| version.plugins.opens(owner, name, path))
+                    versions.any(|version| version.plugins.opens_path(owner, name, path))
                 };
                 if !plugin
                     .declared
@@ -408,13 +408,13 @@ impl Compilation<'_> {
                 }
                 _ => continue,
             };
-            let used = |index| {
+            let is_created = |index| {
                 self.artifacts
                     .plugins
                     .get(&(Some(key.clone()), index))
                     .is_some()
             };
-            if !(0..uses.len()).all(used) {
+            if !(0..uses.len()).all(is_created) {
                 self.plugins(Some(key), uses, &setup);
             }
         }
@@ -446,9 +446,9 @@ impl Compilation<'_> {
                 }
             }
         }
-        // On first startup, the secrets for global plugins are created together with the routes.
-        let waits = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
-        if waits && !resolved.problems.is_empty() {
+        // On first startup, global plugins are compiled before any secret or route is stored. A missing secret is therefore an error only once a route exists.
+        let can_defer = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
+        if can_defer && !resolved.problems.is_empty() {
             return None;
         }
         let global = Key::globals();
@@ -490,8 +490,8 @@ impl Compilation<'_> {
             // Adds the name of the field unless the message contains it, because the pointer alone
             // is often not enough.
             let field = error.pointer.rsplit('/').next().unwrap_or_default();
-            let named = error.detail.contains(&format!("`{field}`"));
-            let detail = if named {
+            let mentions_field = error.detail.contains(&format!("`{field}`"));
+            let detail = if mentions_field {
                 error.detail
             } else {
                 format!("`{}`: {}", field_label(&error.pointer), error.detail)
@@ -528,7 +528,7 @@ impl Compilation<'_> {
             } else if known.is_empty() {
                 "no plugins are registered".to_owned()
             } else {
-                format!("known ones are {}", known.join(", "))
+                format!("available plugins are {}", known.join(", "))
             };
             self.invalid(
                 owner,

@@ -207,7 +207,7 @@ impl Compilation<'_> {
             None => return,
         };
         let detail = format!(
-            "service `{}` has `hide_client` and a secret in `{}`, which {forwarder} would send to another service: choose between providers with `ctx.next`, or list the transform on the route if both take the same key",
+            "service `{}` has `hide_client` and a secret in `{}`, which {forwarder} would send to another service: choose between providers with `ctx.next`, or list the transform on the route if both accept the same key",
             service.name,
             writer.name()
         );
@@ -264,12 +264,12 @@ impl Compilation<'_> {
         let problems = all.filter_map(|(kind, reference)| {
             let namespace = &key.namespace;
             let name = &reference.name;
-            let needed = Key::new(kind, namespace, name);
-            if self.state.get(&needed).is_some() {
+            let dependency = Key::new(kind, namespace, name);
+            if self.state.get(&dependency).is_some() {
                 return None;
             }
             let missing = if plugin.secret_fields.is_empty() {
-                MissingResource(needed.clone()).to_string()
+                MissingResource(dependency.clone()).to_string()
             } else {
                 let field = &reference.pointer;
                 format!("the {kind} in `{field}` does not exist in namespace `{namespace}`")
@@ -277,7 +277,7 @@ impl Compilation<'_> {
             let pointer = at.map(|at| format!("/plugins/{at}/config{}", reference.pointer));
             Some(Problem {
                 key: key.clone(),
-                other: Some(needed),
+                other: Some(dependency),
                 pointer: pointer.unwrap_or_default(),
                 detail: format!("plugin `{}`: {missing}", plugin.usage.name),
                 kind: ProblemKind::Invalid,
@@ -313,7 +313,11 @@ impl Compilation<'_> {
     }
 
     /// Whether the services of a compiled route are still the same.
-    pub(super) fn are_current(&self, namespace: &str, services: &ReferencedServices) -> bool {
+    pub(super) fn are_services_unchanged(
+        &self,
+        namespace: &str,
+        services: &ReferencedServices,
+    ) -> bool {
         services.iter().all(|(name, old)| {
             let all = self.artifacts.services.get(namespace);
             all.and_then(|all| all.get(name.as_str()))

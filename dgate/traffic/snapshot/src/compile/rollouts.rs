@@ -81,8 +81,9 @@ impl Compiler {
         // The live version has just built its set of selectable services. Recompile the whole
         // candidate so that it shares this set.
         let namespace = &rollout.settings.namespace;
-        if live.has_choosing_route(namespace)
-            && previous.is_some_and(|previous| !previous.artifacts.has_choosing_route(namespace))
+        if live.has_service_selecting_route(namespace)
+            && previous
+                .is_some_and(|previous| !previous.artifacts.has_service_selecting_route(namespace))
         {
             origin.older = None;
         }
@@ -149,7 +150,7 @@ impl Artifacts {
         let candidate = snapshot.artifacts_of(Some(split.rollout.id));
         let namespace = &split.rollout.settings.namespace;
         let keys: HashSet<Key> = split.rollout.keys().collect();
-        all.is_mixed = true;
+        all.has_candidate_artifacts = true;
         all.candidate_plugins = candidate.plugins.clone();
         if let Some(routes) = candidate.routes.get(namespace) {
             all.candidate_routes

@@ -126,8 +126,8 @@ pub(super) fn add_referenced_services(
 /// Returns the layer for the route's `timeouts.ping` setting, falling back to each reachable
 /// service's setting. Returns `None` if pings are disabled.
 pub(super) fn ping_layer(route: &Route, services: &[&Service]) -> Option<PingLayer> {
-    if let Some(own) = route.timeouts.ping {
-        return Some(PingLayer::new(own.get()?.into()));
+    if let Some(route_ping) = route.timeouts.ping {
+        return Some(PingLayer::new(route_ping.get()?.into()));
     }
     let mut intervals = BTreeMap::new();
     for service in services {

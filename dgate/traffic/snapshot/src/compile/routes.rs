@@ -65,8 +65,8 @@ impl RouteArtifact {
 
     /// Returns the secrets that the route depends on.
     pub(super) fn secrets(&self) -> impl Iterator<Item = &Arc<Stored>> {
-        let own = self.inputs.iter().flat_map(|inputs| &inputs.secrets);
-        own.chain(
+        let direct = self.inputs.iter().flat_map(|inputs| &inputs.secrets);
+        direct.chain(
             self.referenced
                 .values()
                 .flat_map(|service| &service.secrets),
@@ -75,8 +75,8 @@ impl RouteArtifact {
 
     /// Returns the services that the route depends on.
     pub(super) fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
-        let own = self.inputs.iter().flat_map(RouteInputs::services);
-        own.chain(self.referenced.values().map(|service| &service.stored))
+        let direct = self.inputs.iter().flat_map(RouteInputs::services);
+        direct.chain(self.referenced.values().map(|service| &service.stored))
     }
 }
 
@@ -215,7 +215,7 @@ fn watch_service_plugins(
 }
 
 /// The [`Setup`] for the plugins of a route.
-fn setup_of(route: &Key) -> Setup {
+fn plugin_setup(route: &Key) -> Setup {
     Setup::new(&*route.namespace, format!("route/{}", route.name))
 }
 
@@ -267,8 +267,8 @@ impl Compilation<'_> {
         let mut is_complete = true;
         let mut service = None;
         if let Some(name) = &spec.service {
-            let named = Key::new(Kind::Service, &*key.namespace, &**name);
-            service = self.state.get(&named).cloned();
+            let service_key = Key::new(Kind::Service, &*key.namespace, &**name);
+            service = self.state.get(&service_key).cloned();
             if service.is_none() {
                 is_complete = false;
                 let detail = MissingResource::new(Kind::Service, &key.namespace, name).to_string();
@@ -303,7 +303,7 @@ impl Compilation<'_> {
         {
             inputs.namespace_services = Some(self.namespace_services(&key.namespace));
         }
-        inputs.secrets = self.secrets_in(key, &inputs);
+        inputs.secrets = self.referenced_secrets(key, &inputs);
         Some(inputs)
     }
 
@@ -317,7 +317,7 @@ impl Compilation<'_> {
     ) -> Option<RouteArtifact> {
         let Some(inputs) = self.route_inputs(key, stored, spec) else {
             // Validates the plugins anyway, so that all errors are reported together.
-            self.plugins(Some(key), &spec.plugins, &setup_of(key));
+            self.plugins(Some(key), &spec.plugins, &plugin_setup(key));
             return None;
         };
         let same_generation = self
@@ -329,7 +329,7 @@ impl Compilation<'_> {
                 .inputs
                 .as_ref()
                 .is_some_and(|old| old.is_same(&inputs))
-            && self.are_current(&key.namespace, &previous.referenced)
+            && self.are_services_unchanged(&key.namespace, &previous.referenced)
             && previous
                 .route
                 .order
@@ -399,15 +399,15 @@ impl Compilation<'_> {
     }
 
     /// Returns the secrets that a route, its plugins and its services reference.
-    fn secrets_in(&self, key: &Key, inputs: &RouteInputs) -> Vec<Arc<Stored>> {
+    fn referenced_secrets(&self, key: &Key, inputs: &RouteInputs) -> Vec<Arc<Stored>> {
         let mut names = secrets::names_in_plugins(inputs.plugins());
         for stored in inputs.services().chain([&inputs.route]) {
             names.extend(secrets::names_in_resource(stored));
         }
         let global = secrets::names_in_plugins(&self.compiler.globals.plugins);
         [
-            self.secrets_named(&key.namespace, names),
-            self.secrets_named("default", global),
+            self.find_secrets(&key.namespace, names),
+            self.find_secrets("default", global),
         ]
         .concat()
     }
@@ -443,7 +443,7 @@ impl Compilation<'_> {
                 continue;
             }
             let pointer = match at.checked_sub(inherited_count) {
-                Some(own) => format!("/plugins/{own}/config/anonymous"),
+                Some(index) => format!("/plugins/{index}/config/anonymous"),
                 None => String::new(),
             };
             let plugin = plugged.hooks.name();
@@ -503,7 +503,7 @@ impl Compilation<'_> {
         }
         let lists = specs.plugin_lists(&self.compiler.globals.plugins);
         let listed_count: usize = lists.iter().map(|list| list.len()).sum();
-        // A plugin that could not be created may be the one that responds.
+        // A plugin failed to build, which is already reported. It might have been the route's handler, so stop before reporting a missing handler too.
         if plugins.len() < listed_count {
             return None;
         }
@@ -535,7 +535,7 @@ impl Compilation<'_> {
         let mut compares_credentials = may_require_auth && inputs.namespace_services.is_some();
         let consumers = plugins.iter().filter_map(|p| p.consumer.clone()).collect();
         let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
-        let mut running = Vec::new();
+        let mut active_plugins = Vec::new();
         if listed_count > 0 {
             let owners = inputs.plugin_owners().map(|owner| owner.spec.key());
             let listed = self.artifacts.plugins_of(owners);
@@ -550,11 +550,11 @@ impl Compilation<'_> {
             if let Some(service) = service {
                 watch_service_plugins(&mut order, &members, service, inputs);
             }
-            running = order.arrange(&members);
+            active_plugins = order.arrange(&members);
         }
         order.check_modules(|name| self.artifacts.hooks_of_code(&key.namespace, name));
-        let destinations = self.destinations(spec, &running, &inputs.modules);
-        let ignores_preflights = running
+        let destinations = self.destinations(spec, &active_plugins, &inputs.modules);
+        let ignores_preflights = active_plugins
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
 
@@ -568,7 +568,7 @@ impl Compilation<'_> {
         info.internals.normalizes_path = spec.normalize_path;
         info.internals.allows_dot_segments = spec.allow_dot_segments;
         info.notes_dropped_parameters =
-            can_omit_from_cache_key(&self.compiler.registry, &running, &lists);
+            can_omit_from_cache_key(&self.compiler.registry, &active_plugins, &lists);
         info.internals.is_candidate = self.live.is_some();
         info.metrics = route_metrics(&info, service, &order);
         info.internals.may_hide_client = may_hide_client;
@@ -589,7 +589,7 @@ impl Compilation<'_> {
 
         let upstream = self.route_upstream(spec, inputs, &info);
         let mut modules = self.module_hooks(spec, &order);
-        watch_limited_headers(&mut modules, &running);
+        watch_limited_headers(&mut modules, &active_plugins);
         let has_plugin_handler = inputs.plugin_modules.iter().any(is_handler);
         let inside_plugins = stack::inside_plugins(
             &modules,
@@ -652,7 +652,11 @@ impl Compilation<'_> {
             let setup = Setup::new(namespace, format!("service/{}", service.name));
             plugins.extend(self.plugins(Some(&owner), &service.plugins, &setup));
         }
-        plugins.extend(self.own_plugins(key, &specs.route.plugins, &setup_of(key)));
+        plugins.extend(self.route_plugins_with_sharing(
+            key,
+            &specs.route.plugins,
+            &plugin_setup(key),
+        ));
         plugins
     }
 
@@ -680,7 +684,7 @@ impl Compilation<'_> {
         let mut detail = format!(
             "{MissingHandler}, or a module or plugin that handles requests (`requestHandler`)"
         );
-        // The hook may exist under a misspelt name.
+        // The handler's name may be misspelled, so include the modules' warnings, which point that out.
         if let Some(modules) = self.artifacts.modules.get(&key.namespace) {
             for warning in &modules.warnings {
                 if spec.modules.contains(&warning.key.name) {

@@ -111,15 +111,16 @@ impl ConfigWithSecrets {
 
     fn resolve_value(
         &mut self,
-        run: &Compilation<'_>,
+        compilation: &Compilation<'_>,
         namespace: &str,
         value: &mut Json,
         pointer: &str,
     ) {
         match value {
             Json::String(text) if text.contains(REFERENCE_START) => {
-                let field = self.resolve_string(run, namespace, text, pointer);
-                let secrets = names_in_string(text).filter_map(|name| run.secret(namespace, name));
+                let field = self.resolve_string(compilation, namespace, text, pointer);
+                let secrets =
+                    names_in_string(text).filter_map(|name| compilation.secret(namespace, name));
                 self.uses.extend(secrets.map(|secret| SecretUse {
                     secret,
                     field: field.clone(),
@@ -128,12 +129,17 @@ impl ConfigWithSecrets {
             }
             Json::Array(items) => {
                 for (at, item) in items.iter_mut().enumerate() {
-                    self.resolve_value(run, namespace, item, &join(pointer, &at.to_string()));
+                    self.resolve_value(
+                        compilation,
+                        namespace,
+                        item,
+                        &join(pointer, &at.to_string()),
+                    );
                 }
             }
             Json::Object(fields) => {
                 for (name, field) in fields {
-                    self.resolve_value(run, namespace, field, &join(pointer, name));
+                    self.resolve_value(compilation, namespace, field, &join(pointer, name));
                 }
             }
             _ => {}
@@ -142,24 +148,24 @@ impl ConfigWithSecrets {
 
     fn resolve_string(
         &mut self,
-        run: &Compilation<'_>,
+        compilation: &Compilation<'_>,
         namespace: &str,
         text: &str,
         pointer: &str,
     ) -> String {
-        let mut whole = String::new();
+        let mut output = String::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once(REFERENCE_START) {
-            whole.push_str(before);
+            output.push_str(before);
             let Some((name, after)) = after.split_once('}') else {
                 let detail =
                     format!("`{REFERENCE_START}` is not closed: write `{REFERENCE_START}NAME}}`");
                 self.problems.push((pointer.to_owned(), detail));
-                return whole;
+                return output;
             };
-            match run.secret(namespace, name) {
+            match compilation.secret(namespace, name) {
                 Some(secret) => {
-                    whole.push_str(&secret);
+                    output.push_str(&secret);
                     self.hidden.insert(pointer.to_owned());
                 }
                 None => {
@@ -169,7 +175,7 @@ impl ConfigWithSecrets {
             }
             rest = after;
         }
-        whole + rest
+        output + rest
     }
 }
 
@@ -203,7 +209,7 @@ impl Compilation<'_> {
 
     /// Removes secrets from errors and warnings, which may quote what a plugin has declared.
     pub(super) fn hide_secrets_in_messages(&mut self) {
-        let may_quote_globals = self.artifacts.plugins.declare_global_secrets();
+        let may_quote_globals = self.artifacts.plugins.may_expose_global_secrets();
         let hide = |key: &Key, detail: &mut String| {
             let scope = if may_quote_globals || key.is_globals() {
                 Scope::Namespace(&key.namespace)
@@ -221,7 +227,7 @@ impl Compilation<'_> {
     }
 
     /// Looks up secrets by name, skipping any that do not exist.
-    pub(super) fn secrets_named(&self, namespace: &str, names: Vec<&str>) -> Vec<Arc<Stored>> {
+    pub(super) fn find_secrets(&self, namespace: &str, names: Vec<&str>) -> Vec<Arc<Stored>> {
         names
             .iter()
             .filter_map(|name| self.state.get(&Key::new(Kind::Secret, namespace, *name)))

@@ -145,7 +145,7 @@ fn no_effect_warnings(key: &Key, spec: &resource::Service) -> Vec<Warning> {
         details.push(detail.to_owned());
     }
     if !spec.urls.is_empty() && spec.urls.iter().all(resource::Endpoint::is_backup) {
-        let detail = "`backup` has no effect, because all endpoints have it: remove it from those that should serve first";
+        let detail = "`backup` has no effect, because it is set on all endpoints: remove it from the primary endpoints";
         details.push(detail.to_owned());
     }
     if !spec.urls.is_empty() && spec.urls.iter().all(|endpoint| endpoint.weight() == 0) {
@@ -183,7 +183,7 @@ impl Compilation<'_> {
         let previous = self
             .old
             .and_then(|o| o.services.get(&key.namespace)?.get(&*key.name));
-        let secrets = self.secrets_named(&key.namespace, secrets::names_in_resource(stored));
+        let secrets = self.find_secrets(&key.namespace, secrets::names_in_resource(stored));
         let upstream = match previous {
             Some(previous)
                 if Arc::ptr_eq(&previous.stored, stored)
@@ -211,7 +211,7 @@ impl Compilation<'_> {
                 upstream,
                 secrets,
                 plugin_secrets: self
-                    .secrets_named(&key.namespace, secrets::names_in_plugins(&spec.plugins)),
+                    .find_secrets(&key.namespace, secrets::names_in_plugins(&spec.plugins)),
                 endpoints: Endpoint::all_of(spec),
                 require_auth: AuthRule::from_service(spec),
                 warnings: self
@@ -300,8 +300,8 @@ impl Compilation<'_> {
         spec: &resource::Service,
     ) -> Option<Warning> {
         let name = spec.circuit_breaker.as_ref()?.fallback.as_ref()?;
-        let named = Key::new(Kind::Service, &*key.namespace, name.service.as_deref()?);
-        let other = self.state.get(&named)?;
+        let fallback_key = Key::new(Kind::Service, &*key.namespace, name.service.as_deref()?);
+        let other = self.state.get(&fallback_key)?;
         let Spec::Service(fallback) = &other.spec else {
             return None;
         };
@@ -322,7 +322,7 @@ impl Compilation<'_> {
             spec.name
         );
         let key = if other.revision > stored.revision {
-            named
+            fallback_key
         } else {
             key.clone()
         };

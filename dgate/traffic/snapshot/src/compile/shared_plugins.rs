@@ -22,7 +22,7 @@ pub(super) struct SharingKey {
 impl Compilation<'_> {
     /// Like [`Self::plugins`] for a route's own list, but reuses stateless instances that were
     /// created for earlier routes.
-    pub(super) fn own_plugins(
+    pub(super) fn route_plugins_with_sharing(
         &mut self,
         route: &Key,
         uses: &[PluginUse],

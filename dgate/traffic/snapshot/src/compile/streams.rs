@@ -29,14 +29,13 @@ impl Compilation<'_> {
     }
 
     fn fill_streams(&mut self, streams: &mut Streams, domains: &Domains) {
-        let mut claimed = HashMap::<_, Vec<_>>::new();
+        let mut domains_by_pattern = HashMap::<_, Vec<_>>::new();
         for domain in domains.matches.values() {
             if let Ok(pattern) = DomainPattern::parse(&domain.pattern) {
-                claimed.entry(pattern.text).or_default().push(Key::new(
-                    Kind::Domain,
-                    &*domain.namespace,
-                    &*domain.name,
-                ));
+                domains_by_pattern
+                    .entry(pattern.text)
+                    .or_default()
+                    .push(Key::new(Kind::Domain, &*domain.namespace, &*domain.name));
             }
         }
         // Keyed by port, with `None` for streams without `ports`.
@@ -45,9 +44,9 @@ impl Compilation<'_> {
             let Spec::Stream(spec) = &stored.spec else {
                 continue;
             };
-            let patterns = self.stream_patterns(key, spec, &claimed);
+            let patterns = self.stream_patterns(key, spec, &domains_by_pattern);
             if spec.tls == StreamTls::Terminate {
-                self.check_own_domains(key, &patterns, domains);
+                self.check_tls_domains(key, &patterns, domains);
             }
             let Some(stream) = self.stream(key, spec) else {
                 continue;
@@ -57,7 +56,7 @@ impl Compilation<'_> {
                 stream.clone(),
             );
             if spec.hosts.is_empty() {
-                self.add_unnamed(streams, key, &spec.ports, &stream);
+                self.add_default_stream(streams, key, &spec.ports, &stream);
                 continue;
             }
             let mut ports: Vec<_> = spec.ports.iter().copied().map(Some).collect();
@@ -117,12 +116,13 @@ impl Compilation<'_> {
     }
 
     fn stream_upstream(&mut self, key: &Key, service: &str) -> Option<Upstream> {
-        let needed = Key::new(Kind::Service, &*key.namespace, service);
-        let Some(Spec::Service(spec)) = self.state.get(&needed).map(|stored| &stored.spec) else {
-            let detail = MissingResource(needed.clone()).to_string();
+        let service_key = Key::new(Kind::Service, &*key.namespace, service);
+        let Some(Spec::Service(spec)) = self.state.get(&service_key).map(|stored| &stored.spec)
+        else {
+            let detail = MissingResource(service_key.clone()).to_string();
             let problem = Problem::invalid(key, "/service", detail);
             self.problems.push(Problem {
-                other: Some(needed),
+                other: Some(service_key),
                 ..problem
             });
             return None;
@@ -151,12 +151,12 @@ impl Compilation<'_> {
         }
     }
 
-    /// Parses and validates a stream's `hosts`. `claimed` maps each domain pattern to its domains.
+    /// Parses and validates a stream's `hosts`. `domains_by_pattern` maps each domain pattern to its domains.
     fn stream_patterns(
         &mut self,
         key: &Key,
         spec: &resource::Stream,
-        claimed: &HashMap<String, Vec<Key>>,
+        domains_by_pattern: &HashMap<String, Vec<Key>>,
     ) -> Vec<DomainPattern> {
         let mut patterns = Vec::new();
         for (index, text) in spec.hosts.iter().enumerate() {
@@ -175,7 +175,7 @@ impl Compilation<'_> {
                     "clients do not send an IP address as a server name (SNI): use a host name, or `ports`",
                 );
             }
-            let mut domains = claimed.get(&pattern.text).into_iter().flatten();
+            let mut domains = domains_by_pattern.get(&pattern.text).into_iter().flatten();
             if let Some(other) = domains.find(|domain| domain.namespace != key.namespace) {
                 let detail = format!(
                     "stream `{}` and domain `{}` are in different namespaces, and both have `{text}`",
@@ -191,22 +191,22 @@ impl Compilation<'_> {
 
     /// Requires a domain for each host of a TLS-terminating stream, so that deleting a domain
     /// cannot silently remove `mtls`.
-    fn check_own_domains(&mut self, key: &Key, patterns: &[DomainPattern], domains: &Domains) {
-        let is_own = |domain: &Arc<MatchedDomain>| *domain.namespace == *key.namespace;
+    fn check_tls_domains(&mut self, key: &Key, patterns: &[DomainPattern], domains: &Domains) {
+        let is_in_namespace = |domain: &Arc<MatchedDomain>| *domain.namespace == *key.namespace;
         for DomainPattern { text, .. } in patterns {
-            let mut own = domains
+            let mut namespace_domains = domains
                 .matches
                 .values()
                 .iter()
-                .filter(|domain| is_own(domain));
+                .filter(|domain| is_in_namespace(domain));
             let mut port_domains = domains.by_port.values();
             if key.namespace == "default"
                 && port_domains.any(|port| port.names.find(text).is_some())
             {
                 continue;
             }
-            if domains.matches.find_if(text, is_own).is_some()
-                || own.any(|domain| domain.pattern.eq_ignore_ascii_case(text))
+            if domains.matches.find_if(text, is_in_namespace).is_some()
+                || namespace_domains.any(|domain| domain.pattern.eq_ignore_ascii_case(text))
             {
                 continue;
             }
@@ -218,7 +218,8 @@ impl Compilation<'_> {
         }
     }
 
-    fn add_unnamed(
+    /// Registers a stream without `hosts` as the default for its ports. Each port can have only one.
+    fn add_default_stream(
         &mut self,
         streams: &mut Streams,
         key: &Key,

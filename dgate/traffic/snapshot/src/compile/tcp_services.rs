@@ -21,11 +21,11 @@ pub(super) fn unsupported_settings(service: &Service) -> Vec<(&'static str, Stri
     if !is_tcp(service) {
         return Vec::new();
     }
-    let mut found = Vec::new();
+    let mut messages = Vec::new();
     let mut reject = |is_set: bool, pointer: &'static str, reason: &str| {
         if is_set {
             let field = pointer[1..].replace('/', ".");
-            found.push((
+            messages.push((
                 pointer,
                 format!("`{field}` cannot work with tcp:// URLs: {reason}"),
             ));
@@ -46,7 +46,7 @@ pub(super) fn unsupported_settings(service: &Service) -> Vec<(&'static str, Stri
     reject(
         !service.plugins.is_empty(),
         "/plugins",
-        "plugins run only for requests, so remove them, and limit access with `clients` of the stream",
+        "plugins run only for requests, so remove them, and limit access with the stream's `clients`",
     );
     let balancing = &service.load_balancer;
     reject(
@@ -55,7 +55,7 @@ pub(super) fn unsupported_settings(service: &Service) -> Vec<(&'static str, Stri
             .as_ref()
             .is_some_and(|key| *key != HashKey::ClientIp),
         "/load_balancer/on",
-        "a connection can be hashed only by its IP address, so write `client_ip`",
+        "a connection can be hashed only by its IP address, so use `client_ip`",
     );
     reject(
         balancing.sticky.is_some(),
@@ -76,24 +76,24 @@ pub(super) fn unsupported_settings(service: &Service) -> Vec<(&'static str, Stri
         reject(
             active.grpc.is_some(),
             "/health_check/active/grpc",
-            "a check connects, or sends `GET` for its `path`, so remove it",
+            "only TCP connect and HTTP `GET` health checks are supported, so remove it",
         );
     }
-    found
+    messages
 }
 
 /// Returns a warning for each setting that has no effect.
 pub(super) fn ineffective_settings(service: &Service) -> Vec<String> {
     const ONLY_HTTP: &str = "it applies only to HTTP, so remove it";
-    const USE_CONNECT: &str = "an attempt only connects, so use `timeouts.connect`";
-    const USE_IDLE: &str = "use `idle_timeout` of the stream";
+    const USE_CONNECT: &str = "each attempt only opens a connection, so use `timeouts.connect`";
+    const USE_IDLE: &str = "use the stream's `idle_timeout`";
     if !is_tcp(service) {
         return Vec::new();
     }
-    let mut found = Vec::new();
+    let mut messages = Vec::new();
     let mut warn = |is_set: bool, field: &str, reason: &str| {
         if is_set {
-            found.push(format!(
+            messages.push(format!(
                 "`{field}` has no effect with tcp:// URLs: {reason}"
             ));
         }
@@ -108,7 +108,7 @@ pub(super) fn ineffective_settings(service: &Service) -> Vec<String> {
     warn(
         service.connections.is_some(),
         "connections",
-        "each client has its own connection, so use `idle_timeout` and `max_connections` of the stream",
+        "each client has its own connection, so use the stream's `idle_timeout` and `max_connections`",
     );
     if let Some(retry) = &service.retry {
         let default = RetryConfig::default();
@@ -132,8 +132,8 @@ pub(super) fn ineffective_settings(service: &Service) -> Vec<String> {
         && let Some(active) = &health.active
     {
         // `/` is the default path, so setting it does not enable an HTTP check.
-        let written = Spec::Service(Box::new(service.clone())).to_json();
-        let has_path = written.pointer("/health_check/active/path").is_some();
+        let service_json = Spec::Service(Box::new(service.clone())).to_json();
+        let has_path = service_json.pointer("/health_check/active/path").is_some();
         warn(
             !active.describes_request() && has_path,
             "health_check.active.path: /",
@@ -165,5 +165,5 @@ pub(super) fn ineffective_settings(service: &Service) -> Vec<String> {
         "disable_query_params",
         ONLY_HTTP,
     );
-    found
+    messages
 }

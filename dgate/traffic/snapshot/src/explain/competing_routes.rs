@@ -4,7 +4,7 @@
 use super::super::router::{Audience, Candidate, Methods, Pattern, port_list};
 use super::super::table::Table;
 use super::super::{CompiledRoute, Snapshot};
-use super::{similar, source_in};
+use super::{similar, source_from_tags};
 use dgate_api::explanation::{ExplainedRoute, Explanation, OtherRoute, Reason};
 use dgate_core::Request;
 use dgate_core::exchange::Client;
@@ -77,7 +77,7 @@ impl<'a> CompetingRoutes<'a> {
     }
 
     /// Adds the routes of the request's namespace.
-    pub(super) fn add_own(&mut self) {
+    pub(super) fn add_namespace_routes(&mut self) {
         let Some(table) = self.table else { return };
         for entry in table.router.candidates(self.host, self.path, true) {
             let mut mismatches = self.mismatches(&entry);
@@ -93,12 +93,12 @@ impl<'a> CompetingRoutes<'a> {
             self.add(&entry, mismatches);
         }
         let other = similar::toggle_trailing_slash(self.path);
-        let how = if other.ends_with('/') {
+        let preposition = if other.ends_with('/') {
             "with"
         } else {
             "without"
         };
-        let detail = format!("it matches `{other}`, {how} the trailing slash");
+        let detail = format!("it matches `{other}`, {preposition} the trailing slash");
         self.add_for_path(table, &other, (Reason::TrailingSlash, detail));
         // A request that matched a specific route is unlikely to contain a typo.
         let has_no_specific_route = self.winner.as_ref().is_none_or(|w| w.path == ALL_PATHS);
@@ -125,15 +125,18 @@ impl<'a> CompetingRoutes<'a> {
     /// Adds routes that match a parent of the request path, because users of other proxies may
     /// expect a prefix match.
     fn add_intended_prefixes(&mut self, table: &Table) {
-        let known = table.router.candidates(self.host, self.path, false);
-        let known: HashSet<_> = known.iter().map(|entry| &entry.value.info.name).collect();
+        let matching_routes = table.router.candidates(self.host, self.path, false);
+        let matching_routes: HashSet<_> = matching_routes
+            .iter()
+            .map(|entry| &entry.value.info.name)
+            .collect();
         for parent in similar::parents(self.path) {
             // If a catch-all route exists, a route for `/` is an intentional exact match.
             if parent == "/" && self.winner.is_some() {
                 continue;
             }
             for entry in table.router.candidates(self.host, parent, false) {
-                if known.contains(&entry.value.info.name) || entry.path.starts_with('~') {
+                if matching_routes.contains(&entry.value.info.name) || entry.path.starts_with('~') {
                     continue;
                 }
                 let prefix = entry.path.trim_end_matches(['/', '*']);
@@ -148,10 +151,13 @@ impl<'a> CompetingRoutes<'a> {
 
     /// Adds the routes that match `path` but not the request's actual path.
     fn add_for_path(&mut self, table: &Table, path: &str, mismatch: Mismatch) {
-        let known = table.router.candidates(self.host, self.path, false);
-        let known: HashSet<_> = known.iter().map(|entry| &entry.value.info.name).collect();
+        let matching_routes = table.router.candidates(self.host, self.path, false);
+        let matching_routes: HashSet<_> = matching_routes
+            .iter()
+            .map(|entry| &entry.value.info.name)
+            .collect();
         for entry in table.router.candidates(self.host, path, false) {
-            if !known.contains(&entry.value.info.name) {
+            if !matching_routes.contains(&entry.value.info.name) {
                 let mismatches = [vec![mismatch.clone()], self.mismatches(&entry)].concat();
                 self.add(&entry, mismatches);
             }
@@ -164,24 +170,26 @@ impl<'a> CompetingRoutes<'a> {
         for domain in snapshot.domains.matches.values() {
             patterns.entry(&domain.namespace).or_insert(&domain.pattern);
         }
-        let own = self.table.map(|table| &table.namespace);
+        let current_namespace = self.table.map(|table| &table.namespace);
         for table in snapshot
             .artifacts
             .tables()
-            .filter(|t| Some(&t.namespace) != own)
+            .filter(|t| Some(&t.namespace) != current_namespace)
         {
             let namespace = &table.namespace;
             for entry in table.router.candidates(self.host, self.path, false) {
                 if self.is_unrelated(&entry) || !self.mismatches(&entry).is_empty() {
                     continue;
                 }
-                let reach = match patterns.get(namespace) {
-                    _ if &**namespace == "default" => "gets the hosts without a domain".to_owned(),
+                let domain_clause = match patterns.get(namespace) {
+                    _ if &**namespace == "default" => {
+                        "serves hosts that match no domain".to_owned()
+                    }
                     Some(pattern) => format!("has a domain for `{pattern}`"),
                     None => "has no domain".to_owned(),
                 };
                 let detail =
-                    format!("it matches, but is in namespace `{namespace}`, which {reach}");
+                    format!("it matches, but is in namespace `{namespace}`, which {domain_clause}");
                 self.add(&entry, vec![(Reason::Namespace, detail)]);
             }
         }
@@ -202,7 +210,7 @@ impl<'a> CompetingRoutes<'a> {
         } = *self.client;
         report.route = self.winner.as_ref().map(|winner| ExplainedRoute {
             name: winner.value.info.name.to_string(),
-            source: source_in(&winner.value.info.tags),
+            source: source_from_tags(&winner.value.info.tags),
             path: winner.path.to_owned(),
             host: winner.host.map(|(pattern, _)| pattern.to_owned()),
             port: winner
@@ -220,7 +228,7 @@ impl<'a> CompetingRoutes<'a> {
             self.method == Method::HEAD && !w.methods.contains(&Method::HEAD)
         };
         if self.winner.as_ref().is_some_and(is_head) {
-            let note = "no route takes HEAD here, so the route for GET gets the request";
+            let note = "no matching route accepts HEAD, so the GET route handles the request";
             report.notes.push(note.to_owned());
         }
         let rank = |(mismatches, route): &(usize, OtherRoute)| {
@@ -239,13 +247,13 @@ impl<'a> CompetingRoutes<'a> {
         });
         let all = self.losers.len();
         let mut count_by_reason = BTreeMap::new();
-        let has_room = |route: &OtherRoute| {
+        let is_within_limit = |route: &OtherRoute| {
             let count: &mut usize = count_by_reason.entry(route.reason).or_default();
             *count += 1;
             *count <= MAX_PER_REASON
         };
         let routes = self.losers.into_iter().map(|(_, route)| route);
-        report.other_routes = routes.filter(has_room).take(MAX_ROUTES).collect();
+        report.other_routes = routes.filter(is_within_limit).take(MAX_ROUTES).collect();
         report.other_routes_omitted = all - report.other_routes.len();
     }
 
@@ -264,7 +272,7 @@ impl<'a> CompetingRoutes<'a> {
         let route = OtherRoute {
             namespace: info.namespace.to_string(),
             name: info.name.to_string(),
-            source: source_in(&info.tags),
+            source: source_from_tags(&info.tags),
             path: entry.path.to_owned(),
             reason: *reason,
             detail: details.join("; "),
@@ -285,8 +293,8 @@ impl<'a> CompetingRoutes<'a> {
             let detail = format!("it is only for {}", hosts(entry.value, pattern));
             mismatches.push((Reason::Host, detail));
         }
-        if !self.takes_method(entry.methods) {
-            let detail = format!("it takes only {}", entry.methods.allow_header());
+        if !self.accepts_method(entry.methods) {
+            let detail = format!("it accepts only {}", entry.methods.allow_header());
             mismatches.push((Reason::Method, detail));
         }
         mismatches.extend(self.audience_mismatches(&entry.conditions.audience));
@@ -310,7 +318,7 @@ impl<'a> CompetingRoutes<'a> {
                 continue;
             }
             let detail = if self.req.headers().contains_key(name) {
-                format!("it needs another value of the header `{name}`")
+                format!("it requires a different value for the header `{name}`")
             } else {
                 format!("it needs the header `{name}`")
             };
@@ -324,7 +332,7 @@ impl<'a> CompetingRoutes<'a> {
                 continue;
             }
             let detail = if self.has_parameter(name) {
-                format!("it needs another value of the query parameter `{name}`")
+                format!("it requires a different value for the query parameter `{name}`")
             } else {
                 format!("it needs the query parameter `{name}`")
             };
@@ -351,9 +359,9 @@ impl<'a> CompetingRoutes<'a> {
         mismatches
     }
 
-    fn takes_method(&self, methods: &Methods) -> bool {
-        let takes_head = |winner: &RouteCandidate<'_>| winner.methods.contains(&Method::HEAD);
-        let as_get = self.method == Method::HEAD && !self.winner.as_ref().is_some_and(takes_head);
+    fn accepts_method(&self, methods: &Methods) -> bool {
+        let accepts_head = |winner: &RouteCandidate<'_>| winner.methods.contains(&Method::HEAD);
+        let as_get = self.method == Method::HEAD && !self.winner.as_ref().is_some_and(accepts_head);
         methods.contains(&self.method) || as_get && methods.contains(&Method::GET)
     }
 
@@ -414,7 +422,7 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
     let path = winner.path;
     if loser.priority < winner.priority {
         let detail = if winner.value.resources.is_none() && winner.priority == i32::MAX {
-            "it matches too, but the paths of plugins come before all routes".to_owned()
+            "it matches too, but plugin endpoints take precedence over all routes".to_owned()
         } else {
             format!(
                 "it matches too, but has priority {}, and route `{name}` has {}",
@@ -424,12 +432,12 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
         return (Reason::Priority, detail);
     }
     let is_regex = |entry: &RouteCandidate<'_>| entry.path.starts_with('~');
-    let why = match (winner.host, loser.host) {
+    let cause = match (winner.host, loser.host) {
         (Some((host, _)), None) => {
             format!("routes for the host `{host}` come before those without hosts")
         }
-        (Some((host, _)), Some((own, _))) if host != own => {
-            format!("the host `{host}` comes before `{own}`")
+        (Some((host, _)), Some((loser_host, _))) if host != loser_host => {
+            format!("the host `{host}` comes before `{loser_host}`")
         }
         _ if is_regex(winner) && !is_regex(loser) => {
             "a regular expression comes before paths with parameters or wildcards".to_owned()
@@ -449,14 +457,14 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
             )
         }
         _ if loser.methods.is_all() && !winner.methods.is_all() => {
-            format!("route `{name}` names its methods")
+            format!("route `{name}` lists its methods explicitly")
         }
         _ if path.contains("{*") && loser.path.ends_with("**") => {
             format!("`{path}` is more specific")
         }
         _ => format!("route `{name}` has the same rank and comes first by its name"),
     };
-    (Reason::Precedence, format!("it matches too, but {why}"))
+    (Reason::Precedence, format!("it matches too, but {cause}"))
 }
 
 /// Returns whether two patterns differ only in parameter names or in the kind of catch-all.

@@ -33,7 +33,7 @@ impl<'a> StackExplainer<'a> {
             service.map(|name| Key::new(Kind::Service, namespace, name)),
             info.map(|info| Key::new(Kind::Route, namespace, &*info.name)),
         ];
-        let listed = if info.is_some_and(|info| artifacts.is_outside_plugins(info)) {
+        let listed = if info.is_some_and(|info| artifacts.bypasses_plugins(info)) {
             Vec::new()
         } else {
             artifacts.plugins_of(owners.into_iter().flatten())
@@ -59,9 +59,14 @@ impl<'a> StackExplainer<'a> {
     }
 
     /// Reports that a plugin serves the path itself, such as an OpenID Connect callback.
-    pub(super) fn report_own_path(&self, report: &mut Explanation) {
+    pub(super) fn report_plugin_endpoint(&self, report: &mut Explanation) {
         let path = report.route.as_ref().map_or("", |route| &route.path);
-        let serves = |p: &&ListedPlugin<'_>| p.declared.paths.iter().any(|(own, _)| own == path);
+        let serves = |p: &&ListedPlugin<'_>| {
+            p.declared
+                .paths
+                .iter()
+                .any(|(endpoint, _)| endpoint == path)
+        };
         let plugin = self.listed.iter().find(serves).map(describe);
         let name = plugin.as_ref().map_or("", |plugin| &plugin.name);
         let summary = format!("plugin `{name}` serves the path `{path}` itself");
@@ -96,16 +101,16 @@ impl<'a> StackExplainer<'a> {
         for instance in route.order.plugins().iter().filter_map(|p| self.find(p)) {
             let entry = self.registry.get(instance.name);
             let title = format!("plugin `{}`", instance.name);
-            let hooks = hooks_of(instance);
+            let hooks = effective_hooks(instance);
             let is_layer = instance.plugged.layer.is_some();
             match entry {
                 // An exclusive plugin such as `cors` responds only to preflights.
                 Some(entry) if entry.decides_alone() => {}
-                Some(entry) if entry.consumers() => capabilities.authenticating.push(title),
-                Some(entry) if entry.passes_on() => capabilities.changing.push(title),
+                Some(entry) if entry.consumers() => capabilities.authenticators.push(title),
+                Some(entry) if entry.passes_on() => capabilities.request_modifiers.push(title),
                 None if is_authenticating_module(instance) => {
                     report.notes.extend(credentials_note(instance));
-                    capabilities.authenticating.push(title.clone());
+                    capabilities.authenticators.push(title.clone());
                     capabilities.add(title, hooks, false);
                 }
                 _ => capabilities.add(title, hooks, is_layer),
@@ -127,7 +132,7 @@ impl<'a> StackExplainer<'a> {
             ));
         }
         for name in route.order.modules() {
-            let hooks = self.artifacts.hooks_of_module(&route.info.namespace, name);
+            let hooks = self.artifacts.exported_hooks(&route.info.namespace, name);
             capabilities.add(format!("module `{name}`"), hooks, false);
             report.modules.push(ExplainedHooks {
                 name: name.clone(),
@@ -143,40 +148,40 @@ impl<'a> StackExplainer<'a> {
 /// The plugins and modules that can change the outcome, grouped by capability.
 #[derive(Default)]
 struct Capabilities {
-    authenticating: Vec<String>,
-    changing: Vec<String>,
-    handling: Vec<String>,
-    choosing: Vec<String>,
+    authenticators: Vec<String>,
+    request_modifiers: Vec<String>,
+    handlers: Vec<String>,
+    upstream_selectors: Vec<String>,
 }
 
 impl Capabilities {
     fn add(&mut self, title: String, hooks: HookSet, is_layer: bool) {
         if is_layer || hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::GUARD) {
-            self.changing.push(title.clone());
+            self.request_modifiers.push(title.clone());
         }
         if hooks.contains(HookSet::FETCH_UPSTREAM) {
-            self.choosing.push(title.clone());
+            self.upstream_selectors.push(title.clone());
         }
         if hooks.contains(HookSet::REQUEST_HANDLER) {
-            self.handling.push(title);
+            self.handlers.push(title);
         }
     }
 
     /// Adds the notes, and returns the first handler.
     fn report(mut self, report: &mut Explanation) -> Option<String> {
-        let first_handler = (!self.handling.is_empty()).then(|| self.handling.remove(0));
-        for (titles, what) in [
+        let first_handler = (!self.handlers.is_empty()).then(|| self.handlers.remove(0));
+        for (titles, capability) in [
             (
-                self.authenticating,
+                self.authenticators,
                 "can reject the request: the explanation checks no credentials",
             ),
             (
-                self.changing,
+                self.request_modifiers,
                 "can change the request or respond at run time",
             ),
-            (self.handling, "can respond if the request is passed on"),
+            (self.handlers, "can respond if the request is passed on"),
             (
-                self.choosing,
+                self.upstream_selectors,
                 "can choose another upstream for each attempt",
             ),
         ] {
@@ -185,7 +190,7 @@ impl Capabilities {
                 [only] => only.clone(),
                 [others @ .., last] => format!("{} and {last}", others.join(", ")),
             };
-            report.notes.push(format!("{subject} {what}"));
+            report.notes.push(format!("{subject} {capability}"));
         }
         first_handler
     }
@@ -200,7 +205,7 @@ fn origin(instance: &ListedPlugin<'_>) -> &'static str {
     instance.owner.map_or("global", |kind| kind.singular())
 }
 
-fn hooks_of(instance: &ListedPlugin<'_>) -> HookSet {
+fn effective_hooks(instance: &ListedPlugin<'_>) -> HookSet {
     let points = instance.plugged.hooks.points();
     let Some(mut hooks) = instance.settings.module_hooks else {
         return points;
@@ -232,7 +237,7 @@ fn credentials_note(instance: &ListedPlugin<'_>) -> Option<String> {
             Fact::Cookie(name) => ("cookie", name),
             _ => continue,
         };
-        // The name may come from the configuration.
+        // The name may come from the plugin's configuration, so omit it if that contains a secret.
         locations.push(if instance.settings.has_secrets {
             format!("a {kind}")
         } else {
@@ -258,7 +263,9 @@ fn credentials_note(instance: &ListedPlugin<'_>) -> Option<String> {
 
 fn describe(instance: &ListedPlugin<'_>) -> ExplainedHooks {
     let authenticate = is_authenticating_module(instance).then_some("authenticate");
-    let hooks = authenticate.into_iter().chain(hooks_of(instance).names());
+    let hooks = authenticate
+        .into_iter()
+        .chain(effective_hooks(instance).names());
     ExplainedHooks {
         name: instance.name.to_owned(),
         origin: origin(instance).to_owned(),

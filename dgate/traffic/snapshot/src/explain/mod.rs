@@ -48,7 +48,7 @@ impl Snapshot {
             |domain: &MatchedDomain| Key::new(Kind::Domain, &*domain.namespace, &*domain.name);
         report.domain = domain.map(|domain| ExplainedDomain {
             name: domain.name.clone(),
-            source: source_in(self.artifacts.tags_of(&key_of(domain))),
+            source: source_from_tags(self.artifacts.tags_of(&key_of(domain))),
             pattern: domain.pattern.clone(),
             priority: domain.priority,
         });
@@ -77,11 +77,12 @@ impl Snapshot {
         mut req: Request,
         report: &mut Explanation,
     ) {
-        let normal = path::normalize(req.uri().path()).into_owned();
-        report.request.normalized_path = (normal != req.uri().path()).then(|| normal.clone());
+        let normalized = path::normalize(req.uri().path()).into_owned();
+        report.request.normalized_path =
+            (normalized != req.uri().path()).then(|| normalized.clone());
         let client = context.ctx.client();
         let Some(live) = self.site(context.host) else {
-            let mut competing = CompetingRoutes::new(None, context.host, client, &req, &normal);
+            let mut competing = CompetingRoutes::new(None, context.host, client, &req, &normalized);
             competing.add_namespaces(self);
             competing.report(report);
             report.reject(&no_route(&req));
@@ -97,8 +98,8 @@ impl Snapshot {
         let found = site.find_route(None, context.ctx, &req);
         if found.is_ok() {
             let mut competing =
-                CompetingRoutes::new(Some(&*site.table), context.host, client, &req, &normal);
-            competing.add_own();
+                CompetingRoutes::new(Some(&*site.table), context.host, client, &req, &normalized);
+            competing.add_namespace_routes();
             competing.add_namespaces(self);
             if let Some(versions) = &versions {
                 competing.add_version(&versions.other.table, &versions.other_name);
@@ -110,11 +111,11 @@ impl Snapshot {
                 if let Some(hook_path) = hook_path {
                     route.replace_path(context.ctx, &mut req, &hook_path);
                 }
-                if let Some(shown) = &mut report.route {
-                    shown.params.extend(params.iter().cloned());
-                    if !is_path_of_plugin(site, &route) {
+                if let Some(explained_route) = &mut report.route {
+                    explained_route.params.extend(params.iter().cloned());
+                    if !is_plugin_endpoint(site, &route) {
                         let key = Key::new(Kind::Route, &**site.namespace(), &*route.info.name);
-                        shown.access = self.access_of_route(&key).map(str::to_owned);
+                        explained_route.access = self.route_access_level(&key).map(str::to_owned);
                     }
                 }
                 context.ctx.set_route(site.info_of(&route), params);
@@ -153,14 +154,17 @@ impl Snapshot {
         {
             return stack.report_outer(&route.exclusive_plugins, report);
         }
-        let mut redirects = site.table.routes().flat_map(|own| &own.redirect);
+        let mut redirects = site
+            .table
+            .routes()
+            .flat_map(|configured| &configured.redirect);
         if redirects.any(|redirect| Arc::ptr_eq(redirect, route)) {
             let response = trailing_slash_redirect(ctx, req.uri().path(), req.uri().query());
             report.redirect(&response, &format!("`trailing_slash` of route `{name}`"));
             return stack.report_outer(&route.exclusive_plugins, report);
         }
-        if is_path_of_plugin(site, route) {
-            return stack.report_own_path(report);
+        if is_plugin_endpoint(site, route) {
+            return stack.report_plugin_endpoint(report);
         }
         let limit = route.max_body.or(context.max_body);
         let limit = limit.filter(|bytes| *bytes != u64::MAX);
@@ -196,13 +200,17 @@ impl Snapshot {
     }
 }
 
-fn is_path_of_plugin(site: &Site, route: &Arc<CompiledRoute>) -> bool {
-    route.resources.is_none() && !site.table.routes().any(|own| Arc::ptr_eq(own, route))
+fn is_plugin_endpoint(site: &Site, route: &Arc<CompiledRoute>) -> bool {
+    route.resources.is_none()
+        && !site
+            .table
+            .routes()
+            .any(|configured| Arc::ptr_eq(configured, route))
 }
 
 /// The object that a resource comes from: `HTTPRoute shop/orders` for the tag
 /// `source:HTTPRoute/shop/orders`.
-fn source_in(tags: &[String]) -> Option<String> {
+fn source_from_tags(tags: &[String]) -> Option<String> {
     let source = tags.iter().find_map(|tag| tag.strip_prefix("source:"))?;
     Some(source.replacen('/', " ", 1))
 }
@@ -237,7 +245,7 @@ fn declared_length(req: &Request) -> u64 {
 }
 
 /// Copies the request head, for steps that modify or consume the request.
-fn copy_of(req: &Request) -> Request {
+fn clone_head(req: &Request) -> Request {
     let mut copy = Request::new(Body::empty());
     *copy.method_mut() = req.method().clone();
     *copy.uri_mut() = req.uri().clone();

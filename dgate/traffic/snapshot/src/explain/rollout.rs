@@ -4,7 +4,7 @@
 use super::super::router::Methods;
 use super::super::split::Split;
 use super::super::{Resolved, Site, Snapshot};
-use super::{RequestToExplain, copy_of};
+use super::{RequestToExplain, clone_head};
 use dgate_api::explanation::{ExplainedRollout, Explanation};
 use dgate_core::exchange::Observer;
 use dgate_core::internal::ExchangeInternals;
@@ -82,7 +82,8 @@ impl Snapshot {
             |site: &Site| Routing::new(site.find_route(None, &ctx, req).map(|(found, _)| found));
         let live_result = route_in(live);
         let candidate_result = route_in(&candidate);
-        let chosen = Routing::new(split.resolve(live, &ctx, &mut copy_of(req), context.max_body));
+        let chosen =
+            Routing::new(split.resolve(live, &ctx, &mut clone_head(req), context.max_body));
         let Prediction {
             is_candidate,
             certain,
@@ -95,7 +96,7 @@ impl Snapshot {
                 detail: detail.to_owned(),
             }
         } else if chosen != live_result && chosen != candidate_result {
-            // The stack forks after the authentication.
+            // Neither version's route was returned, so this is the combined route for `sticky: consumer`, which selects a version only after authentication.
             let detail = format!("the authenticated consumer decides: {share} get the candidate");
             let is_all = share == Percent::ALL;
             Prediction {

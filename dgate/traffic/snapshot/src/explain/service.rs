@@ -3,7 +3,7 @@
 
 use super::super::compile::Artifacts;
 use super::super::{CompiledRoute, stack, upstream};
-use super::{copy_of, source_in};
+use super::{clone_head, source_from_tags};
 use dgate_api::explanation::{
     ExplainedEndpoint, ExplainedRetries, ExplainedService, ExplainedTimeouts, Explanation, Outcome,
 };
@@ -55,13 +55,13 @@ pub(super) fn explain(
         service,
         via,
     };
-    let states = states_of(service);
+    let states = endpoint_states(service);
     let (endpoints, omitted) = explain_endpoints(&forwarding, &states, ctx, req, report);
     let slow_start = service.load_balancer.slow_start_time();
     let breaker = service.circuit_breaker.as_ref();
-    let described = ExplainedService {
+    let explained = ExplainedService {
         name: service.name.clone(),
-        source: source_in(&service.tags),
+        source: source_from_tags(&service.tags),
         load_balancer: config_text(&service.load_balancer.policy),
         sticky: service.load_balancer.sticky.clone(),
         slow_start: slow_start.map(|time| units::Duration::from(time).to_string()),
@@ -73,14 +73,15 @@ pub(super) fn explain(
         timeouts: timeouts(route, &upstream),
         retries: retries(&upstream, req.method()),
     };
-    let note = warning(&described, service).or_else(|| failover_note(&described));
+    let note = warning(&explained, service).or_else(|| failover_note(&explained));
     report.notes.extend(note);
     let template = spec.upstream_path.as_deref().unwrap_or_default();
     if template.contains("{consumer.") {
-        let note = "`upstream_path` has values of the consumer, which are empty here";
+        let note =
+            "`upstream_path` contains consumer placeholders, which are empty in this explanation";
         report.notes.push(note.to_owned());
     }
-    report.service = Some(described);
+    report.service = Some(explained);
 }
 
 /// Describes up to [`MAX_ENDPOINTS`] endpoints, and returns the number omitted.
@@ -99,27 +100,29 @@ fn explain_endpoints(
             continue;
         };
         let mut addresses = addresses(&target, states);
-        let room = MAX_ENDPOINTS - endpoints.len();
-        omitted += addresses.len().saturating_sub(room);
-        addresses.truncate(room);
+        let remaining = MAX_ENDPOINTS - endpoints.len();
+        omitted += addresses.len().saturating_sub(remaining);
+        addresses.truncate(remaining);
         if addresses.is_empty() {
             continue;
         }
-        let sent = forwarding.request_for(&target, declared.url(), ctx, req);
-        if let Some(Err(error)) = &sent
+        let upstream_request = forwarding.request_for(&target, declared.url(), ctx, req);
+        if let Some(Err(error)) = &upstream_request
             && report.outcome == Outcome::Proxy
         {
             report.reject(error);
         }
-        let sent = sent.and_then(Result::ok);
-        requires_auth |= sent.as_ref().is_some_and(|sent| sent.requires_auth);
+        let upstream_request = upstream_request.and_then(Result::ok);
+        requires_auth |= upstream_request
+            .as_ref()
+            .is_some_and(|upstream_request| upstream_request.requires_auth);
         for (url, state) in addresses {
-            let mut sent = sent.clone();
+            let mut upstream_request = upstream_request.clone();
             if state.srv.is_some()
-                && let Some(own) = target_of(&url)
+                && let Some(srv_target) = parse_target(&url)
             {
-                let own = forwarding.request_for(&own, declared.url(), ctx, req);
-                sent = own.and_then(Result::ok);
+                let result = forwarding.request_for(&srv_target, declared.url(), ctx, req);
+                upstream_request = result.and_then(Result::ok);
             }
             // A weight of 0 disables all records of an SRV name.
             let weight = match &state.srv {
@@ -135,8 +138,10 @@ fn explain_endpoints(
                 health: state.health.map(str::to_owned),
                 reason: state.reason,
                 breaker: state.breaker.map(str::to_owned),
-                upstream_url: sent.as_ref().map(|sent| sent.url.clone()),
-                host: sent.map(|sent| sent.host),
+                upstream_url: upstream_request
+                    .as_ref()
+                    .map(|upstream_request| upstream_request.url.clone()),
+                host: upstream_request.map(|upstream_request| upstream_request.host),
             });
         }
     }
@@ -150,7 +155,7 @@ fn explain_endpoints(
 fn explain_require_auth(forwarding: &Forwarding<'_>, ctx: &Exchange, report: &mut Explanation) {
     let result = if ctx.is_verified() {
         "the client's certificate or IP address satisfies it"
-    } else if forwarding.route.order.checks().may_verify() {
+    } else if forwarding.route.order.checks().can_satisfy_require_auth() {
         "the request gets 403 unless a plugin authenticates it or allowlists its IP address"
     } else {
         if report.outcome == Outcome::Proxy {
@@ -166,17 +171,23 @@ fn explain_require_auth(forwarding: &Forwarding<'_>, ctx: &Exchange, report: &mu
 
 /// Returns a service's health and circuit breaker states, keyed by endpoint or host name. The empty
 /// key holds the service's own state.
-fn states_of(service: &Service) -> BTreeMap<String, Seen> {
-    let is_own = |names: &Names| *names[0] == *service.namespace && *names[1] == *service.name;
-    let own = watched().into_iter().filter(|(names, _)| is_own(names));
-    let mut states: BTreeMap<_, _> = own
+fn endpoint_states(service: &Service) -> BTreeMap<String, Seen> {
+    // `Names` is `[namespace, service, endpoint]`.
+    let is_relevant = |names: &Names| *names[0] == *service.namespace && *names[1] == *service.name;
+    let service_states = watched()
+        .into_iter()
+        .filter(|(names, _)| is_relevant(names));
+    let mut states: BTreeMap<_, _> = service_states
         .map(|(names, state)| (names[2].to_string(), state))
         .collect();
     for (health, all) in [
         ("unresolved", unresolved_hosts()),
         ("unreachable", unreachable_endpoints()),
     ] {
-        for failure in all.into_iter().filter(|failure| is_own(&failure.names)) {
+        for failure in all
+            .into_iter()
+            .filter(|failure| is_relevant(&failure.names))
+        {
             let state = states.entry(failure.names[2].to_string()).or_default();
             state.health = state.health.filter(|h| *h != "healthy").or(Some(health));
         }
@@ -185,14 +196,14 @@ fn states_of(service: &Service) -> BTreeMap<String, Seen> {
 }
 
 /// Parses the URL from an endpoint name of the form `URL (address)`.
-fn target_of(name: &str) -> Option<Target> {
+fn parse_target(name: &str) -> Option<Target> {
     name.split(' ').next()?.parse().ok()
 }
 
 /// Expands a URL into its SRV records sorted by priority, or into its monitored IP addresses. Falls
 /// back to the URL itself.
 fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, Seen)> {
-    let is_own = |state: &Seen| {
+    let is_relevant = |state: &Seen| {
         state
             .srv
             .as_ref()
@@ -200,7 +211,7 @@ fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, S
     };
     let records = states
         .iter()
-        .filter(|(_, state)| target.is_srv() && is_own(state));
+        .filter(|(_, state)| target.is_srv() && is_relevant(state));
     let mut records: Vec<_> = records
         .map(|(name, state)| (name.clone(), state.clone()))
         .collect();
@@ -227,21 +238,21 @@ fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, S
 }
 
 /// Returns a note if the service has no endpoints, an open circuit or no healthy endpoint.
-fn warning(described: &ExplainedService, service: &Service) -> Option<String> {
-    let name = &described.name;
-    let endpoints = &described.endpoints;
+fn warning(explained: &ExplainedService, service: &Service) -> Option<String> {
+    let name = &explained.name;
+    let endpoints = &explained.endpoints;
     if endpoints.is_empty() {
         return Some(format!(
             "service `{name}` has no endpoints, so the request gets 503 unless a hook chooses the upstream"
         ));
     }
     let all = |test: fn(&ExplainedEndpoint) -> bool| {
-        described.endpoints_omitted == 0 && endpoints.iter().all(test)
+        explained.endpoints_omitted == 0 && endpoints.iter().all(test)
     };
-    let is_open = described.breaker.as_deref() == Some("open");
+    let is_open = explained.breaker.as_deref() == Some("open");
     if is_open || all(|endpoint| endpoint.breaker.as_deref() == Some("open")) {
         let breaker = service.circuit_breaker.as_ref();
-        let result = match &described.fallback {
+        let result = match &explained.fallback {
             Some(other) => format!("goes to service `{other}`"),
             None if breaker.is_some_and(|b| b.fallback.is_some()) => "gets the fallback".to_owned(),
             None => "gets 503".to_owned(),
@@ -256,19 +267,19 @@ fn warning(described: &ExplainedService, service: &Service) -> Option<String> {
 }
 
 /// Returns a note if the service has failed over to its backup endpoints.
-fn failover_note(described: &ExplainedService) -> Option<String> {
+fn failover_note(explained: &ExplainedService) -> Option<String> {
     let is_available = |endpoint: &&ExplainedEndpoint| {
         endpoint.weight > 0
             && endpoint.health.as_deref().is_none_or(|h| h == "healthy")
             && endpoint.breaker.as_deref() != Some("open")
     };
-    let (backups, primaries): (Vec<_>, Vec<_>) = described
+    let (backups, primaries): (Vec<_>, Vec<_>) = explained
         .endpoints
         .iter()
         .partition(|endpoint| endpoint.backup.is_some());
     let is_down = !primaries.is_empty() && !primaries.iter().any(is_available);
-    let name = &described.name;
-    (described.endpoints_omitted == 0 && is_down && backups.iter().any(is_available)).then(|| {
+    let name = &explained.name;
+    (explained.endpoints_omitted == 0 && is_down && backups.iter().any(is_available)).then(|| {
         format!("only the backups of service `{name}` are available now, so one of them gets the request")
     })
 }
@@ -370,7 +381,10 @@ impl Forwarding<'_> {
             None => None,
         };
         let stack = stack::inside_plugins(&[], false, path.as_ref(), Some(upstream));
-        let response = match stack.answer_in(ctx.clone(), copy_of(req)).now_or_never()? {
+        let response = match stack
+            .answer_in(ctx.clone(), clone_head(req))
+            .now_or_never()?
+        {
             Ok(response) => response,
             Err(error) => return Some(Err(Error::classify(error))),
         };

@@ -39,7 +39,7 @@ pub(super) fn suggestions<'a>(
 ) -> BTreeSet<Suggestion> {
     let segments: Vec<&str> = path.split('/').collect();
     let mut best = BTreeSet::new();
-    for suggestion in patterns.filter_map(|pattern| corrected(&segments, pattern)) {
+    for suggestion in patterns.filter_map(|pattern| correct_path(&segments, pattern)) {
         best.insert(suggestion);
         if best.len() > MAX_SUGGESTIONS {
             best.pop_last();
@@ -50,24 +50,24 @@ pub(super) fn suggestions<'a>(
 
 /// Corrects a path to match a pattern's literal segments. Any segment may differ in case, and one
 /// may contain a typo.
-fn corrected(segments: &[&str], pattern: &str) -> Option<Suggestion> {
+fn correct_path(segments: &[&str], pattern: &str) -> Option<Suggestion> {
     let mut changes = Vec::new();
     let mut distance = 0;
-    let mut wanted = pattern.split('/');
-    for (at, (sent, fixed)) in segments.iter().zip(wanted.by_ref()).enumerate() {
-        if fixed == *sent || fixed.contains(['{', '}', '*']) {
+    let mut pattern_segments = pattern.split('/');
+    for (at, (actual, expected)) in segments.iter().zip(pattern_segments.by_ref()).enumerate() {
+        if expected == *actual || expected.contains(['{', '}', '*']) {
             continue;
         }
-        if !fixed.eq_ignore_ascii_case(sent) {
+        if !expected.eq_ignore_ascii_case(actual) {
             let has_misspelt_segment = distance > 0;
             if has_misspelt_segment {
                 return None;
             }
-            distance = typo_distance(sent, fixed)?;
+            distance = typo_distance(actual, expected)?;
         }
-        changes.push((at, fixed));
+        changes.push((at, expected));
     }
-    let rest = wanted.next();
+    let rest = pattern_segments.next();
     let has_catch_all = pattern.ends_with("**") || pattern.contains("{*");
     let has_matching_length = match rest {
         Some(rest) => rest == "**",
@@ -77,22 +77,23 @@ fn corrected(segments: &[&str], pattern: &str) -> Option<Suggestion> {
         return None;
     }
     let mut segments = segments.to_vec();
-    for (at, fixed) in changes {
-        segments[at] = fixed;
+    for (at, expected) in changes {
+        segments[at] = expected;
     }
     let path = segments.join("/");
     Some(Suggestion { distance, path })
 }
 
 /// Returns the edit distance, or `None` if it is too large for a typo.
-fn typo_distance(sent: &str, fixed: &str) -> Option<usize> {
-    let allowed = match fixed.len().min(sent.len()) {
+fn typo_distance(actual: &str, expected: &str) -> Option<usize> {
+    // Allow one edit in a short word and two in a long word. Any two single characters are one edit apart, so they never count as a typo.
+    let max_distance = match expected.len().min(actual.len()) {
         0..=1 => return None,
         2..=7 => 1,
         _ => 2,
     };
-    if sent.len() > LONGEST_WORD || sent.len().abs_diff(fixed.len()) > allowed {
+    if actual.len() > LONGEST_WORD || actual.len().abs_diff(expected.len()) > max_distance {
         return None;
     }
-    Some(strsim::osa_distance(sent, fixed)).filter(|distance| *distance <= allowed)
+    Some(strsim::osa_distance(actual, expected)).filter(|distance| *distance <= max_distance)
 }

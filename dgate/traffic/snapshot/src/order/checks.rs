@@ -154,10 +154,10 @@ impl Check {
 
     /// Returns whether this check rejects every client that `other` rejects.
     fn is_as_strict_as(&self, other: &Self) -> bool {
-        if let Some(own) = self.group_rule()
+        if let Some(this) = self.group_rule()
             && let Some(other) = other.group_rule()
         {
-            return own.is_as_strict_as(other);
+            return this.is_as_strict_as(other);
         }
         self.name == other.name && self.settings.digest == other.settings.digest
     }
@@ -168,7 +168,7 @@ impl Check {
 pub(crate) struct Checks {
     all: Vec<Check>,
     /// Whether a plugin responds to every request, so that nothing runs after it.
-    ends_early: bool,
+    short_circuits: bool,
 }
 
 impl Checks {
@@ -189,7 +189,7 @@ impl Checks {
                 });
             }
             if member.role.always_responds {
-                checks.ends_early = true;
+                checks.short_circuits = true;
                 break;
             }
         }
@@ -201,7 +201,7 @@ impl Checks {
     /// service.
     pub(crate) fn add_module(&mut self, name: &str, hooks: HookSet) {
         let is_modifier = hooks.contains(HookSet::REQUEST_MODIFIER);
-        if self.ends_early || !(is_modifier || hooks.contains(HookSet::REQUEST_HANDLER)) {
+        if self.short_circuits || !(is_modifier || hooks.contains(HookSet::REQUEST_HANDLER)) {
             return;
         }
         self.all.reserve_exact(1);
@@ -229,12 +229,12 @@ impl Checks {
             }
             _ => false,
         };
-        self.ends_early || self.iter().any(is_auth)
+        self.short_circuits || self.iter().any(is_auth)
     }
 
     /// Whether a plugin responds to every request, so that the service gets none.
-    pub(crate) fn ends_early(&self) -> bool {
-        self.ends_early
+    pub(crate) fn short_circuits(&self) -> bool {
+        self.short_circuits
     }
 
     /// Whether a module or a plugin without declarations sees the requests.
@@ -244,7 +244,7 @@ impl Checks {
     }
 
     /// Returns whether a request that passes these checks may satisfy `require_auth`.
-    pub(crate) fn may_verify(&self) -> bool {
+    pub(crate) fn can_satisfy_require_auth(&self) -> bool {
         self.iter().any(|check| {
             let declared = check.declared.as_ref();
             declared.is_some_and(|declared| declared.role.login.is_some())
@@ -267,13 +267,13 @@ impl Checks {
 
     /// Returns the first check in `required` for which `self` has no equally strict counterpart.
     pub(crate) fn first_skipped<'a>(&self, required: &'a Self) -> Option<&'a Check> {
-        let is_passed = |check: &Check| {
+        let has_counterpart = |check: &Check| {
             self.iter()
-                .any(|own| own.controls_access && own.is_as_strict_as(check))
+                .any(|this| this.controls_access && this.is_as_strict_as(check))
         };
         required
             .iter()
-            .find(|check| check.controls_access && !is_passed(check))
+            .find(|check| check.controls_access && !has_counterpart(check))
     }
 }
 

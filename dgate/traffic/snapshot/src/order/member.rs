@@ -264,7 +264,10 @@ impl<'a> ChainMember<'a> {
     }
 
     pub(crate) fn declares(&self, behavior: &Behavior) -> bool {
-        self.role.behaviors.iter().any(|(_, own)| own == behavior)
+        self.role
+            .behaviors
+            .iter()
+            .any(|(_, declaration)| declaration == behavior)
     }
 
     /// Returns whether later plugins never see the client's value for a header or query parameter.
@@ -275,7 +278,7 @@ impl<'a> ChainMember<'a> {
             // `Fact::Body` covers the whole body, so it cannot tell which field was overwritten.
             return *fact != Fact::Body && self.role.outputs.iter().any(overwrites);
         };
-        // If the credential has a second location, the client can use this one for another value.
+        // If the plugin accepts credentials in several locations, a client can authenticate in one and send an arbitrary value in another. The value is certain to be removed only if there is a single location.
         let consumes_value =
             self.requires_credential() && auth.credentials.len() == 1 && self.hides(fact);
         consumes_value || self.effect_on(fact).is_some()
@@ -290,10 +293,12 @@ impl<'a> ChainMember<'a> {
 
     /// Returns whether the plugin writes something that `other` reads or writes.
     pub(super) fn affects(&self, other: &Self) -> bool {
-        self.role.outputs.iter().any(|own| {
+        self.role.outputs.iter().any(|declaration| {
             let mut outputs = other.role.outputs.iter();
-            other.inputs().any(|input| own.affects(&input.fact))
-                || outputs.any(|output| own.affects(&output.fact) && output.affects(&own.fact))
+            other.inputs().any(|input| declaration.affects(&input.fact))
+                || outputs.any(|output| {
+                    declaration.affects(&output.fact) && output.affects(&declaration.fact)
+                })
         })
     }
 }

@@ -203,13 +203,15 @@ impl PluginOrder {
     pub(crate) fn steps(&self) -> Vec<PluginLayer<'_>> {
         let mut steps = Vec::with_capacity(self.plugins.len());
         for (position, plugin) in self.plugins.iter().enumerate() {
-            let passing = self
+            let moved_past = self
                 .moves
                 .iter()
                 .filter(|moved| moved.passed_auth_positions.contains(&position));
-            let mut wrappers: Vec<_> = passing.filter_map(|moved| moved.wrapper.as_ref()).collect();
-            let own = self.wrappers.iter().filter(|(at, _)| *at == position);
-            wrappers.extend(own.map(|(_, wrapper)| wrapper));
+            let mut wrappers: Vec<_> = moved_past
+                .filter_map(|moved| moved.wrapper.as_ref())
+                .collect();
+            let plugin_wrappers = self.wrappers.iter().filter(|(at, _)| *at == position);
+            wrappers.extend(plugin_wrappers.map(|(_, wrapper)| wrapper));
             steps.push(PluginLayer {
                 plugin,
                 is_module: self.module_positions.contains(&position),

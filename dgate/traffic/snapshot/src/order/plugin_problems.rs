@@ -60,45 +60,47 @@ pub(crate) fn find_plugin_problems(
     let responder = members
         .iter()
         .position(|member| member.role.always_responds);
-    let (running, skipped) = members.split_at(responder.map_or(members.len(), |at| at + 1));
+    let (active_plugins, skipped) = members.split_at(responder.map_or(members.len(), |at| at + 1));
     let may_be_provided = |input: &Input| {
         // A module sets the consumer only through `authenticate`.
         let may_provide = |member: &ChainMember<'_>| {
             member.is_opaque && !(member.is_module() && input.fact == Fact::Consumer)
         };
-        has_app_layers || running.iter().any(may_provide)
+        has_app_layers || active_plugins.iter().any(may_provide)
     };
     let mut problems = Vec::new();
-    for (position, member) in running.iter().enumerate() {
-        if let Some(found) = misplacement(running, position) {
+    for (position, member) in active_plugins.iter().enumerate() {
+        if let Some(found) = misplacement(active_plugins, position) {
             let detail = format!(
                 "it runs too early, because {}: list it after `{}`, and keep only the changes that this plugin depends on before it",
                 found.reason,
-                running[found.after].name()
+                active_plugins[found.after].name()
             );
             problems.push(PluginProblem::new(member, "", &detail));
         }
-        let earlier = &running[..position];
+        let earlier = &active_plugins[..position];
         problems.extend(
             member
                 .inputs()
                 .find_map(|input| hidden_input(earlier, member, input)),
         );
         problems.extend(
-            module_before_authentication(running, member)
-                .or_else(|| consumer_read_too_early(running, position)),
+            module_before_authentication(active_plugins, member)
+                .or_else(|| consumer_read_too_early(active_plugins, position)),
         );
-        problems.extend(forgeable_placeholder(running, member));
+        problems.extend(forgeable_placeholder(active_plugins, member));
         let mut inputs = member
             .role
             .inputs
             .iter()
             .filter(|input| !may_be_provided(input));
-        problems.extend(inputs.find_map(|input| input_without_provider(running, member, input)));
+        problems
+            .extend(inputs.find_map(|input| input_without_provider(active_plugins, member, input)));
         let mut inputs = member.role.inputs.iter();
-        problems.extend(inputs.find_map(|input| usage_without_provider(running, member, input)));
+        problems
+            .extend(inputs.find_map(|input| usage_without_provider(active_plugins, member, input)));
         if let Some((pointer, detail)) = &member.role.warning_if_authenticated
-            && running.iter().any(ChainMember::requires_credential)
+            && active_plugins.iter().any(ChainMember::requires_credential)
         {
             problems.push(PluginProblem {
                 is_acceptable_on_some_routes: true,
@@ -106,7 +108,7 @@ pub(crate) fn find_plugin_problems(
             });
         }
     }
-    if let Some(responder) = running.last() {
+    if let Some(responder) = active_plugins.last() {
         problems.extend(skipped_access_check(responder, skipped));
         problems.extend(
             skipped
@@ -128,12 +130,12 @@ fn subject(input: &Input) -> String {
 /// Detects a placeholder for a header that an authentication plugin sets. The placeholder expands
 /// to the client's value, so it looks more trustworthy than it is.
 fn forgeable_placeholder(
-    running: &[ChainMember<'_>],
+    active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
     member.role.sent_headers.iter().find_map(|(pointer, name)| {
         let header = Fact::header(name);
-        let auth = running.iter().find(|other| {
+        let auth = active_plugins.iter().find(|other| {
             other.auth.is_some()
                 && other.listing != member.listing
                 && other.effect_on(&header) == Some(Effect::Provides)
@@ -150,14 +152,16 @@ fn forgeable_placeholder(
 /// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
 /// this case, but modules never are.
 fn module_before_authentication(
-    running: &[ChainMember<'_>],
+    active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
     let hooks = member.settings.module_hooks?;
     if member.listing.owner != Some(Kind::Service) || !hooks.contains(HookSet::REQUEST_MODIFIER) {
         return None;
     }
-    let authentication = running.iter().find(|other| other.requires_credential())?;
+    let authentication = active_plugins
+        .iter()
+        .find(|other| other.requires_credential())?;
     if authentication.listing.owner != Some(Kind::Route) {
         return None;
     }
@@ -169,13 +173,18 @@ fn module_before_authentication(
 }
 
 /// Detects a module that reads the consumer before any plugin has identified one.
-fn consumer_read_too_early(running: &[ChainMember<'_>], position: usize) -> Option<PluginProblem> {
-    let member = &running[position];
-    let provider = running.iter().position(|other| other.sets_consumer)?;
+fn consumer_read_too_early(
+    active_plugins: &[ChainMember<'_>],
+    position: usize,
+) -> Option<PluginProblem> {
+    let member = &active_plugins[position];
+    let provider = active_plugins
+        .iter()
+        .position(|other| other.sets_consumer)?;
     if !member.settings.modifier_reads_consumer || provider <= position {
         return None;
     }
-    let name = running[provider].name();
+    let name = active_plugins[provider].name();
     let detail = format!(
         "`ctx.consumer` is undefined in its `requestModifier`, which runs before `{name}` authenticates the request: use `requestHandler`, or list the module after `{name}`"
     );
@@ -213,11 +222,11 @@ fn hidden_input(
 
 /// Detects a required input, or a use of the consumer, that no plugin provides.
 fn input_without_provider(
-    running: &[ChainMember<'_>],
+    active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
     input: &Input,
 ) -> Option<PluginProblem> {
-    if running.iter().any(|other| other.sets(&input.fact)) {
+    if active_plugins.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
     let is_needed = input.dependence == Dependence::Needs;
@@ -237,7 +246,7 @@ fn input_without_provider(
 
 /// Detects a token or cost quota on a route where no plugin measures that usage.
 fn usage_without_provider(
-    running: &[ChainMember<'_>],
+    active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
     input: &Input,
 ) -> Option<PluginProblem> {
@@ -246,7 +255,7 @@ fn usage_without_provider(
         Fact::TokenCost => (Usage::Cost, "a cost: add `token-usage` with `prices`"),
         _ => return None,
     };
-    if running.iter().any(|other| other.sets(&input.fact)) {
+    if active_plugins.iter().any(|other| other.sets(&input.fact)) {
         return None;
     }
     let detail = format!("it never rejects a request, because no plugin reports {advice}");

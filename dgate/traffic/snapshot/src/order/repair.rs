@@ -43,13 +43,13 @@ pub(super) fn repair(members: &mut Vec<ChainMember<'_>>) -> Vec<(ListPosition, S
         else {
             continue;
         };
-        let leader = members[position];
+        let misplaced = members[position];
         let target = members[misplacement.after].name();
         for member in &moving {
-            let reason = if member.listing == leader.listing {
+            let reason = if member.listing == misplaced.listing {
                 misplacement.reason.clone()
             } else {
-                format!("it must run after `{}`", leader.name())
+                format!("it must run after `{}`", misplaced.name())
             };
             moves.retain(|(listing, _)| *listing != member.listing);
             moves.push((
@@ -182,7 +182,7 @@ pub(super) fn misplacement(members: &[ChainMember<'_>], position: usize) -> Opti
     let inputs = members[position].inputs();
     let missing = inputs.filter_map(|input| missing_input(members, position, input));
     let later = position + 1..members.len();
-    let broken = later.filter_map(|at| broken_auth(members, position, at));
+    let broken = later.filter_map(|at| auth_conflict(members, position, at));
     missing
         .chain(broken)
         .max_by_key(|found| (found.may_be_intentional, found.after))
@@ -206,7 +206,7 @@ fn missing_input(
     }
     let mut provider = None;
     for (at, member) in members.iter().enumerate().skip(position + 1) {
-        // Otherwise, the plugin may be meant to read what the client has sent.
+        // An optional input justifies a move only if authentication produces it. For any other value, the plugin may be meant to read the client's original.
         let is_only_source = member.auth.is_some() && !member.has_credential(fact);
         if member.sets(fact) && (is_only_source || input.dependence == Dependence::Needs) {
             provider = Some(at);
@@ -217,14 +217,17 @@ fn missing_input(
         }
     }
     let after = provider?;
-    let what = if fact.is_about_consumer() {
+    let input_name = if fact.is_about_consumer() {
         "the consumer"
     } else {
         "a value"
     };
     Some(Misplacement {
         after,
-        reason: format!("it needs {what} that `{}` provides", members[after].name()),
+        reason: format!(
+            "it needs {input_name} that `{}` provides",
+            members[after].name()
+        ),
         // The plugin already works for consumers that were authenticated earlier, and moving it
         // might admit additional ones.
         may_be_intentional: !earlier.is_empty(),
@@ -232,7 +235,11 @@ fn missing_input(
 }
 
 /// Checks whether the plugin at `position` interferes with the authentication plugin at `after`.
-fn broken_auth(members: &[ChainMember<'_>], position: usize, after: usize) -> Option<Misplacement> {
+fn auth_conflict(
+    members: &[ChainMember<'_>],
+    position: usize,
+    after: usize,
+) -> Option<Misplacement> {
     let member = &members[position];
     let auth = members[after].auth?;
     if member.auth.is_some() || !member.changes_requests() {

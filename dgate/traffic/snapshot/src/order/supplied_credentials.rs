@@ -4,8 +4,7 @@
 //! parameter. A transform may therefore move a token from a cookie to `Authorization`, but a
 //! default key for all clients does not count.
 //!
-//! An authentication service, or a module that does not export `credentials`, may take any header
-//! or query parameter for the credential, so all of them count.
+//! `forward-auth`, and modules that do not export `credentials`, may read a credential from any header or query parameter. For those plugins, every header and parameter is checked.
 
 use super::plugin_problems::PluginProblem;
 use super::{ChainMember, PluginOrder};
@@ -49,7 +48,7 @@ const NEUTRAL_HEADERS: [&str; 22] = [
 
 /// A request extension that is present while an authentication plugin checks a supplied credential.
 #[derive(Clone)]
-struct Suspended;
+struct VerificationSuspended;
 
 impl PluginOrder {
     /// Wraps each authentication plugin whose credential an earlier plugin may supply.
@@ -61,7 +60,7 @@ impl PluginOrder {
         follows_modules: bool,
     ) -> bool {
         let members = self.arrange(all);
-        let mut is_watching = false;
+        let mut needs_original_headers = false;
         for (position, member) in members.iter().enumerate() {
             let mut locations = credential_locations(member);
             locations.retain(|location| {
@@ -71,10 +70,10 @@ impl PluginOrder {
             if !locations.is_empty() {
                 self.wrappers
                     .push((position, verification_wrapper(member, locations)));
-                is_watching = true;
+                needs_original_headers = true;
             }
         }
-        is_watching
+        needs_original_headers
     }
 }
 
@@ -135,7 +134,7 @@ pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginPro
     for writer in &members[..position] {
         let may_set_anything =
             writer.settings.modifier_sets_fields || writer.is_opaque && !writer.is_module();
-        let problem = if sets_own_value(writer, &locations) {
+        let problem = if sets_generated_value(writer, &locations) {
             format!(
                 "it sets a value that `{name}` might accept as a credential, so `require_auth` rejects these requests with 403"
             )
@@ -154,17 +153,17 @@ pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginPro
 
 /// Returns whether `writer` declares that it sets one of `locations` to a value that the client did
 /// not send.
-fn sets_own_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
+fn sets_generated_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
     writer.role.outputs.iter().any(|output| {
         let computes = match &output.fact {
             Fact::Header(name) if !is_neutral(name) => Behavior::ComputesHeader(name.clone()),
             Fact::Query(name) => Behavior::ComputesQuery(name.clone()),
             _ => return false,
         };
-        let is_own = output.constant.is_some()
+        let is_generated = output.constant.is_some()
             || writer.declares(&computes)
             || !writer.is_built_in && output.effect == Effect::Provides;
-        is_own && locations.iter().any(|location| output.affects(location))
+        is_generated && locations.iter().any(|location| output.affects(location))
     })
 }
 
@@ -195,37 +194,43 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
         .is_some_and(|auth| !auth.withholds_other_headers)
         && has_unknown_credential(member);
     let before = on_request(move |ctx, req| {
-        let sent = read_original_head(ctx, sent_values).unwrap_or_default();
-        let is_own = |value: &str| {
+        let original_values = read_original_head(ctx, client_values).unwrap_or_default();
+        let is_from_client = |value: &str| {
             // The request ID and the client's address describe the request, and cannot be a default
             // credential.
-            sent.contains(value)
+            original_values.contains(value)
                 || ctx.client_ip().is_some_and(|ip| value.parse() == Ok(ip))
                 || value == ctx.id()
-                || ctx.unchecked_params().iter().any(|(_, own)| own == value)
+                || ctx
+                    .unchecked_params()
+                    .iter()
+                    .any(|(_, param)| param == value)
         };
         let mut supplied = locations
             .iter()
             .flat_map(|location| values_at(location, ctx, req))
-            .find(|found| !is_own(&found.value))
+            .find(|found| !is_from_client(&found.value))
             .map(|found| {
                 Arc::new(SuppliedCredential {
                     plugin: plugin.clone(),
                     field: found.field,
                 })
             });
-        // An earlier plugin may have hidden a supplied credential, but this one still sees its
-        // consumer.
+        // An earlier authentication plugin may have accepted a supplied credential and removed it from the request. This plugin can read the resulting consumer headers, so its decision may depend on that credential too.
         if supplied.is_none() && reads_all_headers {
             supplied = ctx.supplied_credential().cloned();
         }
         if let Some(supplied) = supplied {
             ctx.suspend_verification(supplied);
-            req.extensions_mut().insert(Suspended);
+            req.extensions_mut().insert(VerificationSuspended);
         }
     });
     let after = on_request(|ctx, req| {
-        if req.extensions_mut().remove::<Suspended>().is_some() {
+        if req
+            .extensions_mut()
+            .remove::<VerificationSuspended>()
+            .is_some()
+        {
             ctx.resume_verification();
         }
     });
@@ -234,7 +239,7 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
 
 /// Collects the client-sent values that a transform can move. Only whole values count, because a
 /// short key may occur within another by chance.
-fn sent_values(target: &Uri, headers: &HeaderMap) -> HashSet<String> {
+fn client_values(target: &Uri, headers: &HeaderMap) -> HashSet<String> {
     // Copying a field that the client did not send gives an empty value.
     let mut values = HashSet::from([String::new()]);
     let mut add = |value: &str| {

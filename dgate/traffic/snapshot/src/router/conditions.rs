@@ -49,7 +49,7 @@ impl Audience {
     pub fn parse(ports: &[u16], clients: &[String]) -> Result<Self, (String, String)> {
         // Port 0 is reserved for requests whose listener has no port.
         if let Some(index) = ports.iter().position(|port| *port == 0) {
-            let message = "invalid port 0: write the port of a listener".to_owned();
+            let message = "invalid port 0: expected a listener's port".to_owned();
             return Err((format!("/ports/{index}"), message));
         }
         let networks = Networks::parse(clients)

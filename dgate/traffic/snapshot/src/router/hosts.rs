@@ -194,13 +194,13 @@ impl<T> HostRouter<T> {
         host: &str,
         method: &Method,
         path: &'p str,
-        admitted: &impl Fn(Option<&Conditions>, &T) -> bool,
+        predicate: &impl Fn(Option<&Conditions>, &T) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
-        let admitted = &|route: &Route<T>| admitted(route.conditions.as_deref(), &route.value);
+        let predicate = &|route: &Route<T>| predicate(route.conditions.as_deref(), &route.value);
         if !self.reads_host() {
-            return self.any_host.search(method, path, admitted);
+            return self.any_host.search(method, path, predicate);
         }
-        self.search_hosts(host, method, path, admitted)
+        self.search_hosts(host, method, path, predicate)
     }
 
     /// Searches the tries of all patterns that match the host.
@@ -210,7 +210,7 @@ impl<T> HostRouter<T> {
         host: &str,
         method: &Method,
         path: &'p str,
-        admitted: &impl Fn(&Route<T>) -> bool,
+        predicate: &impl Fn(&Route<T>) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         let mut best = None::<Match<'r, 'p, T>>;
         let mut allow = Methods::default();
@@ -223,7 +223,7 @@ impl<T> HostRouter<T> {
             if trie.priority() <= best_priority {
                 continue;
             }
-            match trie.search(method, path, admitted) {
+            match trie.search(method, path, predicate) {
                 Ok(found) if Some(found.route.priority) > best_priority => best = Some(found),
                 Ok(_) => {}
                 Err(methods) => allow.extend_from(&methods),
@@ -300,23 +300,31 @@ impl<T> HostRouter<T> {
         visit: &mut impl FnMut(&'r T),
     ) {
         self.any_host.near(path, visit);
-        if hosts.is_empty() || hosts.iter().any(|own| !matches!(own.kind, Kind::Exact)) {
+        if hosts.is_empty()
+            || hosts
+                .iter()
+                .any(|pattern| !matches!(pattern.kind, Kind::Exact))
+        {
             for host in self.all_hosts() {
                 let is_exact = matches!(host.pattern.kind, Kind::Exact);
-                let is_among = |own: &DomainPattern| own.matches_normalized(&host.pattern.text);
-                if !is_exact || hosts.is_empty() || hosts.iter().any(is_among) {
+                let matches_host =
+                    |pattern: &DomainPattern| pattern.matches_normalized(&host.pattern.text);
+                if !is_exact || hosts.is_empty() || hosts.iter().any(matches_host) {
                     host.trie.near(path, visit);
                 }
             }
             return;
         }
-        for host in hosts.iter().flat_map(|own| self.matching(&own.text)) {
+        for host in hosts
+            .iter()
+            .flat_map(|pattern| self.matching(&pattern.text))
+        {
             host.trie.near(path, visit);
         }
     }
 
     fn all_hosts(&self) -> impl Iterator<Item = &Host<T>> {
-        let named = self.exact.values().chain(self.suffixes.values());
-        named.chain(&self.others).map(|host| &**host)
+        let indexed = self.exact.values().chain(self.suffixes.values());
+        indexed.chain(&self.others).map(|host| &**host)
     }
 }

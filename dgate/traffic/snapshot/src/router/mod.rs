@@ -204,12 +204,12 @@ impl<T> Router<T> {
     /// Does not allocate, except for more than four path parameters, for escapes in a query that a
     /// matcher reads, and for skipped routes with non-standard methods.
     pub fn find<'r, 'p>(&'r self, request: &Lookup<'p>) -> Found<'r, 'p, T> {
-        let admitted = |route: &trie::Route<usize>| {
+        let predicate = |route: &trie::Route<usize>| {
             route.conditions.as_ref().is_none_or(|conditions| {
                 conditions.matchers.matches(request.headers, request.query)
             })
         };
-        match self.trie.search(request.method, request.path, admitted) {
+        match self.trie.search(request.method, request.path, predicate) {
             Ok(found) => Found::Route {
                 value: &self.values[*found.value()],
                 params: found.params().collect(),

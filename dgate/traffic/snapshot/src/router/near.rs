@@ -36,7 +36,7 @@ impl<T> Node<T> {
         has_rest: bool,
         visit: &mut impl FnMut(&'r Route<T>),
     ) {
-        for route in self.ends.iter().chain(&self.rests) {
+        for route in self.terminal_routes.iter().chain(&self.catch_all_routes) {
             visit(route);
         }
         let below = segments.get(1..).unwrap_or_default();

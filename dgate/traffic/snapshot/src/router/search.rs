@@ -11,7 +11,7 @@ use dgate_pattern::path_regex::{PathRegex, RegexInput};
 use dgate_pattern::route::Rest;
 
 impl<T> Trie<T> {
-    /// Returns the highest-precedence route that matches the path, the method and the `admitted`
+    /// Returns the highest-precedence route that matches the path, the method and the `predicate`
     /// filter.
     ///
     /// # Errors
@@ -21,7 +21,7 @@ impl<T> Trie<T> {
         &'r self,
         method: &Method,
         path: &'p str,
-        admitted: impl Fn(&'r Route<T>) -> bool,
+        predicate: impl Fn(&'r Route<T>) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
         // `OPTIONS *` applies to the server and not to a route.
         let Some(segments) = path.strip_prefix('/') else {
@@ -30,7 +30,7 @@ impl<T> Trie<T> {
         let mut search = Search {
             trie: self,
             method,
-            admitted,
+            predicate,
             values: SmallVec::new(),
             found: None,
             allow: Methods::default(),
@@ -47,7 +47,7 @@ impl<T> Trie<T> {
 struct Search<'r, 'p, 's, T, A> {
     trie: &'r Trie<T>,
     method: &'s Method,
-    admitted: A,
+    predicate: A,
     /// The values of the parameters above the current node.
     values: Values<'p>,
     /// The best route so far.
@@ -75,10 +75,10 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
         match remaining {
             Some(path) if node.has_children() => self.walk_children(node, path),
             Some(_) => {}
-            None => self.try_routes(&node.ends, None),
+            None => self.try_routes(&node.terminal_routes, None),
         }
-        if !node.rests.is_empty() {
-            self.try_routes(&node.rests, remaining);
+        if !node.catch_all_routes.is_empty() {
+            self.try_routes(&node.catch_all_routes, remaining);
         }
     }
 
@@ -203,7 +203,7 @@ impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
     /// the route's methods for `Allow`.
     #[inline]
     fn accepts(&mut self, route: &'r Route<T>) -> bool {
-        if !(self.admitted)(route) {
+        if !(self.predicate)(route) {
             return false;
         }
         let accepts = route.methods.contains(self.method);

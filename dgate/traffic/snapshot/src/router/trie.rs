@@ -39,9 +39,9 @@ pub(super) struct Node<T> {
     pub(super) parameter: Option<Arc<Self>>,
     pub(super) star: Option<Arc<Self>>,
     /// The routes whose path ends here.
-    pub(super) ends: Routes<T>,
+    pub(super) terminal_routes: Routes<T>,
     /// The routes that match all remaining segments, with `**` or `{*name}`.
-    pub(super) rests: Routes<T>,
+    pub(super) catch_all_routes: Routes<T>,
     /// The highest priority in this node and its descendants. `None` if they have no routes.
     pub(super) priority: Option<i32>,
 }
@@ -161,11 +161,11 @@ impl<T: Clone> Trie<T> {
                 .iter()
                 .filter_map(|route| route.regex.as_deref())
         };
-        let known = self
+        let existing = self
             .regex_routes
             .iter()
             .filter_map(|route| route.regex.as_deref());
-        if !regexes().eq(known) {
+        if !regexes().eq(existing) {
             next.set = if next.regex_routes.len() > 1 {
                 PathRegex::set(regexes()).map(Arc::new)
             } else {
@@ -192,8 +192,8 @@ impl<T> Node<T> {
             mixed: Box::default(),
             parameter: None,
             star: None,
-            ends: Box::default(),
-            rests: Box::default(),
+            terminal_routes: Box::default(),
+            catch_all_routes: Box::default(),
             priority: None,
         }
     }
@@ -211,7 +211,7 @@ impl<T> Node<T> {
     /// Whether a path can continue only with a static segment.
     #[inline]
     pub(super) fn is_static(&self) -> bool {
-        self.rests.is_empty() && !self.has_dynamic_children()
+        self.catch_all_routes.is_empty() && !self.has_dynamic_children()
     }
 
     #[inline]
@@ -256,8 +256,11 @@ impl<T: Clone> Node<T> {
                 Some(Segment::Parameter) => parameter.push(edit),
                 Some(Segment::Star) => star.push(edit),
                 Some(Segment::Mixed(segment)) => {
-                    let at = mixed.partition_point(|(known, _)| known.precedes(segment));
-                    match mixed.get_mut(at).filter(|(known, _)| *known == segment) {
+                    let at = mixed.partition_point(|(existing, _)| existing.precedes(segment));
+                    match mixed
+                        .get_mut(at)
+                        .filter(|(existing, _)| *existing == segment)
+                    {
                         Some((_, edits)) => edits.push(edit),
                         None => mixed.insert(at, (segment, vec![edit])),
                     }
@@ -265,14 +268,14 @@ impl<T: Clone> Node<T> {
             }
         }
         if !ending_here.is_empty() {
-            self.ends = apply_edits(
-                &self.ends,
+            self.terminal_routes = apply_edits(
+                &self.terminal_routes,
                 &ending_here,
                 |route| route.rest.is_none(),
                 conflicts,
             );
-            self.rests = apply_edits(
-                &self.rests,
+            self.catch_all_routes = apply_edits(
+                &self.catch_all_routes,
                 &ending_here,
                 |route| route.rest.is_some(),
                 conflicts,
@@ -288,13 +291,18 @@ impl<T: Clone> Node<T> {
         };
         for (literal, edits) in statics {
             let child = edit_child(self.child(literal).cloned(), literal, edits);
-            self.statics
-                .set(hash(literal), |known| *known.literal == *literal, child);
+            self.statics.set(
+                hash(literal),
+                |existing| *existing.literal == *literal,
+                child,
+            );
         }
         let mut children = std::mem::take(&mut self.mixed).into_vec();
         for (segment, edits) in mixed {
-            let at = children.partition_point(|(known, _)| known.precedes(segment));
-            let is_known = children.get(at).is_some_and(|(known, _)| known == segment);
+            let at = children.partition_point(|(existing, _)| existing.precedes(segment));
+            let is_known = children
+                .get(at)
+                .is_some_and(|(existing, _)| existing == segment);
             let old = is_known.then(|| children.remove(at).1);
             if let Some(child) = edit_child(old, "", edits) {
                 children.insert(at, (segment.clone(), child));
@@ -314,10 +322,14 @@ impl<T: Clone> Node<T> {
     /// Returns the highest priority in this subtree. The scan stops at the upper bound `limit`,
     /// usually on the first child.
     fn highest_priority(&self, limit: Option<i32>) -> Option<i32> {
-        let own = self.ends.first().into_iter().chain(self.rests.first());
-        let own = own.map(|route| Some(route.priority));
+        let local = self
+            .terminal_routes
+            .first()
+            .into_iter()
+            .chain(self.catch_all_routes.first());
+        let local = local.map(|route| Some(route.priority));
         let mut highest = None;
-        for priority in own.chain(self.children().map(|child| child.priority)) {
+        for priority in local.chain(self.children().map(|child| child.priority)) {
             highest = highest.max(priority);
             if highest == limit {
                 break;
@@ -348,9 +360,9 @@ fn apply_edits<T>(
         .filter(|route| !removed.contains(&*route.name))
         .collect();
     // A removal keeps the order and causes no conflict.
-    let has_grown = !added.is_empty();
+    let has_additions = !added.is_empty();
     all.append(&mut added);
-    if has_grown && all.len() > 1 {
+    if has_additions && all.len() > 1 {
         all.sort_by(|a, b| a.order(b));
         find_conflicts(&mut all, conflicts);
     }

@@ -67,12 +67,12 @@ impl Split {
         if Arc::ptr_eq(&live, &candidate) {
             return Some(Resolved::Route(live, live_params));
         }
-        // A request must not pass both versions of a plugin: the live authentication removes the
-        // credentials, for example. The candidate's version cannot be skipped, because it may be
-        // stricter. The order matters too.
+        // Both versions must have identical plugins, in the same order, up to the fork. Running the candidate's authentication after the live one would fail, because the live plugin removes the credential. Skipping it would be unsafe, because it may be stricter.
         let before_fork = live.order.plugins_through_authentication();
-        let own = candidate.order.plugins().get(..before_fork.len());
-        if !own.is_some_and(|own| same_plugins(before_fork, own)) {
+        let candidate_plugins = candidate.order.plugins().get(..before_fork.len());
+        if !candidate_plugins
+            .is_some_and(|candidate_plugins| same_plugins(before_fork, candidate_plugins))
+        {
             return None;
         }
         // The outer layers of the live version would also change the responses of the candidate.
@@ -122,8 +122,8 @@ fn forked(
     };
     // Until the version is known, the larger limit applies.
     let bytes = |route: &CompiledRoute| route.max_body.or(max_body).unwrap_or(u64::MAX);
-    let larger = bytes(live).max(bytes(candidate));
-    let limit = BodyLimitLayer::of_route(live.max_body).raised_to(larger);
+    let larger_limit = bytes(live).max(bytes(candidate));
+    let limit = BodyLimitLayer::of_route(live.max_body).raised_to(larger_limit);
     // The live version's outer layers handle authentication errors, which occur before a version is
     // selected.
     let mut outer = live.outer.clone();
@@ -137,7 +137,7 @@ fn forked(
         Pipeline::of(fork),
     ));
     CompiledRoute {
-        max_body: Some(larger),
+        max_body: Some(larger_limit),
         exclusive_plugins: live.exclusive_plugins.clone(),
         ..live.with_stack(pipeline)
     }

@@ -20,6 +20,7 @@ pub struct Counters {
     created: Instant,
 }
 
+/// Aligns a shard to its own cache lines, to prevent false sharing between workers.
 #[derive(Default)]
 #[repr(align(128))]
 struct Padded(Mutex<Shard>);
@@ -36,6 +37,7 @@ struct Shard {
 pub(super) struct CountedRequest {
     pub(super) route: RouteKey,
     pub(super) version: Version,
+    /// The statistics bucket for the request's client.
     pub(super) slot: u16,
     pub(super) id: HeaderValue,
     /// Set if a plugin replaces the ID that the client sent.

@@ -18,7 +18,7 @@ const X_DGATE_ROLLOUT: HeaderName = HeaderName::from_static("x-dgate-rollout");
 
 /// Headers that override `Cache-Control` in shared caches, in addition to `*-cache-control` (RFC
 /// 9213).
-const OVERRIDES: [&str; 4] = [
+const CACHE_OVERRIDE_HEADERS: [&str; 4] = [
     "surrogate-control",
     "edge-control",
     "x-accel-expires",
@@ -44,7 +44,7 @@ struct ObservedRequest {
     route: usize,
     rule: FaultRule,
     /// Whether the response gets [`X_DGATE_ROLLOUT`].
-    marked: bool,
+    adds_rollout_header: bool,
     previewed: bool,
     /// The response status, or 0 before there is a response.
     status: AtomicU16,
@@ -53,7 +53,7 @@ struct ObservedRequest {
     // These flags ensure that each event is recorded only once.
     finished: AtomicBool,
     failed: AtomicBool,
-    limited: AtomicBool,
+    hit_module_limit: AtomicBool,
 }
 
 impl Split {
@@ -97,13 +97,13 @@ impl Split {
             request,
             route: route_id(route),
             rule,
-            marked: assignment.version == Version::Candidate && !hides_headers,
+            adds_rollout_header: assignment.version == Version::Candidate && !hides_headers,
             previewed: assignment.previewed,
             status: AtomicU16::new(0),
             is_client_at_fault: AtomicBool::new(false),
             finished: AtomicBool::new(false),
             failed: AtomicBool::new(false),
-            limited: AtomicBool::new(false),
+            hit_module_limit: AtomicBool::new(false),
         }));
         ctx.set_rollout_observer(Box::new(observer));
     }
@@ -166,7 +166,7 @@ impl Split {
     }
 }
 
-fn first_time(flag: &AtomicBool) -> bool {
+fn set_once(flag: &AtomicBool) -> bool {
     !flag.load(Relaxed) && !flag.swap(true, Relaxed)
 }
 
@@ -174,7 +174,7 @@ fn first_time(flag: &AtomicBool) -> bool {
 /// ignore it.
 fn forbid_storing(headers: &mut HeaderMap) {
     let overrides = |name: &&HeaderName| {
-        name.as_str().ends_with("-cache-control") || OVERRIDES.contains(&name.as_str())
+        name.as_str().ends_with("-cache-control") || CACHE_OVERRIDE_HEADERS.contains(&name.as_str())
     };
     for name in headers
         .keys()
@@ -215,10 +215,10 @@ impl ObservedRequest {
     /// Counts a fault that does not show in the response head.
     fn fail(&self, status: Status, fault: Fault) {
         let flag = match fault {
-            Fault::ModuleLimit => &self.limited,
+            Fault::ModuleLimit => &self.hit_module_limit,
             Fault::Error | Fault::ClientError => &self.failed,
         };
-        if !self.is_caused_by_client(fault) && first_time(flag) {
+        if !self.is_caused_by_client(fault) && set_once(flag) {
             let request = &self.request;
             let event = Event {
                 fault: Some(fault),
@@ -249,7 +249,7 @@ impl Observer for RolloutObserver {
 
     fn responded(&self, response: &mut Response, error: Option<ErrorKind>) {
         let state = &self.0;
-        if first_time(&state.finished) {
+        if set_once(&state.finished) {
             state.status.store(response.status().as_u16(), Relaxed);
             let fault = state.rule.fault(response.status(), error);
             let is_abandoned = error == Some(ErrorKind::ClientClosed);
@@ -270,7 +270,7 @@ impl Observer for RolloutObserver {
         if state.previewed {
             forbid_storing(response.headers_mut());
         }
-        if state.marked {
+        if state.adds_rollout_header {
             // Fails only if the map is full.
             let _ = response
                 .headers_mut()
@@ -292,7 +292,7 @@ impl Observer for RolloutObserver {
 
     fn ended(&self, error: Option<ErrorKind>) {
         let state = &self.0;
-        if first_time(&state.finished) {
+        if set_once(&state.finished) {
             state.finish(
                 Status::Waiting,
                 None,
