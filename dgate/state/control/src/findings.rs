@@ -217,7 +217,7 @@ fn has_nulls(usage: &PluginUse, registry: &Registry) -> bool {
         let mut node = Node::from_json(&usage.settings());
         let original = node.to_json();
         dgate_model::input::drop_nulls(&mut node, plugin.schema());
-        node.to_json() != writes
+        node.to_json() != original
     })
 }
 

@@ -97,7 +97,7 @@ fn env_references(spec: &Spec) -> impl Iterator<Item = Key> {
         _ => ("", Vec::new()),
     };
     let values = lists.into_iter().flat_map(|env| env.values());
-    values.filter_map(move |value| value.dependencies(namespace))
+    values.filter_map(move |value| value.needs(namespace))
 }
 
 /// The service that gets the requests while the circuit breaker is open.
