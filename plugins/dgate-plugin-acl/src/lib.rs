@@ -68,7 +68,7 @@ impl Acl {
     /// Both `allow` and `deny` are empty.
     pub fn new(config: AclConfig) -> Result<Self, FieldError> {
         if config.allow.is_empty() && config.deny.is_empty() {
-            let text = "nothing is restricted: list groups in `allow` or `deny`";
+            let text = "at least one group is required in `allow` or `deny`";
             return Err(FieldError::new("", text));
         }
         let AclConfig { allow, deny } = config;
@@ -127,13 +127,17 @@ fn warn_about_ineffective_settings(config: &AclConfig, setup: &Setup) {
     for (field, groups) in [("allow", &config.allow), ("deny", &config.deny)] {
         for (index, group) in groups.iter().enumerate() {
             let detail = if is_comma_separated(group) {
-                format!("`{group}` is one group: write each group as an item of `{field}`")
+                format!(
+                    "`{group}` is treated as one group: use a separate list item for each group in `{field}`"
+                )
             } else if group == "*" {
                 format!(
                     "`*` is not a wildcard: list each group in `{field}`, or leave the list out"
                 )
             } else if field == "allow" && config.deny.contains(group) {
-                format!("`{group}` is also in `deny`, which wins: remove it from one list")
+                format!(
+                    "`{group}` is also in `deny`, which takes precedence: remove it from one list"
+                )
             } else {
                 continue;
             };

@@ -167,7 +167,7 @@ impl BasicAuth {
     fn current_users(&self) -> Result<Option<Arc<Consumers>>, Error> {
         let unreadable = || {
             Error::new(ErrorKind::AuthUnavailable)
-                .with_cause("`users_file` of `basic-auth` cannot be read")
+                .with_cause("the `basic-auth` plugin's `users_file` cannot be read")
         };
         let Some(local_users) = &self.local_users else {
             return Ok(None);
@@ -264,8 +264,7 @@ fn is_known(basic: &BasicCredential, password: &str) -> bool {
     }
 }
 
-/// Verifies a password. `exists` is false if the credential belongs to another user, and the result
-/// is then never `Right`.
+/// Verifies a password. For an unknown user, `exists` is false and `basic` is another user's credential. Verification then takes the same time, but always fails.
 async fn verify(
     basic: &BasicCredential,
     password: String,
@@ -339,7 +338,7 @@ impl Plugin for BasicAuth {
         self.anonymous.as_deref()
     }
 
-    /// Decides all requests except those with a password that has to be verified.
+    /// The synchronous fast path. Defers to `request_modifier` if a password must be hashed or the users file must be checked for changes.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let proof = match read_credentials(ctx, req.headers()) {
             PresentedCredentials::Missing => Proof::Missing,

@@ -94,8 +94,9 @@ fn parse(bytes: Vec<u8>, warnings: &mut Vec<String>) -> Consumers {
         }
     }
     if users.is_empty() {
-        warnings
-            .push("it has no user, so nobody can log in: add one with `htpasswd -B`".to_owned());
+        warnings.push(
+            "no users are defined, so nobody can log in: add one with `htpasswd -B`".to_owned(),
+        );
     }
     // The names are unique, so there are no duplicates.
     Consumers::new(users).unwrap_or_default()

@@ -183,7 +183,7 @@ fn warn_about_ineffective_settings(config: &BodyValidationConfig, setup: &Setup)
             && !name.starts_with("x-")
         {
             let detail = format!(
-                "`{name}` is not a JSON Schema keyword, so it checks nothing: put fields below `properties`"
+                "`{name}` is not a JSON Schema keyword, so it is ignored: define fields under `properties`"
             );
             setup.warn("/body_schema", detail);
         }

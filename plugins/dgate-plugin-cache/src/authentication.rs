@@ -1,18 +1,18 @@
-//! Decides whether a response can be stored, and which headers it varies by, when a module or
-//! request handler may perform authentication.
+//! Decides whether a response can be stored, and which headers it varies by, when a module or request handler may perform authentication.
+//!
+//! A cache hit skips the handler and therefore any access check that it makes. To prevent a bypass, the cache key includes the headers that the handler read, plus a *synthetic header*: a placeholder in the entry's `Vary` list that stands for a group of request headers, such as all credentials (see `custom_headers`).
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
 use crate::custom_headers::{ADDED_CREDENTIALS, CREDENTIALS, CUSTOM, is_synthetic_header};
 use crate::entry::{Entry, read_tags, remove_tags};
-use crate::policy::SenderKind;
+use crate::policy::IdentityLevel;
 use crate::vary::CacheKey;
 use dgate_core::Next;
 use http::{HeaderMap, HeaderName, StatusCode};
 
 impl CacheableRequest {
-    /// Whether the next handler forwarded the request, in which case the inner lookup caches the
-    /// response.
+    /// Whether the handler forwarded the request. The response is then cached by the lookup between the handler and the service, not by this one.
     pub(crate) fn was_forwarded(&self) -> bool {
         self.handler_report
             .as_ref()
@@ -37,10 +37,10 @@ impl CacheableRequest {
         if !self.shared.policy.covers_upstream(&self.ctx) {
             return false;
         }
-        let has_become_personal = match self.client {
-            SenderKind::Anonymous | SenderKind::WithCookies => self.ctx.is_personal(),
-            SenderKind::Authenticated => false,
-            SenderKind::Consumer => self.ctx.consumer_key().is_none(),
+        let has_become_personal = match self.client_identity_level {
+            IdentityLevel::Anonymous | IdentityLevel::WithCookies => self.ctx.is_personal(),
+            IdentityLevel::Authenticated => false,
+            IdentityLevel::Consumer => self.ctx.consumer_key().is_none(),
         };
         if has_become_personal || self.was_forwarded() || self.was_rejected(status) {
             return false;
@@ -65,7 +65,7 @@ impl CacheableRequest {
     }
 
     /// Returns the headers that the handler read and may have used for authorization.
-    pub(crate) fn checked_headers(&self) -> Vec<HeaderName> {
+    pub(crate) fn headers_read_by_handler(&self) -> Vec<HeaderName> {
         let Some(handler_report) = &self.handler_report else {
             return Vec::new();
         };
@@ -77,7 +77,7 @@ impl CacheableRequest {
 
     /// Preserves a revalidated entry's `Vary` list, because a handler may return 304 without
     /// reading the headers that the original response depended on.
-    pub(crate) fn keep_checked_headers(&self, revalidated: &Entry) {
+    pub(crate) fn inherit_vary_headers(&self, revalidated: &Entry) {
         let Some(handler_report) = &self.handler_report else {
             return;
         };
@@ -93,7 +93,7 @@ impl CacheableRequest {
     /// Returns the synthetic `Vary` header that separates users, if the response needs one.
     pub(crate) fn synthetic_vary_header(
         &self,
-        audience: SenderKind,
+        audience: IdentityLevel,
         next: &Next,
     ) -> Option<HeaderName> {
         // A hit skips the handler, so even a `public` response is restricted to the credentials
@@ -101,15 +101,15 @@ impl CacheableRequest {
         if self.has_reached_handler() {
             return Some(CREDENTIALS);
         }
-        // The added credential may belong to one user, or accompany a header that identifies one.
-        if audience < self.sender {
+        // A plugin added a credential to the request. It may belong to one user, or accompany a header that identifies one, so vary by both.
+        if audience < self.identity_level {
             return Some(ADDED_CREDENTIALS);
         }
         // A consumer may be an application that identifies its users in a header.
-        if audience == SenderKind::Consumer {
+        if audience == IdentityLevel::Consumer {
             return Some(CUSTOM);
         }
-        let is_for_all_users = audience == SenderKind::Authenticated;
+        let is_for_all_users = audience == IdentityLevel::Authenticated;
         if is_for_all_users || !next.route_may_have_login() {
             return None;
         }

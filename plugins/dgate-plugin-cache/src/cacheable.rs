@@ -1,5 +1,6 @@
-//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's
-//! cache keys and builds responses from cached entries.
+//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's cache keys and builds responses from cached entries.
+//!
+//! Three hashes select an entry: `url` identifies the public URL, `origin` identifies the route and service that produce the response, and the variant key covers the request's values for the `Vary` headers.
 
 use crate::conditions;
 use crate::config::CacheConfig;
@@ -7,7 +8,7 @@ use crate::consumers::{self, UrlGenerations};
 use crate::custom_headers::{self, ADDED_CREDENTIALS, CUSTOM};
 use crate::entry::Entry;
 use crate::flights::Flights;
-use crate::policy::{Policy, SenderKind};
+use crate::policy::{IdentityLevel, Policy};
 use crate::review::Review;
 use crate::status::Reporter;
 use crate::store::Store;
@@ -44,12 +45,16 @@ pub(crate) struct CacheState {
 impl CacheState {
     pub(crate) fn new(config: CacheConfig, setup: &Setup) -> Result<Self, BoxError> {
         let max_size = config.max_size;
+        // Size the auxiliary tables in proportion to the cache: one URL generation per KiB, and one key with coalescing disabled per 8 KiB. Incomplete bodies may use a further quarter of `max_size`.
         let max_urls = (max_size.as_usize() / 1024).min(1 << 22);
         let per_consumer = config.per_consumer;
         let policy = Policy::new(config)?;
         let size = setup.gauge(
             "dgate_cache_size_bytes",
-            &[("namespace", &setup.namespace), ("place", &setup.place)],
+            &[
+                ("namespace", &setup.namespace),
+                ("place", &setup.handler_key),
+            ],
         );
         Ok(Self {
             store: Arc::new(Store::new(max_size.bytes(), policy.max_body as u64, size)?),
@@ -124,18 +129,18 @@ pub(crate) struct CacheableRequest {
     pub(crate) url: CacheKey,
     /// See [`Entry::origin`].
     pub(crate) origin: CacheKey,
-    pub(crate) sender: SenderKind,
-    /// The sender kind, ignoring credentials added by the gateway. Determines whether a response
-    /// can be stored.
-    pub(crate) client: SenderKind,
+    /// The stricter of the request's identity levels before and after plugins ran. Determines which stored responses it may receive.
+    pub(crate) identity_level: IdentityLevel,
+    /// The identity level without credentials added by the gateway. Determines whether a response can be stored.
+    pub(crate) client_identity_level: IdentityLevel,
     pub(crate) is_head: bool,
-    /// Whether the response is compressed on its way out.
+    /// Whether the `compress` plugin will process the response.
     pub(crate) is_compressed: bool,
     /// The client's original `Accept-Encoding`, saved while the header is replaced with `identity`.
     pub(crate) withheld_encodings: Option<HeaderValue>,
     /// Set if the next handler may authenticate the request.
     pub(crate) handler_report: Option<Arc<HandlerReport>>,
-    /// The review of the next handler's subrequests. Set together with `handler_report`.
+    /// Defers caching the next handler's subrequests until that handler has responded. Set together with `handler_report`.
     pub(crate) review: Option<Arc<Review>>,
     /// For a handler's subrequest, the review that the response must pass before it is stored.
     pub(crate) caller: Option<Arc<Review>>,
@@ -148,7 +153,7 @@ impl CacheableRequest {
         original_target: Uri,
         target: Uri,
         req: &Request,
-        sender: SenderKind,
+        identity_level: IdentityLevel,
     ) -> Self {
         let public_host = host(ctx, req);
         // Rewrites by plugins and modules are also part of the key.
@@ -192,8 +197,8 @@ impl CacheableRequest {
             ctx: ctx.clone(),
             original_target,
             target,
-            sender,
-            client: sender,
+            identity_level,
+            client_identity_level: identity_level,
             is_head: req.method() == http::Method::HEAD,
             is_compressed: Encodings::is_announced(ctx),
             withheld_encodings: None,
@@ -203,30 +208,29 @@ impl CacheableRequest {
         }
     }
 
-    /// Resets [`Self::client`] to the original sender kind if plugins only added a static
-    /// credential and did not identify the client.
-    pub(crate) fn ignore_added_credentials(&mut self, before_plugins: SenderKind) {
-        if before_plugins == self.sender || self.ctx.is_personal() {
+    /// Restores the client's original identity level if plugins only added a static credential and did not identify the client.
+    pub(crate) fn ignore_added_credentials(&mut self, before_plugins: IdentityLevel) {
+        if before_plugins == self.identity_level || self.ctx.is_personal() {
             return;
         }
         if self.ctx.credential_source() == Some(CredentialSource::Configuration) {
-            self.client = before_plugins;
+            self.client_identity_level = before_plugins;
         }
     }
 
     /// Adds the consumer to the cache key if `per_consumer` is enabled.
-    pub(crate) fn separate_by_consumer(&mut self, sent_credentials: CacheKey, req: &Request) {
+    pub(crate) fn separate_by_consumer(&mut self, client_credentials: CacheKey, req: &Request) {
         let shared = &self.shared;
         if let Some(generations) = &shared.generations
             && let Some(consumer) = self.ctx.consumer_key()
         {
             let generation = generations.current(self.url);
-            let credentials = [sent_credentials, shared.credentials(&self.ctx, req)];
+            let credentials = [client_credentials, shared.credentials(&self.ctx, req)];
             self.url = shared
                 .seed
                 .key((self.url, generation, credentials, consumer));
-            self.sender = SenderKind::Consumer;
-            self.client = SenderKind::Consumer;
+            self.identity_level = IdentityLevel::Consumer;
+            self.client_identity_level = IdentityLevel::Consumer;
         }
     }
 
@@ -257,8 +261,8 @@ impl CacheableRequest {
         // A handler's response can be stored if the handler saw an empty exchange state.
         // Authentication may populate the state for other clients, so they need a separate key.
         let has_state = !self.ctx.state().is_empty();
-        let place = 2 * position + usize::from(has_state);
-        self.origin = self.shared.seed.key((self.origin, place));
+        let handler_key = 2 * position + usize::from(has_state);
+        self.origin = self.shared.seed.key((self.origin, handler_key));
         self.handler_report = Some(handler_report);
     }
 
@@ -279,10 +283,10 @@ impl CacheableRequest {
         let variants = self.shared.store.get(self.url)?;
         let mut previous: Option<(&Entry, CacheKey)> = None;
         for entry in variants.entries.iter() {
-            if entry.origin != self.origin || self.sender > entry.reuse.audience {
+            if entry.origin != self.origin || self.identity_level > entry.reuse.audience {
                 continue;
             }
-            // Variants usually have the same names.
+            // Variants usually have the same `Vary` list, so reuse the previous hash.
             let key = match previous {
                 Some((previous_entry, key)) if previous_entry.vary == entry.vary => key,
                 _ => self.variant_key(&entry.vary, headers),
@@ -318,7 +322,7 @@ impl CacheableRequest {
         }
         if last != CUSTOM {
             // The gateway's credential may have replaced the client's.
-            key = seed.key((key, self.client));
+            key = seed.key((key, self.client_identity_level));
         }
         let consumer = self.ctx.identity().map(|identity| &identity.name);
         seed.key((key, custom, consumer, self.ctx.identity_key()))

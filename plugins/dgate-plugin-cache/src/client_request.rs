@@ -2,7 +2,7 @@
 //! credentials.
 
 use crate::cacheable::CacheState;
-use crate::policy::SenderKind;
+use crate::policy::IdentityLevel;
 use crate::vary::CacheKey;
 use dgate_core::content::is_signed;
 use dgate_core::exchange::DroppedParameters;
@@ -18,11 +18,11 @@ pub(crate) struct ClientRequest {
     /// The memory address that identifies the cache instance.
     owner: usize,
     /// `None` if the request bypasses the cache.
-    pub(crate) sender: Option<SenderKind>,
+    pub(crate) identity_level: Option<IdentityLevel>,
     /// See [`CacheState::credentials`].
     pub(crate) credentials: CacheKey,
     pub(crate) original_target: Uri,
-    /// The target after the plugins in front of the cache, and before `upstream_path`.
+    /// The request target after earlier plugins have run, but before `upstream_path` is applied.
     pub(crate) target: Uri,
 }
 
@@ -30,15 +30,15 @@ impl ClientRequest {
     pub(crate) fn new(shared: &Arc<CacheState>, ctx: &Exchange, req: &Request) -> Self {
         // Only the client's signature bypasses the cache. A module that signs requests for a
         // private bucket does not.
-        let sender = if is_signed(req) {
+        let identity_level = if is_signed(req) {
             ctx.trace_note(|| "bypass: the request is signed");
             None
         } else {
-            shared.policy.sender(ctx, req)
+            shared.policy.identity_level(ctx, req)
         };
         Self {
             owner: Arc::as_ptr(shared).addr(),
-            sender,
+            identity_level,
             credentials: shared.credentials(ctx, req),
             original_target: req.uri().clone(),
             target: req.uri().clone(),
@@ -57,14 +57,16 @@ pub(crate) fn without_dropped_parameters(ctx: &Exchange, target: &Uri) -> Option
         return None;
     }
     let DroppedParameters(dropped) = ctx.dropped_parameters()?;
-    let kept: Vec<_> = query::parameters(query)
+    let remaining_parameters: Vec<_> = query::parameters(query)
         .filter(|parameter| !dropped.contains(&*parameter.name()))
         .map(|parameter| parameter.raw)
         .collect();
-    if kept.is_empty() {
+    if remaining_parameters.is_empty() {
         return target.path().parse().ok();
     }
-    format!("{}?{}", target.path(), kept.join("&")).parse().ok()
+    format!("{}?{}", target.path(), remaining_parameters.join("&"))
+        .parse()
+        .ok()
 }
 
 /// A service that wraps all plugins and stores a [`ClientRequest`] in a call variable.

@@ -33,16 +33,16 @@ impl UrlGenerations {
     }
 
     pub(crate) fn current(&self, url: CacheKey) -> u64 {
-        let unused = || self.next.fetch_add(1, Relaxed);
+        let new_generation = || self.next.fetch_add(1, Relaxed);
         match self.by_url.get_value_or_guard(&url, Some(Duration::ZERO)) {
             GuardResult::Value(generation) => generation,
             GuardResult::Guard(slot) => {
-                let generation = unused();
+                let generation = new_generation();
                 let _ = slot.insert(generation);
                 generation
             }
             // Another thread is inserting the URL. Accept a cache miss instead of blocking.
-            GuardResult::Timeout => unused(),
+            GuardResult::Timeout => new_generation(),
         }
     }
 

@@ -127,8 +127,7 @@ impl Directives {
     }
 }
 
-/// Splits at commas outside quotes. Some servers write semicolons, and `private` after one must not
-/// be lost.
+/// Splits at commas and semicolons outside quotes. Semicolons are invalid here, but some servers send `max-age=60; private`, and missing `private` would leak the response.
 pub(crate) fn split_list(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     let mut is_escaped = false;

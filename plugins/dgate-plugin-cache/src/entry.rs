@@ -171,7 +171,7 @@ impl StoredHead {
 }
 
 /// Rounds `size` up to an allocator size class, assuming four classes per power of two.
-fn allocated(size: usize) -> u64 {
+fn allocation_size(size: usize) -> u64 {
     let step = (size.next_power_of_two() / 8).max(16);
     size.next_multiple_of(step) as u64
 }
@@ -194,28 +194,30 @@ impl Entry {
 
     /// Estimates the memory usage in bytes, including each shared buffer's reference count.
     pub(crate) fn weight(&self) -> u64 {
-        const COUNTER: u64 = 32;
+        const REF_COUNT_BYTES: u64 = 32;
         let head = &self.head;
-        let shared_buffer = |size| allocated(size) + COUNTER;
-        // Most short names are known to `http`, and need no memory.
+        let shared_buffer = |size| allocation_size(size) + REF_COUNT_BYTES;
+        // The `http` crate stores standard header names without allocating. Assume that long names and `x-` names are custom.
         let names = head
             .headers
             .iter()
             .map(|(name, _)| name.as_str())
             .filter(|name| name.len() > 16 || name.starts_with("x-"));
         let encodings = self.encodings.get().map(|all| {
-            allocated(size_of::<Encodings>() + 64) + all.sizes().map(shared_buffer).sum::<u64>()
+            allocation_size(size_of::<Encodings>() + 64)
+                + all.sizes().map(shared_buffer).sum::<u64>()
         });
-        allocated(16 + size_of::<Self>())
-            + allocated(size_of_val(&*self.vary))
-            + allocated(size_of_val(&*head.headers))
+        // An `Arc` adds 16 bytes for its two reference counts.
+        allocation_size(16 + size_of::<Self>())
+            + allocation_size(size_of_val(&*self.vary))
+            + allocation_size(size_of_val(&*head.headers))
             + shared_buffer(head.text.len())
             + shared_buffer(self.body.len())
             + names.map(|name| shared_buffer(name.len())).sum::<u64>()
             + self
                 .consumer
                 .as_ref()
-                .map_or(0, |stamp| allocated(stamp.size()))
+                .map_or(0, |stamp| allocation_size(stamp.size()))
             + encodings.unwrap_or(0)
     }
 }

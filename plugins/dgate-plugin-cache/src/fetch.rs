@@ -1,8 +1,10 @@
-//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111
-//! §4.3).
+//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111 §4.3).
+//!
+//! A fetch may own a `Flight`, which concurrent requests for the same response wait for. If the response headers allow caching, they become an `EntryDraft`, which is stored once the body is complete. A handler's subrequest is stored only after *review*: the handler's own response must also allow caching.
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::{PARTIAL_HEADERS, complete_length, etags_match};
+use crate::constraints::HandlerConstraints;
 use crate::custom_headers::ADDED_CREDENTIALS;
 use crate::directives::Directives;
 use crate::entry::{Entry, EntryDraft, StoredHead};
@@ -13,7 +15,6 @@ use crate::review::{PendingEntry, ReviewGuard};
 use crate::stale_if_error::StaleFallback;
 use crate::store::Checkpoint;
 use crate::vary::{self, CacheKey};
-use crate::verdict::Verdict;
 use bytes::Bytes;
 use dgate_core::content::{Encodings, FromFiles, declared_length};
 use dgate_core::exchange::CacheResult;
@@ -73,7 +74,7 @@ fn failure_in(result: &Result<FetchOutcome, Error>) -> Option<Failure> {
     }
 }
 
-/// A stream that will probably not be stored must not be delayed.
+/// Returns how long to buffer the body. A response with neither a lifetime nor a length is probably an uncacheable stream, so it is not delayed.
 fn buffer_time(draft: &EntryDraft) -> Duration {
     if draft.reuse.source == LifetimeSource::Missing && declared_length(&draft.headers).is_none() {
         return Duration::ZERO;
@@ -190,7 +191,7 @@ impl Fetch {
         {
             review.conclude(&self.request_head, response);
         }
-        // A handler may reject authentication by throwing.
+        // A handler may deny access by throwing. Remove the stale entry, so that `stale-if-error` cannot serve it to the rejected client.
         if result.is_err()
             && self.cacheable.has_reached_handler()
             && let Some(stale) = self.stale.take()
@@ -204,7 +205,7 @@ impl Fetch {
     }
 
     /// Removes the stale response of a handler that now forwards the request.
-    async fn leave_to_next_lookup(
+    async fn finish_forwarded_request(
         &mut self,
         mut response: Response,
     ) -> Result<FetchOutcome, BoxError> {
@@ -226,7 +227,7 @@ impl Fetch {
         let fallbacks = self.cacheable.ctx.fallbacks();
         let mut response = self.run_with_review(req).await?;
         if self.cacheable.was_forwarded() {
-            return self.leave_to_next_lookup(response).await;
+            return self.finish_forwarded_request(response).await;
         }
         if response.status() == StatusCode::NOT_MODIFIED
             && let Some(stale) = self.stale.clone()
@@ -255,9 +256,9 @@ impl Fetch {
 
     /// Updates an entry with the headers of a 304 (RFC 9111 §3.2).
     fn revalidate(&mut self, stale: Arc<Entry>, mut new: HeaderMap) -> FetchOutcome {
-        self.cacheable.keep_checked_headers(&stale);
+        self.cacheable.inherit_vary_headers(&stale);
         let mut tags = self.cacheable.take_tags(&mut new);
-        // These describe the stored bytes.
+        // These headers describe the stored body, so a 304 must not overwrite them.
         for name in [
             header::CONTENT_LENGTH,
             header::CONTENT_ENCODING,
@@ -332,7 +333,8 @@ impl Fetch {
             return Err("the Content-Type is not in `content_types`");
         }
         let delay = arrived - self.started;
-        let reuse = policy.reuse_policy(status, headers, self.cacheable.client, delay)?;
+        let reuse =
+            policy.reuse_policy(status, headers, self.cacheable.client_identity_level, delay)?;
         let may_get_lifetime = self.cacheable.caller.is_some() && status == StatusCode::OK;
         if reuse.source == LifetimeSource::Missing && !may_get_lifetime {
             return Err("the response has no `max-age` or Expires, and no `ttl` applies");
@@ -383,8 +385,10 @@ impl Fetch {
         let mut fetch = self.clone_with_flight();
         let is_stored = caller.submit(PendingEntry {
             flight: fetch.flight.take(),
-            commit: Box::new(move |verdicts| fetch.put_reviewed(draft, &unreviewed, verdicts)),
-            verdicts: Vec::new(),
+            commit: Box::new(move |handler_constraints| {
+                fetch.put_reviewed(draft, &unreviewed, handler_constraints)
+            }),
+            handler_constraints: Vec::new(),
         });
         (entry, is_stored)
     }
@@ -393,9 +397,11 @@ impl Fetch {
         &self,
         draft: EntryDraft,
         unreviewed: &Entry,
-        verdicts: Option<&[Arc<Verdict>]>,
+        handler_constraints: Option<&[Arc<HandlerConstraints>]>,
     ) -> bool {
-        let Some(draft) = verdicts.and_then(|verdicts| self.amended(draft, verdicts)) else {
+        let Some(draft) = handler_constraints
+            .and_then(|handler_constraints| self.apply_constraints(draft, handler_constraints))
+        else {
             self.explain_not_stored("the handler's response forbids it, or gives no lifetime");
             self.record_not_stored(unreviewed.status);
             return false;
@@ -404,11 +410,20 @@ impl Fetch {
         self.put_in_store(&entry)
     }
 
-    fn amended(&self, mut draft: EntryDraft, verdicts: &[Arc<Verdict>]) -> Option<EntryDraft> {
+    fn apply_constraints(
+        &self,
+        mut draft: EntryDraft,
+        handler_constraints: &[Arc<HandlerConstraints>],
+    ) -> Option<EntryDraft> {
         let policy = &self.cacheable.shared.policy;
-        let sent = self.request_head.headers();
-        for verdict in verdicts {
-            draft = verdict.amend(draft, policy, self.cacheable.client, sent)?;
+        let request_headers = self.request_head.headers();
+        for constraints in handler_constraints {
+            draft = constraints.amend(
+                draft,
+                policy,
+                self.cacheable.client_identity_level,
+                request_headers,
+            )?;
         }
         (draft.reuse.source != LifetimeSource::Missing).then_some(draft)
     }
@@ -429,20 +444,19 @@ impl Fetch {
             arrived,
         } = draft;
         let cacheable = &self.cacheable;
-        for name in cacheable.checked_headers() {
+        for name in cacheable.headers_read_by_handler() {
             if !vary.contains(&name) {
                 vary.push(name);
             }
         }
         // When the gateway adds a credential, a module may also identify the user in a cookie that
         // `bypass.cookies` does not list.
-        if reuse.audience < cacheable.sender && self.next.route_may_have_login() {
+        if reuse.audience < cacheable.identity_level && self.next.route_may_have_login() {
             vary.push(header::COOKIE);
         }
         vary.extend(cacheable.synthetic_vary_header(reuse.audience, &self.next));
-        // The audience only widens for gateway-added credentials, which the synthetic header adds
-        // to the key.
-        reuse.audience = reuse.audience.max(cacheable.sender);
+        // If the gateway added a credential, later requests will carry it too, so raise the audience to let them match. This is safe because the credential is now part of the variant key.
+        reuse.audience = reuse.audience.max(cacheable.identity_level);
         if status != StatusCode::NO_CONTENT {
             headers.insert(header::CONTENT_LENGTH, body.len().into());
         }
@@ -490,9 +504,9 @@ impl Fetch {
                 return old.variant == entry.variant;
             }
             // A response fetched with added credentials must not replace one fetched without them.
-            let is_for_others = entry.vary.last() == Some(&ADDED_CREDENTIALS)
-                && old.reuse.audience < cacheable.sender;
-            !is_for_others && cacheable.selects(old, self.request_head.headers())
+            let serves_other_audience = entry.vary.last() == Some(&ADDED_CREDENTIALS)
+                && old.reuse.audience < cacheable.identity_level;
+            !serves_other_audience && cacheable.selects(old, self.request_head.headers())
         };
         let is_stored = shared
             .store
@@ -658,8 +672,8 @@ impl Fetch {
             StatusCode::NOT_MODIFIED | StatusCode::PARTIAL_CONTENT
         ) {
             self.explain_not_stored("the response is a 206 or a 304");
-            // Otherwise conditional and range requests would never populate the cache.
-            if self.is_worth_fetching_whole(&response, tags) {
+            // Fetch the full response in the background, because conditional and range requests would otherwise never populate the cache.
+            if self.should_fetch_full_response(&response, tags) {
                 self.in_background();
             }
             return report_miss(response, "");
@@ -694,9 +708,8 @@ impl Fetch {
         }
     }
 
-    /// Whether the whole response behind a 304 or a 206 could be stored, and would serve other
-    /// requests.
-    fn is_worth_fetching_whole(&self, partial: &Response, tags: Vec<u8>) -> bool {
+    /// Whether the full response corresponding to a 304 or 206 would be cacheable and fresh.
+    fn should_fetch_full_response(&self, partial: &Response, tags: Vec<u8>) -> bool {
         let shared = &self.cacheable.shared;
         let max_body = shared.policy.max_body as u64;
         let is_within_limit = partial.status() == StatusCode::NOT_MODIFIED

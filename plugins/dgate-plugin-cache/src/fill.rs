@@ -163,7 +163,7 @@ impl Fill {
     }
 }
 
-/// The body that consists of the parts from a channel.
+/// Builds the client's response body from the fill task's messages.
 fn client_body(receiver: mpsc::UnboundedReceiver<BodyMessage>) -> Body {
     let frames = stream::unfold(
         (receiver, None::<Body>),

@@ -10,9 +10,9 @@
 
 use crate::cacheable::{CacheState, CacheableRequest};
 use crate::client_request::ClientRequest;
+use crate::constraints::SubrequestResult;
 use crate::lookup::{self, AdjacentAuthHandlers};
 use crate::review::Review;
-use crate::verdict::SubrequestResult;
 use dgate_core::{BoxError, BoxFuture, Exchange, Next, Request, Response};
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ struct Handlers {
 }
 
 impl AdjacentAuthHandlers for Handlers {
-    fn is_behind_handler(&self) -> bool {
+    fn is_subrequest(&self) -> bool {
         self.caller.is_some()
     }
 
@@ -58,7 +58,7 @@ impl AdjacentAuthHandlers for Handlers {
         cacheable.review = Some(review.clone());
         let shared = cacheable.shared.clone();
         let client_request = self.client_request;
-        let behind_handler = move |ctx, req, next| {
+        let inner_lookup = move |ctx, req, next| {
             let caller = Some(review.begin_call());
             serve(
                 shared.clone(),
@@ -69,7 +69,7 @@ impl AdjacentAuthHandlers for Handlers {
                 next,
             )
         };
-        if let Some(handler_report) = next.intercept(behind_handler) {
+        if let Some(handler_report) = next.intercept(inner_lookup) {
             cacheable.separate_by_handler(handler_report, next.possible_logins());
         }
     }

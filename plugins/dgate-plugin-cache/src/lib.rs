@@ -7,7 +7,7 @@
 //! - `client_request`, `cacheable`, `lookup`, `fetch`, `stale_if_error`, `fill`, `status`: request
 //!   processing
 //! - `handlers`, `authentication`, `custom_headers`: authentication in modules and request handlers
-//! - `review`, `verdict`: how a handler's response affects the caching of its subrequests
+//! - `review`, `constraints`: how a handler's response affects the caching of its subrequests
 //! - `selection`, `purge`: cluster-wide purging
 //!
 //! ```
@@ -26,6 +26,7 @@ mod cacheable;
 mod client_request;
 mod conditions;
 mod config;
+mod constraints;
 mod consumers;
 mod custom_headers;
 mod directives;
@@ -44,7 +45,6 @@ mod stale_if_error;
 mod status;
 mod store;
 mod vary;
-mod verdict;
 mod warnings;
 
 pub use config::{Bypass, CacheConfig};
@@ -90,6 +90,7 @@ impl Plugin for Cache {
         })
     }
 
+    /// Records any rewrite of the request target by earlier plugins, for use in the cache key.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         if let Some(recorded) = ctx.call_var::<ClientRequest>()
             && recorded.target != *req.uri()
@@ -101,8 +102,7 @@ impl Plugin for Cache {
         Ok(Guard::Passed)
     }
 
-    /// A handler runs after all request modifiers, so no order of plugins lets a stored response
-    /// bypass authentication.
+    /// Performs the cache lookup. Request handlers run after all request modifiers, so a cache hit cannot bypass an authentication plugin, regardless of plugin order.
     async fn request_handler(&self, ctx: &Exchange, req: Request, next: Next) -> Flow<Response> {
         let client_request = ctx.call_var::<ClientRequest>().map(Arc::unwrap_or_clone);
         let client_request =

@@ -1,5 +1,8 @@
-//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC
-//! 9111 §4).
+//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC 9111 §4).
+//!
+//! Concurrent misses with the same key share one upstream fetch, called a *flight*. The first request (the leader) fetches, and the others (followers) wait and then repeat their lookup. If the response cannot be reused, the key is marked *unshared*, which disables coalescing for a while.
+//!
+//! If a request handler may authenticate, there are two lookups: an outer one for the client's request, and an inner one for the handler's subrequests.
 
 use crate::cacheable::{CacheState, CacheableRequest, host, path_and_query};
 use crate::client_request::{ClientRequest, without_dropped_parameters};
@@ -25,7 +28,8 @@ const MAX_WAITS: usize = 3;
 
 /// The handlers before and after a lookup that may perform authentication. See [`crate::handlers`].
 pub(crate) trait AdjacentAuthHandlers {
-    fn is_behind_handler(&self) -> bool;
+    /// Whether this lookup serves a request sent by a handler instead of the client.
+    fn is_subrequest(&self) -> bool;
 
     /// Records the handlers in `cacheable` and inserts another lookup after the next handler.
     fn attach(self, cacheable: &mut CacheableRequest, next: &mut Next);
@@ -34,7 +38,7 @@ pub(crate) trait AdjacentAuthHandlers {
 pub(crate) struct NoHandlers;
 
 impl AdjacentAuthHandlers for NoHandlers {
-    fn is_behind_handler(&self) -> bool {
+    fn is_subrequest(&self) -> bool {
         false
     }
 
@@ -50,14 +54,14 @@ pub(crate) async fn serve(
     auth_handlers: impl AdjacentAuthHandlers,
 ) -> Result<Response, BoxError> {
     let ClientRequest {
-        sender,
+        identity_level,
         original_target,
         mut target,
         credentials,
         ..
     } = client_request;
-    if let Some(shorter) = without_dropped_parameters(ctx, &target) {
-        target = shorter;
+    if let Some(filtered_target) = without_dropped_parameters(ctx, &target) {
+        target = filtered_target;
     }
     if !shared.policy.serves(req.method()) {
         ctx.trace_note(|| format!("bypass: the method is {}", req.method()));
@@ -94,7 +98,8 @@ pub(crate) async fn serve(
         ))
         .await;
     }
-    let (Some(before_plugins), Some(after_plugins)) = (sender, shared.policy.sender(ctx, &req))
+    let (Some(before_plugins), Some(after_plugins)) =
+        (identity_level, shared.policy.identity_level(ctx, &req))
     else {
         return Box::pin(bypass(
             shared,
@@ -108,8 +113,9 @@ pub(crate) async fn serve(
         .await;
     };
     // Plugins may add or remove credentials, so use the stricter classification.
-    let sender = before_plugins.max(after_plugins);
-    let mut cacheable = CacheableRequest::new(shared, ctx, original_target, target, &req, sender);
+    let identity_level = before_plugins.max(after_plugins);
+    let mut cacheable =
+        CacheableRequest::new(shared, ctx, original_target, target, &req, identity_level);
     cacheable.ignore_added_credentials(before_plugins);
     cacheable.separate_by_consumer(credentials, &req);
     auth_handlers.attach(&mut cacheable, &mut next);
@@ -119,27 +125,26 @@ pub(crate) async fn serve(
         cacheable.withheld_encodings = req.headers_mut().insert(header::ACCEPT_ENCODING, identity);
     }
 
-    let found = find_in_any_encoding(&mut cacheable, req.headers_mut());
+    let cached_entry = find_in_any_encoding(&mut cacheable, req.headers_mut());
     let now = Instant::now();
-    if let Some(entry) = &found
+    if let Some(entry) = &cached_entry
         && is_fresh(entry, &directives, now)
     {
         let response = cacheable.respond(entry, req.headers(), Some(now));
         ctx.trace_note(|| format!("hit: {} s old", entry.age(now).as_secs()));
         return Ok(shared.reporter.hit(ctx, response));
     }
-    ctx.trace_note(|| explain_miss(&cacheable, found.as_deref(), now));
-    // This result stays if the request ends without a response.
+    ctx.trace_note(|| explain_miss(&cacheable, cached_entry.as_deref(), now));
+    // Record the miss now, so that it is logged even if the request fails or is cancelled.
     ctx.set_cache_result(CacheResult::Miss);
 
-    // The sticky cookie of a service is for this client, and must not keep the response from being
-    // stored.
+    // Responses with `Set-Cookie` are never stored, so defer adding the load balancer's sticky session cookie until the cache has processed the response.
     let is_outermost = cacheable.caller.is_none();
     if is_outermost {
         HoldCookies::begin(ctx);
     }
-    // The box keeps the future of a hit small.
-    let mut response = Box::pin(miss(cacheable, found, directives, req, next)).await?;
+    // The miss path has a large future. Boxing it keeps it out of this function's future, which every cache hit would otherwise have to allocate and move.
+    let mut response = Box::pin(miss(cacheable, cached_entry, directives, req, next)).await?;
     if is_outermost {
         HoldCookies::release(ctx, response.headers_mut());
     }
@@ -147,8 +152,12 @@ pub(crate) async fn serve(
 }
 
 /// Explains a cache miss for the request trace.
-fn explain_miss(cacheable: &CacheableRequest, found: Option<&Entry>, now: Instant) -> &'static str {
-    if let Some(entry) = found {
+fn explain_miss(
+    cacheable: &CacheableRequest,
+    cached_entry: Option<&Entry>,
+    now: Instant,
+) -> &'static str {
+    if let Some(entry) = cached_entry {
         if entry.age(now) < entry.reuse.lifetime {
             return "miss: the request's Cache-Control asks for a newer response";
         }
@@ -161,7 +170,7 @@ fn explain_miss(cacheable: &CacheableRequest, found: Option<&Entry>, now: Instan
         .map(|entry| entry.reuse.audience);
     match audiences.max() {
         None => "miss",
-        Some(audience) if cacheable.sender > audience => {
+        Some(audience) if cacheable.identity_level > audience => {
             "miss: the request has credentials or cookies, and the stored response is not `public`"
         }
         Some(_) => "miss: the stored responses vary by a request header or the consumer",
@@ -175,9 +184,9 @@ fn find_in_any_encoding(
     cacheable: &mut CacheableRequest,
     headers: &mut HeaderMap,
 ) -> Option<Arc<Entry>> {
-    let plain = cacheable.find(headers);
-    if plain.is_some() || cacheable.withheld_encodings.is_none() {
-        return plain;
+    let unencoded_entry = cacheable.find(headers);
+    if unencoded_entry.is_some() || cacheable.withheld_encodings.is_none() {
+        return unencoded_entry;
     }
     let flights = &cacheable.shared.flights;
     if !has_encoded_entry(cacheable) && !flights.is_unshared(flight_key(cacheable, headers)) {
@@ -242,8 +251,8 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
     shared.seed.key((
         cacheable.url,
         variant,
-        cacheable.sender,
-        cacheable.client,
+        cacheable.identity_level,
+        cacheable.client_identity_level,
         encodings,
     ))
 }
@@ -252,7 +261,7 @@ fn flight_key(cacheable: &CacheableRequest, headers: &HeaderMap) -> CacheKey {
 /// upstream.
 async fn miss(
     cacheable: CacheableRequest,
-    found: Option<Arc<Entry>>,
+    cached_entry: Option<Arc<Entry>>,
     directives: Directives,
     req: Request,
     next: Next,
@@ -260,7 +269,7 @@ async fn miss(
     let shared = cacheable.shared.clone();
     let started = Instant::now();
     let key = flight_key(&cacheable, req.headers());
-    if let Some(entry) = &found {
+    if let Some(entry) = &cached_entry {
         let age = entry.age(started);
         let reuse = &entry.reuse;
         if may_serve_stale(entry, &directives, age) {
@@ -272,17 +281,17 @@ async fn miss(
                 format_args!("hit; ttl=-{seconds_stale}"),
             );
             if age < reuse.lifetime + reuse.stale_while_revalidate {
-                Fetch::new(cacheable, key, found, &req, next).in_background();
+                Fetch::new(cacheable, key, cached_entry, &req, next).in_background();
             }
             return Ok(response);
         }
     }
-    // The lookup behind a handler may have a response.
+    // If a handler follows, do not fail yet, because the inner lookup may have a cached response for its subrequest.
     if directives.only_if_cached && cacheable.handler_report.is_none() {
         return Err(Error::new(ErrorKind::NotCached).into());
     }
     let ctx = cacheable.ctx.clone();
-    let fetching = wait_or_fetch(cacheable, key, found, directives, req, next);
+    let fetching = wait_or_fetch(cacheable, key, cached_entry, directives, req, next);
     if shared.flights.is_unshared(key) {
         return fetching.await;
     }
@@ -312,7 +321,7 @@ fn has_failed(ctx: &Exchange, result: &Result<Response, BoxError>) -> bool {
 async fn wait_or_fetch(
     mut cacheable: CacheableRequest,
     mut key: CacheKey,
-    mut found: Option<Arc<Entry>>,
+    mut cached_entry: Option<Arc<Entry>>,
     directives: Directives,
     mut req: Request,
     next: Next,
@@ -323,8 +332,8 @@ async fn wait_or_fetch(
     for _ in 0..MAX_WAITS {
         // Responses to HEAD, conditional and range requests are not stored, unless there is an
         // entry to revalidate.
-        let is_whole = !cacheable.is_head && !is_partial(req.headers());
-        let can_store = is_whole || found.is_some();
+        let requests_full_body = !cacheable.is_head && !is_partial(req.headers());
+        let can_store = requests_full_body || cached_entry.is_some();
         if !can_store
             || !accepts_age(&directives, Duration::ZERO)
             || shared.flights.is_unshared(key)
@@ -339,15 +348,16 @@ async fn wait_or_fetch(
                 cacheable
                     .ctx
                     .trace_note(|| "waited for a concurrent request");
-                let stale_fallback = StaleFallback::new(&cacheable, found.as_ref(), &directives);
+                let stale_fallback =
+                    StaleFallback::new(&cacheable, cached_entry.as_ref(), &directives);
                 failure = wait(waiter, started + shared.policy.max_wait, stale_fallback).await;
             }
         }
         // Even the leader must look again, because another flight may have ended since the last
         // lookup.
         let now = Instant::now();
-        found = find_in_any_encoding(&mut cacheable, req.headers_mut());
-        if let Some(entry) = &found
+        cached_entry = find_in_any_encoding(&mut cacheable, req.headers_mut());
+        if let Some(entry) = &cached_entry
             && is_fresh(entry, &directives, now)
         {
             let response = cacheable.respond(entry, req.headers(), Some(now));
@@ -369,10 +379,12 @@ async fn wait_or_fetch(
         let Some(FailedRequest { failure, user }) = failure else {
             continue;
         };
-        if let Some(stale_fallback) = StaleFallback::new(&cacheable, found.as_ref(), &directives) {
+        if let Some(stale_fallback) =
+            StaleFallback::new(&cacheable, cached_entry.as_ref(), &directives)
+        {
             return Ok(stale_fallback.respond(req.headers(), failure));
         }
-        // The upstream may be slow for one user only.
+        // The upstream may be slow for one user only, so share the leader's error only with requests from the same user.
         if user != Some(cacheable.user_key(req.headers())) {
             break;
         }
@@ -381,7 +393,7 @@ async fn wait_or_fetch(
             None => break,
         }
     }
-    Fetch::new(cacheable, key, found, &req, next)
+    Fetch::new(cacheable, key, cached_entry, &req, next)
         .for_client(req, flight, directives)
         .await
 }
@@ -432,9 +444,9 @@ async fn bypass(
     ctx.set_cache_result(CacheResult::Bypass);
     let fallbacks = ctx.fallbacks();
     let mut response = next.run(req).await?;
-    if !auth_handlers.is_behind_handler() {
+    if !auth_handlers.is_subrequest() {
         remove_tags(response.headers_mut());
-        // A handler further out may have sent an earlier request through the cache.
+        // An earlier handler may have sent another request through the cache, whose sticky session cookie is still deferred.
         HoldCookies::release(ctx, response.headers_mut());
     }
     let has_reached_a_service = || ctx.fallbacks().fixed == fallbacks.fixed;
@@ -453,7 +465,7 @@ async fn bypass(
         }
         // Inner lookups only exist for safe client requests, so a handler's unsafe subrequest does
         // not invalidate the client's target.
-        if !auth_handlers.is_behind_handler() {
+        if !auth_handlers.is_subrequest() {
             invalidate(target);
         }
     }

@@ -23,9 +23,9 @@ pub(crate) struct Policy {
     pub(crate) max_wait: Duration,
 }
 
-/// Classifies a request's sender, ordered from least to most identifiable.
+/// How strongly a request identifies its client, from least to most. Higher levels restrict which responses can be stored and served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum SenderKind {
+pub(crate) enum IdentityLevel {
     Anonymous,
     /// The request has cookies, and the configuration does not specify which ones matter.
     WithCookies,
@@ -60,8 +60,8 @@ pub(crate) struct ReusePolicy {
     pub(crate) stale_if_error: Duration,
     /// Whether clients may request the response after it expires.
     pub(crate) may_be_stale: bool,
-    /// The most identifiable kind of sender that may receive the response.
-    pub(crate) audience: SenderKind,
+    /// The highest identity level of the requests that may receive this response.
+    pub(crate) audience: IdentityLevel,
 }
 
 impl ReusePolicy {
@@ -83,15 +83,15 @@ impl ReusePolicy {
             LifetimeSource::Response => other.lifetime,
             LifetimeSource::Configuration | LifetimeSource::Missing => self.lifetime,
         };
-        let limited = |own: Duration, allowed: Duration| {
-            own.min((other_lifetime + allowed).saturating_sub(self.lifetime))
+        let cap_window = |duration: Duration, allowed: Duration| {
+            duration.min((other_lifetime + allowed).saturating_sub(self.lifetime))
         };
         Self {
-            stale_while_revalidate: limited(
+            stale_while_revalidate: cap_window(
                 self.stale_while_revalidate,
                 other.stale_while_revalidate,
             ),
-            stale_if_error: limited(self.stale_if_error, other.stale_if_error),
+            stale_if_error: cap_window(self.stale_if_error, other.stale_if_error),
             may_be_stale: false,
             ..self
         }
@@ -107,8 +107,7 @@ fn parse_header_names(field: &str, list: &[String]) -> Result<Vec<HeaderName>, F
     list.iter().enumerate().map(name).collect()
 }
 
-/// Whether a `Cookie` header has only the sticky cookie of the service, which the upstream does not
-/// see.
+/// Whether a `Cookie` header contains only the load balancer's sticky session cookie, which is not forwarded and so cannot affect the response.
 fn is_only_sticky(ctx: &Exchange, line: &HeaderValue) -> bool {
     let sticky = ctx.route().and_then(|route| route.sticky_cookie.as_deref());
     sticky.is_some_and(|sticky| cookie_names(line).all(|name| name == sticky.as_bytes()))
@@ -126,12 +125,12 @@ impl Policy {
                 .iter()
                 .any(|method| method.eq_ignore_ascii_case(name))
         };
-        let is_known = |method: &String| {
+        let is_supported = |method: &String| {
             ["GET", "HEAD"]
                 .iter()
                 .any(|known| method.eq_ignore_ascii_case(known))
         };
-        if !has_method("GET") || !config.methods.iter().all(is_known) {
+        if !has_method("GET") || !config.methods.iter().all(is_supported) {
             return Err(FieldError::new(
                 "/methods",
                 "expected `[GET, HEAD]` or `[GET]`: responses to other methods are not stored",
@@ -172,10 +171,10 @@ impl Policy {
         method == Method::GET || method == Method::HEAD && self.serves_head
     }
 
-    /// Classifies the request's sender. Returns `None` if the request bypasses the cache.
-    pub(crate) fn sender(&self, ctx: &Exchange, req: &Request) -> Option<SenderKind> {
+    /// Returns the request's identity level, or `None` if the request bypasses the cache.
+    pub(crate) fn identity_level(&self, ctx: &Exchange, req: &Request) -> Option<IdentityLevel> {
         let headers = req.headers();
-        let mut sender = SenderKind::Anonymous;
+        let mut identity_level = IdentityLevel::Anonymous;
         let bypass = |reason: &str| {
             ctx.trace_note(|| format!("bypass: {reason}"));
             None
@@ -183,11 +182,11 @@ impl Policy {
         for (name, value) in headers {
             match *name {
                 header::AUTHORIZATION | header::PROXY_AUTHORIZATION => {
-                    sender = SenderKind::Authenticated
+                    identity_level = IdentityLevel::Authenticated
                 }
                 header::COOKIE if is_only_sticky(ctx, value) => {}
                 header::COOKIE if !self.has_cookie_rules() => {
-                    sender = sender.max(SenderKind::WithCookies)
+                    identity_level = identity_level.max(IdentityLevel::WithCookies)
                 }
                 header::COOKIE if self.has_bypass_cookie(value) => {
                     return bypass("a cookie matches `bypass.cookies`");
@@ -217,9 +216,9 @@ impl Policy {
             return bypass("a header matches `bypass.headers`");
         }
         if ctx.is_personal() {
-            return Some(SenderKind::Authenticated);
+            return Some(IdentityLevel::Authenticated);
         }
-        Some(sender)
+        Some(identity_level)
     }
 
     /// Whether the key determines the upstream. If a hook selects the upstream, `vary_headers` must
@@ -268,7 +267,7 @@ impl Policy {
     fn ttl(&self, status: StatusCode) -> Option<Duration> {
         match self.ttl_for_status(status) {
             None if self.config.ttl_covers(status) => Some(self.config.ttl.get()?.get()),
-            own => own,
+            duration => duration,
         }
     }
 
@@ -278,7 +277,7 @@ impl Policy {
         &self,
         status: StatusCode,
         headers: &HeaderMap,
-        sender: SenderKind,
+        identity_level: IdentityLevel,
     ) -> Option<Duration> {
         if !self.config.force_ttl {
             return None;
@@ -287,14 +286,14 @@ impl Policy {
         // permits its own lifetime.
         let directives = Directives::from_headers(headers);
         let is_private = directives.private || directives.no_cache_has_fields;
-        if directives.no_store || (is_private && sender != SenderKind::Consumer) {
+        if directives.no_store || (is_private && identity_level != IdentityLevel::Consumer) {
             return None;
         }
         self.ttl(status)
     }
 
     /// Builds a policy from the configuration alone.
-    fn forced_reuse_policy(&self, lifetime: Duration, audience: SenderKind) -> ReusePolicy {
+    fn forced_reuse_policy(&self, lifetime: Duration, audience: IdentityLevel) -> ReusePolicy {
         ReusePolicy {
             age: Duration::ZERO,
             source: LifetimeSource::Configuration,
@@ -323,7 +322,7 @@ impl Policy {
         &self,
         status: StatusCode,
         headers: &HeaderMap,
-        sender: SenderKind,
+        identity_level: IdentityLevel,
         delay: Duration,
     ) -> Result<ReusePolicy, &'static str> {
         check_shareable(status, headers)?;
@@ -332,26 +331,26 @@ impl Policy {
         }
         let targeted = Directives::targeted(headers);
         let directives = targeted.unwrap_or_else(|| Directives::from_headers(headers));
-        check_directives(&directives, status, sender)?;
+        check_directives(&directives, status, identity_level)?;
         let now = SystemTime::now();
         let sent_at = date(headers, header::DATE).unwrap_or(now);
         let mut explicit_lifetime = directives.lifetime();
         if explicit_lifetime.is_none() && targeted.is_none() {
             explicit_lifetime = time_until_expires(headers, sent_at);
         }
-        let forced_lifetime = self.forced_lifetime(status, headers, sender);
-        let audience = if sender == SenderKind::Consumer {
-            SenderKind::Consumer
+        let forced_lifetime = self.forced_lifetime(status, headers, identity_level);
+        let audience = if identity_level == IdentityLevel::Consumer {
+            IdentityLevel::Consumer
         } else if forced_lifetime.is_some() && explicit_lifetime == Some(Duration::ZERO) {
             // With `public, no-cache`, the upstream expects to check the credentials of each
             // request.
-            SenderKind::Anonymous
+            IdentityLevel::Anonymous
         } else {
             audience(&directives, explicit_lifetime)
         };
-        if sender > audience {
-            return Err(match sender {
-                SenderKind::WithCookies => {
+        if identity_level > audience {
+            return Err(match identity_level {
+                IdentityLevel::WithCookies => {
                     "the request has cookies, and the response has neither `public` nor `max-age`"
                 }
                 _ => {
@@ -377,8 +376,7 @@ impl Policy {
                 audience,
             });
         };
-        // `Date` has whole seconds, and a configured lifetime does not depend on the clock of the
-        // upstream.
+        // Round down because `Date` has one-second resolution. Ignore `Date` for configured lifetimes, so that upstream clock skew cannot shorten them.
         let apparent_age = match explicit_lifetime {
             Some(_) => now.duration_since(sent_at).unwrap_or_default().as_secs(),
             None => 0,
@@ -441,9 +439,9 @@ fn check_shareable(status: StatusCode, headers: &HeaderMap) -> Result<(), &'stat
 fn check_directives(
     directives: &Directives,
     status: StatusCode,
-    sender: SenderKind,
+    identity_level: IdentityLevel,
 ) -> Result<(), &'static str> {
-    if directives.private && sender != SenderKind::Consumer {
+    if directives.private && identity_level != IdentityLevel::Consumer {
         return Err("the response is `private`");
     }
     if directives.must_understand && status.canonical_reason().is_none() {
@@ -482,19 +480,19 @@ fn time_until_expires(headers: &HeaderMap, sent_at: SystemTime) -> Option<Durati
     Some(expires_at.duration_since(sent_at).unwrap_or_default())
 }
 
-/// See [`ReusePolicy::audience`].
-fn audience(directives: &Directives, explicit_lifetime: Option<Duration>) -> SenderKind {
+/// Returns the highest identity level at which a response with these directives may be shared (RFC 9111 §3.5).
+fn audience(directives: &Directives, explicit_lifetime: Option<Duration>) -> IdentityLevel {
     if directives.public {
-        return SenderKind::Authenticated;
+        return IdentityLevel::Authenticated;
     }
     // Without a lifetime, a validator shared by all users could revalidate another user's page.
     if explicit_lifetime.is_none_or(|lifetime| lifetime.is_zero()) {
-        return SenderKind::Anonymous;
+        return IdentityLevel::Anonymous;
     }
     if directives.must_revalidate || directives.s_maxage.is_some() {
-        return SenderKind::Authenticated;
+        return IdentityLevel::Authenticated;
     }
-    SenderKind::WithCookies
+    IdentityLevel::WithCookies
 }
 
 #[cfg(test)]

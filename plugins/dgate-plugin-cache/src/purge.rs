@@ -74,18 +74,18 @@ impl Caches {
         let stores = Arc::<Stores>::default();
         let id_prefix = unique_id();
         let thread_stores = stores.clone();
-        let own_prefix = id_prefix.clone();
+        let local_prefix = id_prefix.clone();
         // The event callback blocks configuration changes, so a separate thread scans the stores.
         // The thread exits when the subscription is dropped.
         let (sender, selections) = sync_channel(MAX_QUEUED_PURGES);
-        let is_behind = Arc::new(AtomicBool::new(false));
-        let has_begun = AtomicBool::new(false);
-        let thread_is_behind = is_behind.clone();
+        let has_overflowed = Arc::new(AtomicBool::new(false));
+        let has_seen_first_event = AtomicBool::new(false);
+        let thread_has_overflowed = has_overflowed.clone();
         std::thread::Builder::new()
             .name("dgate-purge".to_owned())
             .spawn(move || {
                 for selection in selections {
-                    if thread_is_behind.swap(false, SeqCst) {
+                    if thread_has_overflowed.swap(false, SeqCst) {
                         thread_stores.purge(&Selection::default());
                     } else {
                         thread_stores.purge(&selection);
@@ -94,11 +94,11 @@ impl Caches {
             })?;
         let subscription = records.watch(move |event| {
             // The first event contains purges from before the subscription.
-            if !has_begun.swap(true, SeqCst) {
+            if !has_seen_first_event.swap(true, SeqCst) {
                 return;
             }
             let selection = match event {
-                RecordEvent::Put(record) if record.id.starts_with(&own_prefix) => return,
+                RecordEvent::Put(record) if record.id.starts_with(&local_prefix) => return,
                 RecordEvent::Put(record) => {
                     Selection::deserialize(&record.data).unwrap_or_default()
                 }
@@ -106,7 +106,7 @@ impl Caches {
                 _ => Selection::default(),
             };
             if sender.try_send(selection).is_err() {
-                is_behind.store(true, SeqCst);
+                has_overflowed.store(true, SeqCst);
             }
         })?;
         Ok(Self {

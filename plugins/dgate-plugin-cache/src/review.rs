@@ -5,9 +5,9 @@
 //! the handler makes several subrequests, because it could then deadlock with itself or another
 //! handler.
 
+use crate::constraints::{HandlerConstraints, SubrequestResult};
 use crate::flights::Flight;
 use crate::status;
-use crate::verdict::{SubrequestResult, Verdict};
 use dgate_core::Response;
 use parking_lot::Mutex;
 use std::mem::take;
@@ -16,15 +16,15 @@ use std::sync::Arc;
 /// Maximum number of pending responses per handler invocation.
 const MAX_PENDING: usize = 16;
 
-/// A callback that receives the verdicts, or `None` if caching was denied. Returns whether it
+/// A callback that receives the handlers' constraints, or `None` if caching was denied. Returns whether it
 /// stored the response.
-type StoreAfterReview = Box<dyn FnOnce(Option<&[Arc<Verdict>]>) -> bool + Send>;
+type StoreAfterReview = Box<dyn FnOnce(Option<&[Arc<HandlerConstraints>]>) -> bool + Send>;
 
 /// A complete response awaiting review by every enclosing handler.
 pub(crate) struct PendingEntry {
     pub(crate) commit: StoreAfterReview,
     pub(crate) flight: Option<Flight>,
-    pub(crate) verdicts: Vec<Arc<Verdict>>,
+    pub(crate) handler_constraints: Vec<Arc<HandlerConstraints>>,
 }
 
 impl PendingEntry {
@@ -48,7 +48,7 @@ struct ReviewProgress {
     only_call: Option<SubrequestResult>,
     pending: Vec<PendingEntry>,
     has_ended: bool,
-    verdict: Option<Arc<Verdict>>,
+    constraints: Option<Arc<HandlerConstraints>>,
 }
 
 impl Review {
@@ -96,24 +96,24 @@ impl Review {
             }
             return false;
         }
-        let verdict = state.verdict.clone();
+        let constraints = state.constraints.clone();
         drop(state);
-        let Some(verdict) = verdict else {
+        let Some(constraints) = constraints else {
             return (pending.commit)(None);
         };
-        pending.verdicts.push(verdict);
+        pending.handler_constraints.push(constraints);
         match &self.outer {
             Some(outer) => outer.submit(pending),
-            None => (pending.commit)(Some(&pending.verdicts)),
+            None => (pending.commit)(Some(&pending.handler_constraints)),
         }
     }
 
-    /// Ends the review and returns the pending responses. Only the first verdict takes effect.
-    fn conclude(&self, verdict: Option<Verdict>) -> Vec<PendingEntry> {
+    /// Ends the review and returns the pending responses. Only the first call takes effect.
+    fn conclude(&self, constraints: Option<HandlerConstraints>) -> Vec<PendingEntry> {
         let mut state = self.state.lock();
         if !state.has_ended {
             state.has_ended = true;
-            state.verdict = verdict.map(Arc::new);
+            state.constraints = constraints.map(Arc::new);
         }
         take(&mut state.pending)
     }
@@ -127,7 +127,7 @@ impl ReviewGuard {
     pub(crate) fn conclude(self, request: &http::Request<()>, response: &mut Response) {
         let review = &self.0;
         let only_call = review.state.lock().only_call.take();
-        let all_pending = review.conclude(Verdict::new(request, response, only_call));
+        let all_pending = review.conclude(HandlerConstraints::new(request, response, only_call));
         let mut is_stored = !all_pending.is_empty();
         for pending in all_pending {
             is_stored &= review.submit(pending);

@@ -5,7 +5,7 @@ use dgate_core::FieldError;
 use percent_encoding::percent_decode;
 use serde::{Deserialize, Serialize};
 
-/// All given fields must match.
+/// A purge filter. An entry must match every field that is set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Selection {
@@ -30,7 +30,7 @@ impl Selection {
         {
             return Err(FieldError::new(
                 "/path",
-                "`*` works only at the end: write `%2A` for the character itself",
+                "`*` is allowed only at the end: use `%2A` for a literal asterisk",
             ));
         }
         if let Some(tag) = &self.tag
@@ -38,7 +38,7 @@ impl Selection {
         {
             return Err(FieldError::new(
                 "/tag",
-                "expected a tag: leave the parameter out to remove all responses",
+                "expected a tag: omit the parameter to remove all responses",
             ));
         }
         Ok(())
@@ -75,8 +75,8 @@ impl Selection {
             // them.
             return self.namespace.is_none() && self.route.is_none();
         };
-        let allows = |wanted: &Option<String>, name: &str| {
-            wanted.as_ref().is_none_or(|wanted| wanted == name)
+        let allows = |filter: &Option<String>, name: &str| {
+            filter.as_ref().is_none_or(|filter| filter == name)
         };
         allows(&self.namespace, &route.namespace) && allows(&self.route, &route.name)
     }

@@ -22,8 +22,7 @@ impl Seed {
         let mut hasher = self.0.build_hasher();
         parts.hash(&mut hasher);
         let high = hasher.finish();
-        // Like the 128-bit variant of SipHash: continues with the same state, which is twice as
-        // wide.
+        // Derive the second 64 bits as SipHash-128 does, by mixing in a constant and finalizing again. The internal state is wide enough to provide both halves.
         hasher.write_u8(0xee);
         CacheKey::from(high) << 64 | CacheKey::from(hasher.finish())
     }
@@ -39,12 +38,12 @@ impl Seed {
     ) -> CacheKey {
         names.iter().fold(origin, |key, name| {
             // Credentials count even if a plugin has removed them.
-            let sent = shown(ctx, headers, name);
+            let original_values = shown(ctx, headers, name);
             self.key((
                 key,
                 name,
                 normalized(name, headers.get_all(name).iter()),
-                normalized(name, sent.iter()),
+                normalized(name, original_values.iter()),
             ))
         })
     }

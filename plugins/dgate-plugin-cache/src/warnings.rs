@@ -14,8 +14,8 @@ pub(crate) fn report(config: &CacheConfig, setup: &Setup) {
     report_names(config, setup);
     report_ignored_headers(config, setup);
     report_authentication(config, setup);
-    let has_own_max_body = config.max_body != CacheConfig::default().max_body;
-    if has_own_max_body && config.max_body.bytes() > config.max_size.bytes() / 4 {
+    let has_custom_max_body = config.max_body != CacheConfig::default().max_body;
+    if has_custom_max_body && config.max_body.bytes() > config.max_size.bytes() / 4 {
         let detail = "bodies above a quarter of `max_size` are not stored: set `max_size` to at least four times `max_body`";
         setup.warn("/max_body", detail);
     }
@@ -38,7 +38,7 @@ fn report_lifetimes(config: &CacheConfig, setup: &Setup) {
             setup.warn(format!("/statuses/{index}"), detail);
         }
     }
-    let mut own_ranges = Vec::new();
+    let mut overridden_ranges = Vec::new();
     for (text, ttl) in &config.ttl_by_status {
         let Ok(range) = text.parse::<Statuses>() else {
             continue;
@@ -47,12 +47,15 @@ fn report_lifetimes(config: &CacheConfig, setup: &Setup) {
             let detail = format!("{NEVER_STORED}: remove `{text}` from `ttl_by_status`");
             setup.warn(format!("/ttl_by_status/{text}"), detail);
         }
-        own_ranges.push(range);
+        overridden_ranges.push(range);
     }
-    let has_own_ttl = |status| own_ranges.iter().any(|range| range.contains(status));
-    let ttl_applies = |status| config.ttl_covers(status) && !has_own_ttl(status);
-    if has_ttl && !own_ranges.is_empty() && !storable(Statuses::new(100, 599)).any(ttl_applies) {
-        let detail = "`ttl` has no effect, because `ttl_by_status` has all its statuses: remove it, or add to `statuses`";
+    let has_ttl_override = |status| overridden_ranges.iter().any(|range| range.contains(status));
+    let ttl_applies = |status| config.ttl_covers(status) && !has_ttl_override(status);
+    if has_ttl
+        && !overridden_ranges.is_empty()
+        && !storable(Statuses::new(100, 599)).any(ttl_applies)
+    {
+        let detail = "`ttl` has no effect, because `ttl_by_status` overrides it for every status: remove `ttl`, or extend `statuses`";
         setup.warn("/ttl", detail);
     }
 }
@@ -81,13 +84,13 @@ fn report_ignored_headers(config: &CacheConfig, setup: &Setup) {
     for (index, name) in config.ignore_headers.iter().enumerate() {
         let detail = match name.to_ascii_lowercase().as_str() {
             "authorization" | "cookie" => format!(
-                "`{name}` tells users apart, so the page that a handler makes for one can reach the others: \
+                "`{name}` identifies users, so ignoring it can expose one user's response to others: \
                  remove it from `ignore_headers`"
             ),
             // This setting is easily confused with nginx's `proxy_ignore_headers`.
             "cache-control" | "expires" | "set-cookie" | "vary" => format!(
-                "`ignore_headers` is for requests, so the `{name}` of a response still counts: remove it, \
-                 and set `force_ttl` to overrule a lifetime"
+                "`ignore_headers` only applies to requests, so the `{name}` response header is still honored: remove it, \
+                 and set `force_ttl` to override the cache lifetime"
             ),
             _ => continue,
         };
@@ -100,7 +103,7 @@ fn report_names(config: &CacheConfig, setup: &Setup) {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
         if name.contains(['*', '=', ';', ' ']) || name.starts_with(['^', '~']) {
             let detail = format!(
-                "`{pattern}` is compared literally with cookie names: write one name, with `*` only at its end"
+                "`{pattern}` is compared literally with cookie names: use a single name, optionally ending in `*`"
             );
             setup.warn(format!("/bypass/cookies/{index}"), detail);
         }

@@ -36,16 +36,16 @@ async fn next_frame(body: &mut Body) -> NextFrame {
 }
 
 /// The start of a body.
-struct BodyStart {
+struct BufferedPrefix {
     data: Bytes,
     /// The trailers, error or end of stream that followed `data`, if already read.
-    ending: Option<NextFrame>,
+    final_frame: Option<NextFrame>,
 }
 
-async fn read_start(body: &mut Body) -> BodyStart {
+async fn read_prefix(body: &mut Body) -> BufferedPrefix {
     let mut parts = Vec::new();
     let mut size = 0;
-    let mut ending = None;
+    let mut final_frame = None;
     let deadline = Instant::now() + FLUSH_DELAY;
     while size < MAX_BUFFERED && !body.is_end_stream() {
         match timeout_at(deadline, next_frame(body)).await {
@@ -55,20 +55,20 @@ async fn read_start(body: &mut Body) -> BodyStart {
                 parts.push(data);
             }
             other => {
-                ending = other.ok();
+                final_frame = other.ok();
                 break;
             }
         }
     }
-    if ending.is_none() && body.is_end_stream() {
-        ending = Some(None);
+    if final_frame.is_none() && body.is_end_stream() {
+        final_frame = Some(None);
     }
     let data = if parts.len() == 1 {
         parts.remove(0)
     } else {
         parts.concat().into()
     };
-    BodyStart { data, ending }
+    BufferedPrefix { data, final_frame }
 }
 
 pub(crate) async fn compress(
@@ -78,16 +78,16 @@ pub(crate) async fn compress(
     response: Response,
 ) -> io::Result<Response> {
     let (mut head, mut body) = response.into_parts();
-    let start = read_start(&mut body).await;
-    if matches!(start.ending, Some(None)) {
+    let start = read_prefix(&mut body).await;
+    if matches!(start.final_frame, Some(None)) {
         if (start.data.len() as u64) < rules.min_bytes {
             return Ok(Response::from_parts(head, Body::from(start.data)));
         }
-        let stored = Encodings::of(ctx, &start.data);
-        if stored.is_some() || start.data.len() <= 2 * MAX_BUFFERED {
+        let encoding_cache = Encodings::of(ctx, &start.data);
+        if encoding_cache.is_some() || start.data.len() <= 2 * MAX_BUFFERED {
             let encoding = negotiated.preferred;
             let Some(compressed) =
-                compress_or_reuse(rules, encoding, &start.data, stored.as_deref()).await?
+                compress_or_reuse(rules, encoding, &start.data, encoding_cache.as_deref()).await?
             else {
                 return Ok(skip(rules, head, Body::from(start.data)));
             };
@@ -102,14 +102,14 @@ pub(crate) async fn compress(
     let state = CompressedStream {
         encoder: Some((Encoder::new(encoding, rules.levels, None)?, permit)),
         input: start.data,
-        ending: start.ending,
+        final_frame: start.final_frame,
         body,
         flush_at: None,
     };
     let frames = stream::unfold(state, |mut state| async move {
         let frame = state.next().await.unwrap_or_else(|error| {
             state.encoder = None;
-            state.ending = None;
+            state.final_frame = None;
             Some(Err(error))
         });
         Some((frame?, state))
@@ -120,18 +120,20 @@ pub(crate) async fn compress(
     ))
 }
 
-/// Compresses a complete body, or reuses the cached result in `stored`. Returns `None` if the
+/// Compresses a complete body, or reuses the cached result in `encoding_cache`. Returns `None` if the
 /// worker is overloaded.
 async fn compress_or_reuse(
     rules: &CompressionRules,
     encoding: Encoding,
     data: &Bytes,
-    stored: Option<&Encodings>,
+    encoding_cache: Option<&Encodings>,
 ) -> io::Result<Option<Bytes>> {
-    let form = encoding as usize;
+    let encoding_index = encoding as usize;
     // A cached result needs no encoder capacity.
-    if let Some(stored) = stored
-        && let Ok(existing) = stored.get_or_make(form, ready(Err(()))).await
+    if let Some(encoding_cache) = encoding_cache
+        && let Ok(existing) = encoding_cache
+            .get_or_make(encoding_index, ready(Err(())))
+            .await
     {
         return Ok(Some(existing));
     }
@@ -139,16 +141,19 @@ async fn compress_or_reuse(
     if data.len() > BYTES_PER_YIELD && !capacity::wait_for_cpu().await {
         return Ok(None);
     }
-    let Some(stored) = stored else {
+    let Some(encoding_cache) = encoding_cache else {
         let compressed = compress_whole(rules, encoding, data.clone()).await?;
         return Ok(Some(compressed.into()));
     };
     let make = async {
         let compressed = compress_whole(rules, encoding, data.clone()).await;
-        // The copy has no spare capacity, which a cache would not count.
+        // Copy into an exactly sized buffer. The cache accounts for length only, so spare capacity would be untracked memory.
         compressed.map(|compressed| Bytes::copy_from_slice(&compressed))
     };
-    stored.get_or_make(form, make).await.map(Some)
+    encoding_cache
+        .get_or_make(encoding_index, make)
+        .await
+        .map(Some)
 }
 
 /// Selects the encoding of a streaming body and reserves its encoder. `None` if the worker has no
@@ -175,8 +180,8 @@ fn skip(rules: &CompressionRules, head: Parts, body: Body) -> Response {
 }
 
 /// Reassembles a partially read body.
-fn uncompressed(start: BodyStart, body: Body) -> Body {
-    let unread = if start.ending.is_some() {
+fn uncompressed(start: BufferedPrefix, body: Body) -> Body {
+    let unread = if start.final_frame.is_some() {
         Body::empty()
     } else {
         body
@@ -187,7 +192,7 @@ fn uncompressed(start: BodyStart, body: Body) -> Body {
     } else {
         Some(Ok(Frame::data(start.data)))
     };
-    let already_read = first.into_iter().chain(start.ending.flatten());
+    let already_read = first.into_iter().chain(start.final_frame.flatten());
     Body::new(StreamBody::new(stream::iter(already_read).chain(rest)))
 }
 
@@ -207,8 +212,8 @@ struct CompressedStream {
     /// `None` after the end of the data.
     encoder: Option<(Encoder, OwnedSemaphorePermit)>,
     input: Bytes,
-    /// See [`BodyStart::ending`].
-    ending: Option<NextFrame>,
+    /// See [`BufferedPrefix::final_frame`].
+    final_frame: Option<NextFrame>,
     body: Body,
     /// Set while the encoder has input that the client cannot decode yet.
     flush_at: Option<Instant>,
@@ -227,8 +232,8 @@ impl CompressedStream {
                 }
                 continue;
             }
-            let next = match (self.ending.take(), self.flush_at) {
-                (Some(ending), _) => Some(ending),
+            let next = match (self.final_frame.take(), self.flush_at) {
+                (Some(final_frame), _) => Some(final_frame),
                 (None, Some(at)) => timeout_at(at, next_frame(&mut self.body)).await.ok(),
                 (None, None) => Some(next_frame(&mut self.body).await),
             };
@@ -244,12 +249,12 @@ impl CompressedStream {
                 // Leave the compressed stream unterminated, so that the client detects the error.
                 Some(Some(Err(error))) => return Err(error),
                 end => {
-                    self.ending = end;
+                    self.final_frame = end;
                     let rest = self.encoder.take().map(|(encoder, _)| encoder.finish());
                     return data(rest.transpose()?.unwrap_or_default());
                 }
             }
         }
-        Ok(self.ending.take().flatten())
+        Ok(self.final_frame.take().flatten())
     }
 }

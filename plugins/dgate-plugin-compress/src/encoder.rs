@@ -38,7 +38,7 @@ enum Codec {
 }
 
 impl Encoder {
-    /// With the exact `size` of the input, small bodies need less memory.
+    /// Creates an encoder. Passing the exact input `size` reduces memory usage for small bodies.
     pub(crate) fn new(encoding: Encoding, levels: Levels, size: Option<usize>) -> io::Result<Self> {
         let window_bits = if size.is_some() {
             WINDOW_BITS
@@ -72,6 +72,7 @@ impl Encoder {
                         state.reset();
                         state
                     }
+                    // 15 window bits select the largest DEFLATE window, 32 KiB.
                     _ => Compress::new_gzip(Compression::new(levels.gzip.into()), 15),
                 };
                 Codec::Gzip(levels.gzip, state, Vec::new())

@@ -118,7 +118,7 @@ fn is_innermost(ctx: &Exchange, rules: &Arc<CompressionRules>) -> bool {
 
 /// Whether the response is a rendered gateway error. Errors are only compressed once they have been
 /// replaced by an error page.
-fn is_plain_error(response: &Response) -> bool {
+fn is_gateway_error(response: &Response) -> bool {
     is_relayed_error(response)
         || is_early(response) && response.headers().get(CONTENT_TYPE) == Some(&PROBLEM_JSON)
 }
@@ -145,7 +145,7 @@ impl Answer for Compress {
             let mut response = future.await?;
             let is_handled = !is_innermost(&ctx, &rules)
                 || response.extensions().get::<AlreadyHandled>().is_some();
-            if is_handled || is_plain_error(&response) {
+            if is_handled || is_gateway_error(&response) {
                 return Ok(response);
             }
             if is_nested {
@@ -184,7 +184,7 @@ fn warn_about_ineffective_settings(config: &CompressConfig, setup: &Setup) {
         if is_on && is_changed && !config.encodings.contains(&encoding) {
             let name = encoding.name();
             let detail = format!(
-                "`levels.{name}` has no effect: add `{name}` to `encodings`, or leave its level out"
+                "`levels.{name}` has no effect: add `{name}` to `encodings`, or remove this setting"
             );
             setup.warn(format!("/levels/{name}"), detail);
         }

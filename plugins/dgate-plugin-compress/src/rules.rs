@@ -74,7 +74,7 @@ impl CompressionRules {
         // Only a strong ETag proves that the client is resuming the uncompressed body, because both
         // representations have the same date.
         let condition = req.headers().get(header::IF_RANGE);
-        if condition.is_some_and(|known| !known.as_bytes().starts_with(b"\""))
+        if condition.is_some_and(|validator| !validator.as_bytes().starts_with(b"\""))
             && self.negotiate(req.headers()).is_some()
         {
             let rules = self.clone();
@@ -84,7 +84,7 @@ impl CompressionRules {
         }
     }
 
-    /// Whether a response of this kind is compressed, if it is whole and large enough.
+    /// Whether the headers and status permit compression, regardless of body size and ranges.
     fn applies_to(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         let is_listed = match headers.get(header::CONTENT_TYPE) {
             Some(media) => self.types.contains(media) && !is_stream(media),
@@ -163,7 +163,7 @@ impl CompressionRules {
         }
         let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
         if !list_items(headers, header::VARY).any(covers) {
-            // Some clients and caches read only one line.
+            // Merge all values into one `Vary` header, because some clients and caches read only the first.
             let names: Vec<_> = list_items(headers, header::VARY)
                 .chain([&b"Accept-Encoding"[..]])
                 .collect();
@@ -176,9 +176,10 @@ impl CompressionRules {
         if status == StatusCode::NOT_MODIFIED && request_info.has_weak_tag {
             about_another_body(headers, true);
         }
-        let is_whole = !matches!(status.as_u16(), 204..=206 | 304)
+        let has_full_body = !matches!(status.as_u16(), 204..=206 | 304)
             && !headers.contains_key(header::CONTENT_RANGE);
-        if !is_whole || declared_length(headers).is_some_and(|length| length < self.min_bytes) {
+        if !has_full_body || declared_length(headers).is_some_and(|length| length < self.min_bytes)
+        {
             return None;
         }
         if request_info.is_head {

@@ -123,7 +123,7 @@ pub struct CorsLayer {
     policy: cors::CorsLayer,
     /// `expose_headers` for preflight responses, where Gateway API requires it but tower-http omits
     /// it.
-    exposed: Option<Arc<HeaderValue>>,
+    exposed_headers: Option<Arc<HeaderValue>>,
     ignores_preflights: bool,
 }
 
@@ -140,11 +140,11 @@ impl CorsLayer {
             ("expose_headers", &config.expose_headers),
         ];
         for (field, list) in lists {
-            let star = list.iter().position(|entry| entry == "*");
+            let wildcard_index = list.iter().position(|entry| entry == "*");
             if config.allow_credentials
-                && let Some(index) = star
+                && let Some(index) = wildcard_index
             {
-                let text = "`*` is not possible with `allow_credentials`: list the allowed values (Fetch standard §3.3.5)";
+                let text = "`*` cannot be used with `allow_credentials`: list the allowed values (Fetch standard §3.3.5)";
                 return Err(FieldError::new(format!("/{field}/{index}"), text));
             }
         }
@@ -163,8 +163,7 @@ impl CorsLayer {
         let mut layer = cors::CorsLayer::new()
             .allow_credentials(config.allow_credentials)
             .allow_private_network(config.allow_private_network)
-            // Responses differ only by this header. Responses to preflights are not cached by
-            // proxies.
+            // Only `Origin` affects cacheable responses. Preflight responses also depend on other headers, but proxies do not cache them.
             .vary([header::ORIGIN]);
         layer = if config.allow_origins.iter().any(|entry| entry == "*") {
             layer.allow_origin(cors::Any).vary([])
@@ -204,10 +203,12 @@ impl CorsLayer {
         if let Some(age) = config.max_age {
             layer = layer.max_age(age.get());
         }
-        let exposed = HeaderValue::try_from(config.expose_headers.join(",")).ok();
+        let exposed_headers = HeaderValue::try_from(config.expose_headers.join(",")).ok();
         Ok(Self {
             policy: layer,
-            exposed: exposed.filter(|names| !names.is_empty()).map(Arc::new),
+            exposed_headers: exposed_headers
+                .filter(|names| !names.is_empty())
+                .map(Arc::new),
             ignores_preflights: config.ignore_preflights,
         })
     }
@@ -268,8 +269,7 @@ fn case_variants(method: Method) -> impl Iterator<Item = Method> {
 impl Plugin for CorsLayer {
     const NAME: &'static str = "cors";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
-    // Browsers send preflights without credentials, so other plugins must not reject them. Two
-    // policies would contradict each other.
+    // Browsers send preflights without credentials, so this plugin must respond before authentication can reject them. Only one instance applies, because two policies could conflict.
     const DECIDES_ALONE: bool = true;
     type Config = CorsConfig;
 
@@ -291,7 +291,7 @@ impl Layer<Pipeline> for CorsLayer {
     fn layer(&self, inner: Pipeline) -> Cors {
         Cors {
             inner: self.policy.layer(ErrorsAsResponses(inner)),
-            exposed: self.exposed.clone(),
+            exposed_headers: self.exposed_headers.clone(),
             ignores_preflights: self.ignores_preflights,
         }
     }
@@ -301,13 +301,13 @@ impl Layer<Pipeline> for CorsLayer {
 #[derive(Clone, Debug)]
 pub struct Cors {
     inner: cors::Cors<ErrorsAsResponses>,
-    exposed: Option<Arc<HeaderValue>>,
+    exposed_headers: Option<Arc<HeaderValue>>,
     ignores_preflights: bool,
 }
 
-/// Marks an `OPTIONS` request that is not a preflight. tower-http sees it as a `GET`.
+/// Marks an `OPTIONS` request that must be forwarded. tower-http treats every `OPTIONS` request as a preflight, so the method is temporarily changed to `GET`.
 #[derive(Clone, Copy)]
-struct PlainOptions;
+struct ForwardedOptions;
 
 impl Service<Request> for Cors {
     type Response = Response;
@@ -322,29 +322,35 @@ impl Service<Request> for Cors {
         let has = |name| req.headers().contains_key(name);
         let preflight = has(header::ORIGIN) && has(header::ACCESS_CONTROL_REQUEST_METHOD);
         if req.method() == Method::OPTIONS && (!preflight || self.ignores_preflights) {
-            req.extensions_mut().insert(PlainOptions);
+            req.extensions_mut().insert(ForwardedOptions);
             *req.method_mut() = Method::GET;
         }
-        let responds = req.method() == Method::OPTIONS;
-        let traced = responds.then(|| TracedPreflight::new(&req)).flatten();
-        let exposed = self.exposed.as_deref().filter(|_| responds).cloned();
+        let handles_preflight = req.method() == Method::OPTIONS;
+        let traced = handles_preflight
+            .then(|| TracedPreflight::new(&req))
+            .flatten();
+        let exposed_headers = self
+            .exposed_headers
+            .as_deref()
+            .filter(|_| handles_preflight)
+            .cloned();
         let is_grpc_web = Variant::of_call(&req).is_some_and(Variant::is_web);
         let future = self.inner.call(req);
         Box::pin(async move {
             let Ok(mut response) = future.await;
-            if responds {
+            if handles_preflight {
                 response = mark_plugin_reply(response, CorsLayer::NAME);
             }
             if let Some(preflight) = traced {
                 preflight.explain(response.headers());
             }
-            // tower-http sends the rest of the policy to every origin.
+            // For a disallowed origin, tower-http omits only `Access-Control-Allow-Origin`. Remove the other CORS headers too.
             if !response
                 .headers()
                 .contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN)
             {
                 remove_policy_headers(&mut response);
-            } else if let Some(names) = exposed {
+            } else if let Some(names) = exposed_headers {
                 response
                     .headers_mut()
                     .insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, names);
@@ -368,7 +374,7 @@ impl Service<Request> for Cors {
 fn expose_grpc_status(headers: &mut HeaderMap) {
     const NAMES: &str = "grpc-status,grpc-message,grpc-status-details-bin";
     let all = match headers.get(header::ACCESS_CONTROL_EXPOSE_HEADERS) {
-        // One line, because some proxies keep only the first.
+        // Extend the existing header, because some proxies drop repeated headers.
         Some(listed) if !listed.is_empty() => {
             HeaderValue::try_from([listed.as_bytes(), b",", NAMES.as_bytes()].concat()).ok()
         }
@@ -379,7 +385,7 @@ fn expose_grpc_status(headers: &mut HeaderMap) {
     }
 }
 
-/// A pipeline whose errors pass tower-http as responses, so that they get CORS headers.
+/// Wraps pipeline errors in placeholder responses, because tower-http only adds CORS headers to responses. `Cors` unwraps the error afterwards.
 #[derive(Clone, Debug)]
 struct ErrorsAsResponses(Pipeline);
 
@@ -422,7 +428,7 @@ impl Service<Request> for ErrorsAsResponses {
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
-        if req.extensions_mut().remove::<PlainOptions>().is_some() {
+        if req.extensions_mut().remove::<ForwardedOptions>().is_some() {
             *req.method_mut() = Method::OPTIONS;
         }
         let future = self.0.answer(req);
@@ -462,7 +468,7 @@ fn warn_about_ineffective_settings(config: &CorsConfig, setup: &Setup) {
             let detail = if entry.contains('*') && entry != "*" {
                 format!("browsers take `{entry}` literally: list each name in `{field}`")
             } else if field == "expose_headers" && entry.eq_ignore_ascii_case("set-cookie") {
-                "browsers never show `Set-Cookie` to a page: remove it; cookies need only `allow_credentials`".to_owned()
+                "browsers never expose `Set-Cookie` to scripts: remove it; cookies only require `allow_credentials`".to_owned()
             } else {
                 continue;
             };
@@ -479,7 +485,7 @@ fn warn_about_ineffective_settings(config: &CorsConfig, setup: &Setup) {
     {
         setup.warn(
             "/max_age",
-            "`max_age` below 1s counts as 0s: write whole seconds",
+            "`max_age` below 1s is rounded down to 0s: use at least 1s",
         );
     }
 }

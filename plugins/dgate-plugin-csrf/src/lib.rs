@@ -52,7 +52,7 @@ impl Plugin for Csrf {
             }
             if pattern.is_open() {
                 let detail = format!(
-                    "`{entry}` allows all websites, so the plugin protects nothing: list your origins"
+                    "`{entry}` allows all websites, which disables CSRF protection: list only trusted origins"
                 );
                 setup.warn(pointer, detail);
             }
@@ -62,7 +62,7 @@ impl Plugin for Csrf {
     }
 
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        // A WebSocket carries the cookies too, and CORS does not apply to it.
+        // Check WebSocket handshakes even though they use GET, because they carry cookies and are not subject to CORS.
         if req.method().is_safe() && !req.headers().contains_key(header::UPGRADE) {
             return Ok(Guard::Passed);
         }

@@ -93,7 +93,7 @@ impl Plugin for ErrorPagesLayer {
         if config.pages.is_empty() {
             return Err(FieldError::new(
                 "/pages",
-                "there is no page: add one such as `404: { file: 404.html }`",
+                "no pages are configured: add one, such as `404: { file: 404.html }`",
             )
             .into());
         }

@@ -117,7 +117,7 @@ impl PreparedPage {
         let location = setup.template(placeholders, &field_pointer("headers"), url, Escape::Url)?;
         let has_configured_type = page.content_type.is_some();
         let content_type = page.content_type.unwrap_or_else(|| match &page.file {
-            // A file may declare its own encoding.
+            // Omit the charset, because it would override an encoding declared inside the file.
             Some(file) => mime_guess::from_path(file)
                 .first_raw()
                 .unwrap_or("text/html")
@@ -147,7 +147,7 @@ impl PreparedPage {
             _ => {
                 return Err(FieldError::new(
                     pointer,
-                    "a page needs either `file` or `body`, or else `url`",
+                    "a page requires exactly one of `file`, `body` or `url`",
                 ));
             }
         };
@@ -158,7 +158,7 @@ impl PreparedPage {
                 Ok(valid) if has_location && matches!(status, 301..=303 | 307 | 308) => Ok(valid),
                 _ => Err(FieldError::new(
                     field_pointer("status"),
-                    "expected a status with a page: 200 to 203, or 400 to 599. A redirect needs `Location` in `headers`",
+                    "expected a status from 200 to 203 or 400 to 599; a redirect requires `Location` in `headers`",
                 )),
             });
         let content_type = HeaderValue::try_from(content_type);

@@ -7,7 +7,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, StatusCode};
 use httpdate::HttpDate;
 
-static NAMES: [HeaderName; 4] = [
+static CONDITIONAL_HEADERS: [HeaderName; 4] = [
     IF_MATCH,
     IF_UNMODIFIED_SINCE,
     IF_NONE_MATCH,
@@ -21,7 +21,7 @@ impl Conditions {
     pub(crate) fn take(request: &mut HeaderMap) -> Option<Self> {
         let mut conditions = HeaderMap::new();
         for (name, value) in request.iter() {
-            if NAMES.contains(name) {
+            if CONDITIONAL_HEADERS.contains(name) {
                 conditions.append(name, value.clone());
             }
         }
@@ -48,7 +48,8 @@ impl Conditions {
 
     fn is_precondition_failed(&self, tag: &[u8], response: &HeaderMap) -> bool {
         if self.0.get(IF_MATCH).is_some_and(|tags| !tags.is_empty()) {
-            return !list_items(&self.0, IF_MATCH).any(|known| known == b"*" || known == tag);
+            return !list_items(&self.0, IF_MATCH)
+                .any(|client_etag| client_etag == b"*" || client_etag == tag);
         }
         self.is_modified_after(IF_UNMODIFIED_SINCE, response) == Some(true)
     }
@@ -60,8 +61,8 @@ impl Conditions {
             .is_some_and(|tags| !tags.is_empty())
         {
             return list_items(&self.0, IF_NONE_MATCH)
-                .map(|known| known.strip_prefix(b"W/").unwrap_or(known))
-                .any(|known| known == b"*" || known == tag);
+                .map(|client_etag| client_etag.strip_prefix(b"W/").unwrap_or(client_etag))
+                .any(|client_etag| client_etag == b"*" || client_etag == tag);
         }
         self.is_modified_after(IF_MODIFIED_SINCE, response) == Some(false)
     }

@@ -38,8 +38,7 @@ pub(crate) struct Prefix(String);
 impl Prefix {
     pub(crate) fn new(path: &str) -> Result<Self, FieldError> {
         if !path.starts_with('/') || path.contains(['*', '?', '{', '$']) {
-            let detail =
-                "expected the start of the paths in `X-Accel-Redirect`, such as `/protected/`";
+            let detail = "expected a path prefix for `X-Accel-Redirect`, such as `/protected/`";
             return Err(FieldError::new("/accel_redirect", detail));
         }
         Ok(Self(format!("{}/", path.trim_end_matches('/'))))
@@ -62,7 +61,7 @@ impl Files {
         mut req: Request,
         next: Next,
     ) -> Flow<Response> {
-        // Some upstreams echo request headers.
+        // Some upstreams echo request headers, which would let a client choose the file to download.
         req.headers_mut().remove(&ACCEL_REDIRECT);
         let is_first = req.extensions_mut().insert(HasEarlierPrefix).is_none();
         let head = request_for_file(&req);
@@ -136,6 +135,6 @@ fn append_all(from: &HeaderMap, name: &HeaderName, to: &mut HeaderMap) {
 }
 
 fn unknown_prefix() -> Error {
-    let cause = "the path in the upstream's `X-Accel-Redirect` does not start with the `accel_redirect` of a plugin `files`";
+    let cause = "the path in the upstream's `X-Accel-Redirect` does not match any `files` plugin's `accel_redirect` prefix";
     Error::new(ErrorKind::UpstreamProtocol).with_cause(cause.to_owned())
 }

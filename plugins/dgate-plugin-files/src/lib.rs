@@ -428,7 +428,7 @@ impl Files {
             .canonicalize()
             .is_ok_and(|folder| folder.starts_with(&canonical))
         {
-            setup.warn("/root", "`root` contains the folder of the gateway, so clients can read its configuration and keys: move the public files to a folder of their own");
+            setup.warn("/root", "`root` contains the gateway's directory, so clients can read its configuration and keys: move the public files to a separate directory");
         }
         if let Some(name) = self
             .fallback
@@ -578,7 +578,7 @@ impl Files {
             // This requires operator action, so it is logged as an internal error.
             io::ErrorKind::PermissionDenied => failed
                 .with_status(StatusCode::FORBIDDEN)
-                .with_detail("the gateway may not read this file"),
+                .with_detail("the gateway has no permission to read this file"),
             _ => failed,
         }
     }
@@ -591,7 +591,7 @@ fn download_prefix(config: &FilesConfig) -> Result<Option<Prefix>, FieldError> {
     let has_fallback = config.fallback.as_ref().is_some_and(|file| file != "none");
     let has_names = !config.try_files.is_empty() || config.index != index_html();
     if has_fallback || has_names || config.strict || config.listing {
-        let detail = "the upstream names the file, so `fallback`, `index`, `listing`, `strict` and `try_files` have no effect: move them to another plugin `files`";
+        let detail = "the upstream names the file, so `fallback`, `index`, `listing`, `strict` and `try_files` have no effect: move them to a separate `files` plugin";
         return Err(FieldError::new("/accel_redirect", detail));
     }
     Prefix::new(path).map(Some)

@@ -52,7 +52,7 @@ fn page(root: &Path, folder: &str, path: &str) -> io::Result<String> {
     page.extend(items.iter().map(line));
     page.push_str("</ul>\n");
     if entries.next().is_some() {
-        page.push_str("<p>This folder has more entries than a listing shows.\n");
+        page.push_str("<p>This listing is truncated: the folder has more entries.\n");
     }
     Ok(page)
 }

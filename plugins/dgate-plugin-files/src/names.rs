@@ -48,7 +48,7 @@ impl Candidate {
         }
         let Some((folder, suffix)) = text.split_once(URI) else {
             return Err(
-                "expected a path with `$uri`, such as `$uri.html`: set `fallback` for a fixed file, and leave out `=404` and `@name`",
+                "expected a path with `$uri`, such as `$uri.html`: set `fallback` for a fixed file, and omit `=404` and `@name`",
             );
         };
         match (folder, suffix) {

@@ -33,7 +33,7 @@ pub(crate) struct Responder {
 }
 
 /// IANA media types that override outdated entries in `mime_guess`. Video players depend on them.
-const REGISTERED: [(&str, &str); 7] = [
+const MEDIA_TYPE_OVERRIDES: [(&str, &str); 7] = [
     ("m3u8", "application/vnd.apple.mpegurl"),
     ("m4s", "video/iso.segment"),
     ("map", "application/json"),
@@ -46,8 +46,8 @@ const REGISTERED: [(&str, &str); 7] = [
 /// The media type for the extension of a file.
 pub(crate) fn media_type(name: &str) -> Option<&'static str> {
     let (_, extension) = name.rsplit_once('.')?;
-    let mut registered = REGISTERED.iter();
-    match registered.find(|(known, _)| extension.eq_ignore_ascii_case(known)) {
+    let mut registered = MEDIA_TYPE_OVERRIDES.iter();
+    match registered.find(|(value, _)| extension.eq_ignore_ascii_case(value)) {
         Some((_, media_type)) => Some(media_type),
         None => mime_guess::from_ext(extension).first_raw(),
     }
@@ -147,15 +147,15 @@ fn header_value(text: String) -> io::Result<HeaderValue> {
 /// Builds a 304 or 412 with the headers that caches need. The remaining headers are stored in an
 /// extension, so that `response-transform` can inspect the representation that the client has
 /// cached.
-fn without_content(status: StatusCode, mut full: HeaderMap) -> Response {
+fn without_content(status: StatusCode, mut full_headers: HeaderMap) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     for name in [header::ETAG, header::LAST_MODIFIED, header::VARY] {
-        if let Some(value) = full.remove(&name) {
+        if let Some(value) = full_headers.remove(&name) {
             response.headers_mut().insert(name, value);
         }
     }
-    response.extensions_mut().insert(full);
+    response.extensions_mut().insert(full_headers);
     response
 }
 
@@ -165,9 +165,9 @@ fn requested_extent(request: &Parts, response: &HeaderMap, length: u64) -> Exten
     let Some(Ok(text)) = request.headers.get(header::RANGE).map(HeaderValue::to_str) else {
         return Extent::Whole;
     };
-    let has_changed = request.headers.get(header::IF_RANGE).is_some_and(|known| {
-        response.get(header::ETAG) != Some(known)
-            && response.get(header::LAST_MODIFIED) != Some(known)
+    let has_changed = request.headers.get(header::IF_RANGE).is_some_and(|value| {
+        response.get(header::ETAG) != Some(value)
+            && response.get(header::LAST_MODIFIED) != Some(value)
     });
     if has_changed || request.method == Method::HEAD || !text.starts_with("bytes=") {
         return Extent::Whole;
@@ -194,6 +194,6 @@ fn content_type(name: &str) -> Option<HeaderValue> {
         "text/plain" => "text/plain; charset=utf-8",
         "text/markdown" => "text/markdown; charset=utf-8",
         "text/javascript" | "application/javascript" => "text/javascript; charset=utf-8",
-        known => known,
+        value => value,
     }))
 }

@@ -14,7 +14,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Opening a pipe must not wait for its writer.
+/// `NONBLOCK` prevents `open` from hanging on a named pipe that has no writer.
 const FLAGS: OFlags = OFlags::RDONLY
     .union(OFlags::NONBLOCK)
     .union(OFlags::NOCTTY)
@@ -137,6 +137,6 @@ fn open_blocking(root: &Path, name: &str) -> io::Result<File> {
     if !real.starts_with(&root) {
         return Err(io::ErrorKind::NotFound.into());
     }
-    // The file may have become a link in the meantime.
+    // `NOFOLLOW` guards against the file being replaced by a symbolic link after the check.
     Ok(rustix::fs::open(real, FLAGS | OFlags::NOFOLLOW, Mode::empty())?.into())
 }

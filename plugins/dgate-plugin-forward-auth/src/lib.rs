@@ -363,10 +363,10 @@ impl ForwardAuth {
     }
 
     fn on_outage(&self, ctx: &Exchange, req: Request, error: Error) -> Flow<Request> {
-        // A client can cause this error by its headers, so `fail_open` must not apply.
+        // A client can trigger loop detection with forged headers, so applying `fail_open` here would allow an authentication bypass.
         if error.kind() == ErrorKind::LoopDetected {
             return Err(error
-                .with_cause("the `address` of `forward-auth` leads to a route with this plugin")
+                .with_cause("the `forward-auth` plugin's `address` points to a route that also uses this plugin")
                 .into());
         }
         let cause = error.cause_text().unwrap_or_else(|| error.to_string());
@@ -411,8 +411,8 @@ fn take_client_headers(ctx: &Exchange, instance: Option<usize>) -> Vec<(HeaderNa
     let innermost = ctx.call_var::<ClientHeaders>();
     let mut taken = Vec::new();
     for entry in std::iter::successors(innermost.as_deref(), |inner| inner.outer.as_deref()) {
-        let is_wanted = instance.is_none_or(|instance| instance == entry.instance);
-        if is_wanted && !entry.is_taken.swap(true, Relaxed) {
+        let matches_instance = instance.is_none_or(|instance| instance == entry.instance);
+        if matches_instance && !entry.is_taken.swap(true, Relaxed) {
             taken.extend_from_slice(&entry.headers);
         }
     }

@@ -35,7 +35,7 @@ impl HeaderPatterns {
                     "invalid header name `{text}`: write `Remote-User` or `Remote-*`"
                 ))),
                 Some(name) if start.is_none() && is_message_specific(&name) => Err(error(format!(
-                    "`{text}` belongs to one message and cannot be copied: leave it out"
+                    "`{text}` is specific to one message and cannot be copied: remove it"
                 ))),
                 Some(name) => Ok(Entry {
                     name,

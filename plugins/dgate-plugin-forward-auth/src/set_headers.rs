@@ -21,7 +21,7 @@ impl SetHeaders {
             let name = HeaderName::try_from(text).map_err(|_| invalid("invalid header name"))?;
             if is_framing(&name) {
                 return Err(invalid(
-                    "this header belongs to the connection: leave it out",
+                    "connection-specific headers cannot be set: remove this header",
                 ));
             }
             HeaderValue::try_from(value).map_err(|_| invalid("invalid header value"))?;

@@ -70,7 +70,7 @@ pub(crate) fn headers(
         }
     }
     drop_all(&mut headers, |name| {
-        let is_wanted = match (name.as_str(), allowed) {
+        let is_allowed = match (name.as_str(), allowed) {
             // Required for loop detection.
             ("via" | "cdn-loop", _) => true,
             (_, Some(allowed)) => allowed.contains(name),
@@ -78,7 +78,7 @@ pub(crate) fn headers(
             // The service might echo reserved headers in its response.
             (_, None) => !reserved.contains(name),
         };
-        !is_wanted || is_misleading(name)
+        !is_allowed || is_unsafe_to_forward(name)
     });
     let client = ctx.client();
     let scheme = if client.is_https() { "https" } else { "http" };
@@ -89,8 +89,7 @@ pub(crate) fn headers(
     headers.insert(METHOD, req.method().as_str().parse()?);
     headers.insert(PROTO, HeaderValue::from_static(scheme));
     headers.insert(URI, target.parse()?);
-    // The host that chose the route. Many load balancers pass on a client's `X-Forwarded-Host`, and
-    // the service would then apply the rules of another site.
+    // Send the host that was used for routing. Many load balancers forward a client-supplied `X-Forwarded-Host`, which would let the client select another site's access rules.
     let host = host(req);
     match &host {
         Some(host) => headers.insert(HOST, host.parse()?),
@@ -143,7 +142,7 @@ fn has_parent_segment(path: &str) -> bool {
 
 /// Whether a header would make the service wait for a body, open a WebSocket, respond with 304, or
 /// authorize a different URL.
-fn is_misleading(name: &HeaderName) -> bool {
+fn is_unsafe_to_forward(name: &HeaderName) -> bool {
     let text = name.as_str();
     is_framing(name)
         || matches!(*name, header::HOST | header::EXPECT | header::CONTENT_ENCODING | header::RANGE)

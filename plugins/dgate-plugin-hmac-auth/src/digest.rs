@@ -89,13 +89,13 @@ impl Digest {
     /// Verifies a small body immediately. A larger body is streamed, and fails at the end if the
     /// digest does not match.
     pub(crate) async fn verify(mut self, mut rest: Body) -> Result<Body, Error> {
-        let mut start = Vec::new();
+        let mut buffer = Vec::new();
         let mut trailers = None;
-        while start.len() <= MAX_BUFFERED {
+        while buffer.len() <= MAX_BUFFERED {
             match next(&mut rest).await?.map(Frame::into_data) {
                 Some(Ok(data)) => {
                     self.update(&data);
-                    start.extend_from_slice(&data);
+                    buffer.extend_from_slice(&data);
                     continue;
                 }
                 Some(Err(frame)) => trailers = frame.into_trailers().ok(),
@@ -103,20 +103,20 @@ impl Digest {
             }
             self.finish()?;
             return Ok(Body::new(VerifyingBody {
-                held: start.into(),
+                withheld_chunk: buffer.into(),
                 unread: None,
                 trailers,
             }));
         }
         Ok(Body::new(VerifyingBody {
-            held: start.into(),
+            withheld_chunk: buffer.into(),
             unread: Some((rest, self)),
             trailers,
         }))
     }
 }
 
-/// Whether a body has no content. One without a length may turn out to be empty.
+/// Whether the body is empty. A body of unknown length is read until its first data or its end.
 pub(crate) async fn is_empty(mut body: Body) -> Result<bool, Error> {
     while body.size_hint().lower() == 0 {
         match next(&mut body).await? {
@@ -136,7 +136,7 @@ async fn next(body: &mut Body) -> Result<Option<Frame<Bytes>>, Error> {
 
 /// A body that holds back its last chunk until the digest is verified.
 struct VerifyingBody {
-    held: Bytes,
+    withheld_chunk: Bytes,
     /// `None` after the digest has matched.
     unread: Option<(Body, Digest)>,
     trailers: Option<HeaderMap>,
@@ -146,7 +146,7 @@ impl VerifyingBody {
     /// Ends the body without the held chunk.
     fn fail(&mut self, error: Error) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         *self = Self {
-            held: Bytes::new(),
+            withheld_chunk: Bytes::new(),
             unread: None,
             trailers: None,
         };
@@ -165,11 +165,11 @@ impl http_body::Body for VerifyingBody {
         let this = self.get_mut();
         while let Some((rest, digest)) = &mut this.unread {
             match ready!(Pin::new(rest).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
-                // An empty chunk must not release the last one.
+                // Skip empty chunks. They would release the withheld chunk, which may be the last, before verification.
                 Some(Ok(Ok(data))) if data.is_empty() => continue,
                 Some(Ok(Ok(data))) => {
                     digest.update(&data);
-                    let previous = std::mem::replace(&mut this.held, data);
+                    let previous = std::mem::replace(&mut this.withheld_chunk, data);
                     return Poll::Ready(Some(Ok(Frame::data(previous))));
                 }
                 Some(Ok(Err(frame))) => this.trailers = frame.into_trailers().ok(),
@@ -180,16 +180,16 @@ impl http_body::Body for VerifyingBody {
                 return this.fail(error);
             }
         }
-        let frame = if this.held.is_empty() {
+        let frame = if this.withheld_chunk.is_empty() {
             this.trailers.take().map(Frame::trailers)
         } else {
-            Some(Frame::data(std::mem::take(&mut this.held)))
+            Some(Frame::data(std::mem::take(&mut this.withheld_chunk)))
         };
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.held.is_empty() && self.unread.is_none() && self.trailers.is_none()
+        self.withheld_chunk.is_empty() && self.unread.is_none() && self.trailers.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -200,7 +200,7 @@ impl http_body::Body for VerifyingBody {
             (None, None) => Some(0),
         };
         rest.map_or_else(SizeHint::new, |rest| {
-            SizeHint::with_exact(rest.saturating_add(self.held.len() as u64))
+            SizeHint::with_exact(rest.saturating_add(self.withheld_chunk.len() as u64))
         })
     }
 }

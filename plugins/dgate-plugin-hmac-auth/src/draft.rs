@@ -1,7 +1,7 @@
 //! Parses the `Authorization: Signature` format from the IETF draft
 //! [Signing HTTP Messages](https://datatracker.ietf.org/doc/html/draft-cavage-http-signatures-12).
 
-use crate::signed::{Message, UnverifiedSignature, check_parts, unix_seconds};
+use crate::signed::{Message, UnverifiedSignature, check_components, unix_seconds};
 use dgate_core::base64;
 
 const MALFORMED: &str =
@@ -36,15 +36,15 @@ pub(crate) fn parse(
     if !matches!(get("algorithm"), None | Some("hmac-sha256" | "hs2019")) {
         return Err("`algorithm` must be `hmac-sha256`".into());
     }
-    let parts: Vec<_> = get("headers")
+    let components: Vec<_> = get("headers")
         .unwrap_or("date")
         .split_ascii_whitespace()
         .map(str::to_ascii_lowercase)
         .collect();
-    check_parts(&parts)?;
+    check_components(&components)?;
     let mut lines = Vec::new();
-    for part in &parts {
-        let value = match part.as_str() {
+    for component in &components {
+        let value = match component.as_str() {
             "(request-target)" => format!(
                 "{} {}",
                 message.method().to_ascii_lowercase(),
@@ -55,17 +55,17 @@ pub(crate) fn parse(
             "(expires)" => required("expires")?.into(),
             name => message.signed_header(name)?,
         };
-        lines.push([part.as_bytes(), b": ", &value].concat());
+        lines.push([component.as_bytes(), b": ", &value].concat());
     }
     let mut signed = UnverifiedSignature {
         key_id: required("keyId")?.into(),
         signature: base64::decode(required("signature")?).ok_or("`signature` must be in base64")?,
         base: lines.join(&b'\n'),
-        parts,
+        components,
         created: 0,
         expires: get("expires").map(|_| number("expires")).transpose()?,
     };
-    // Scripts in browsers cannot set `Date`.
+    // `X-Date` is accepted because browser scripts cannot set `Date`.
     signed.require(&[
         &["(request-target)"],
         &["host"],

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 const CHALLENGE: HeaderValue =
     HeaderValue::from_static("Signature realm=\"dgate\",headers=\"(request-target) host date\"");
-/// The time limit for each frame of a body in a stack without a route.
+/// The timeout between body frames when the plugin runs outside a gateway.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Authenticates consumers by HMAC request signatures (RFC 9421).

@@ -8,7 +8,7 @@ use http::{HeaderName, Uri, header};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Maximum number of components in a signature. Each is copied into the signature base.
-pub(crate) const MAX_PARTS: usize = 64;
+pub(crate) const MAX_COMPONENTS: usize = 64;
 
 /// A request as the client has sent it.
 pub(crate) struct Message<'a> {
@@ -88,7 +88,7 @@ pub(crate) struct UnverifiedSignature {
     /// The signature base, which is the data that the client signed.
     pub(crate) base: Vec<u8>,
     /// The names of the covered components.
-    pub(crate) parts: Vec<String>,
+    pub(crate) components: Vec<String>,
     /// A Unix timestamp in seconds.
     pub(crate) created: i64,
     pub(crate) expires: Option<i64>,
@@ -96,7 +96,7 @@ pub(crate) struct UnverifiedSignature {
 
 impl UnverifiedSignature {
     pub(crate) fn covers(&self, name: &str) -> bool {
-        self.parts.iter().any(|part| part == name)
+        self.components.iter().any(|component| component == name)
     }
 
     /// Checks that the signature covers at least one name from each list. The error reports the
@@ -121,7 +121,7 @@ impl UnverifiedSignature {
         if now.abs_diff(self.created) > max_age.as_secs() {
             let limit = max_age.as_secs();
             return Err(format!(
-                "the time of the signature must be within {limit} s of the gateway's, which is {now} s since 1970"
+                "the signature's timestamp must be within {limit} s of the gateway's clock (Unix time {now})"
             ));
         }
         match self.expires {
@@ -136,14 +136,16 @@ pub(crate) fn unix_seconds(time: SystemTime) -> i64 {
     i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// Rejects too many or repeated parts.
-pub(crate) fn check_parts(parts: &[String]) -> Result<(), String> {
-    if parts.len() > MAX_PARTS {
-        return Err(format!("a signature can cover at most {MAX_PARTS} parts"));
+/// Rejects too many or repeated components.
+pub(crate) fn check_components(components: &[String]) -> Result<(), String> {
+    if components.len() > MAX_COMPONENTS {
+        return Err(format!(
+            "a signature can cover at most {MAX_COMPONENTS} components"
+        ));
     }
-    for (index, part) in parts.iter().enumerate() {
-        if parts[..index].contains(part) {
-            return Err(format!("the signature covers `{part}` twice"));
+    for (index, component) in components.iter().enumerate() {
+        if components[..index].contains(component) {
+            return Err(format!("the signature covers `{component}` twice"));
         }
     }
     Ok(())

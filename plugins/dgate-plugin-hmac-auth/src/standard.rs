@@ -1,6 +1,6 @@
 //! HTTP Message Signatures ([RFC 9421](https://www.rfc-editor.org/rfc/rfc9421)).
 
-use crate::signed::{Message, UnverifiedSignature, check_parts};
+use crate::signed::{Message, UnverifiedSignature, check_components};
 use http::HeaderName;
 use sfv::{BareItem, Dictionary, InnerList, ListEntry, ListSerializer, Parser};
 
@@ -25,15 +25,15 @@ pub(crate) fn parse(
         .find(|(_, _, list)| string_parameter(list, "keyid").is_some_and(&is_known));
     let (label, entry, list) = known
         .or_else(|| candidates.next())
-        .ok_or("`Signature-Input` has no list of parts")?;
+        .ok_or("`Signature-Input` contains no component list")?;
     let signature = signatures.get(label).and_then(bytes);
     let signature =
         signature.ok_or_else(|| format!("`Signature` needs `{}=:BASE64:`", label.as_str()))?;
     if parameter(list, "alg").is_some() && string_parameter(list, "alg") != Some("hmac-sha256") {
         return Err("`alg` must be `hmac-sha256`".into());
     }
-    let parts = names(list)?;
-    let base = signature_base(message, &parts, entry)?;
+    let components = names(list)?;
+    let base = signature_base(message, &components, entry)?;
     let time = |name| {
         let number = |item: &BareItem| {
             item.as_integer()
@@ -48,7 +48,7 @@ pub(crate) fn parse(
             .into(),
         signature: signature.into(),
         base,
-        parts,
+        components,
         created: time("created")?.ok_or("`Signature-Input` needs `created`")?,
         expires: time("expires")?,
     };
@@ -66,13 +66,13 @@ pub(crate) fn parse(
 /// Builds the signature base (RFC 9421 §2.5).
 fn signature_base(
     message: &Message<'_>,
-    parts: &[String],
+    components: &[String],
     input: &ListEntry,
 ) -> Result<Vec<u8>, String> {
     let mut base = Vec::new();
-    for part in parts {
-        let value = value(message, part)?;
-        let line = [&b"\""[..], part.as_bytes(), b"\": ", &value, b"\n"].concat();
+    for component in components {
+        let value = value(message, component)?;
+        let line = [&b"\""[..], component.as_bytes(), b"\": ", &value, b"\n"].concat();
         base.extend(line);
     }
     let mut parameters = ListSerializer::new();
@@ -112,18 +112,18 @@ fn names(list: &InnerList) -> Result<Vec<String>, String> {
         let name = item
             .bare_item
             .as_string()
-            .ok_or("the parts in `Signature-Input` need double quotes")?
+            .ok_or("components in `Signature-Input` must be in double quotes")?
             .as_str();
         if item.params.is_empty() && !name.bytes().any(|byte| byte.is_ascii_uppercase()) {
             Ok(name.to_owned())
         } else {
             Err(format!(
-                "the part `{name}` must be in lower case and have no parameters"
+                "the component `{name}` must be in lower case and have no parameters"
             ))
         }
     });
     let names = names.collect::<Result<Vec<_>, String>>()?;
-    check_parts(&names)?;
+    check_components(&names)?;
     Ok(names)
 }
 
@@ -143,7 +143,9 @@ fn value(message: &Message<'_>, name: &str) -> Result<Vec<u8>, String> {
             message.target().as_bytes(),
         ]
         .concat(),
-        _ if name.starts_with('@') => return Err(format!("the part `{name}` is not supported")),
+        _ if name.starts_with('@') => {
+            return Err(format!("the component `{name}` is not supported"));
+        }
         _ => message.signed_header(name)?,
     })
 }

@@ -88,7 +88,7 @@ impl IpRestriction {
     /// Both `allow` and `deny` are empty, or the status is not an error status.
     pub fn new(config: IpRestrictionConfig) -> Result<Self, FieldError> {
         if config.allow.is_empty() && config.deny.is_empty() {
-            let text = "nothing is restricted: list networks in `allow` or `deny`";
+            let text = "at least one network is required in `allow` or `deny`";
             return Err(FieldError::new("", text));
         }
         let status = StatusCode::from_u16(config.status)
@@ -156,7 +156,7 @@ fn warn_about_ineffective_settings(config: &IpRestrictionConfig, setup: &Setup) 
     let denied = network_set(&config.deny);
     // A partial overlap is legitimate, for example to block an allowed network temporarily.
     if !config.allow.is_empty() && config.allow.iter().all(|network| denied.covers(network.0)) {
-        let detail = "`deny` wins and covers all of `allow`, so nobody passes: remove `deny`, because `allow` alone rejects all other addresses";
+        let detail = "`deny` takes precedence and covers all of `allow`, so every request is rejected: remove `deny`, because `allow` alone rejects all other addresses";
         setup.warn("/deny", detail);
     }
     for (field, networks) in [("allow", &config.allow), ("deny", &config.deny)] {

@@ -189,7 +189,7 @@ impl Plugin for Jwt {
 
     fn new(config: JwtConfig, setup: &Setup) -> Result<Self, BoxError> {
         if config.jwks_uri.is_none() && config.refresh != JwtConfig::default().refresh {
-            let detail = "`refresh` has no effect without `jwks_uri`: leave it out";
+            let detail = "`refresh` has no effect without `jwks_uri`: remove it";
             setup.warn("/refresh", detail);
         }
         let locations = TokenLocations::new(&config)?;
@@ -211,7 +211,7 @@ impl Plugin for Jwt {
         setup.provides(Fact::Consumer);
         if config.jwks_uri.is_some() && config.issuer.is_none() {
             let detail = "`jwks_uri` has no `issuer`: if the provider signs for other customers with the same keys, their \
-                          tokens are accepted too; set the `iss` of your tokens";
+                          tokens are accepted too; set `issuer` to your tokens' `iss` claim";
             setup.warn("/jwks_uri", detail);
         }
         let challenge = match &config.resource_metadata {
@@ -231,7 +231,7 @@ impl Plugin for Jwt {
         self.anonymous.as_deref()
     }
 
-    /// Decides all requests except those for which the key set has to be fetched.
+    /// The synchronous fast path. Defers to `request_modifier` if the key set must be fetched.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let authorization = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
         let refused = |reason: Refused| refused_with(&self.challenge, reason);
@@ -316,8 +316,7 @@ impl Jwt {
         }
     }
 
-    /// Fetches the key set, unless the last fetch was too recent, and checks the token of an issuer
-    /// with it.
+    /// Refreshes the issuer's key set, unless it was fetched too recently, and then verifies the token.
     async fn verify_with_new_keys(&self, token: Option<&[u8]>) -> Result<Proof, Refused> {
         let text = token.ok_or(Rejected::Malformed)?;
         match &self.keys {
@@ -391,7 +390,7 @@ impl Keys {
             })));
         };
         if config.key_claim != KEY_CLAIM {
-            let detail = "`key_claim` has no effect with `jwks_uri`: leave it out";
+            let detail = "`key_claim` has no effect with `jwks_uri`: remove it";
             return invalid("/key_claim", detail);
         }
         let rules = match &config.issuer {

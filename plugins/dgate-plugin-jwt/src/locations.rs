@@ -59,7 +59,7 @@ impl TokenLocations {
         let mut consider = |token: &[u8]| {
             match first.as_deref() {
                 None => first = Some(Cow::Owned(token.to_vec())),
-                Some(known) if self.forwards_tokens && known != token => {
+                Some(first_token) if self.forwards_tokens && first_token != token => {
                     return Err(Rejected::Conflicting);
                 }
                 Some(_) => {}
@@ -68,13 +68,13 @@ impl TokenLocations {
         };
         if !self.parameters.is_empty() {
             let original = shown_target(ctx);
-            let sent = original
+            let query_string = original
                 .as_ref()
                 .unwrap_or(req.uri())
                 .query()
                 .unwrap_or_default();
             for name in &self.parameters {
-                for parameter in query::parameters(sent) {
+                for parameter in query::parameters(query_string) {
                     if parameter.name() == *name && !parameter.raw_value.is_empty() {
                         consider(parameter.value().as_bytes())?;
                     }
@@ -90,7 +90,7 @@ impl TokenLocations {
         Ok(first)
     }
 
-    /// Returns the token in a constant that another plugin writes to `place`.
+    /// Extracts the token from a constant value that another plugin writes to the request field `place`.
     pub(crate) fn in_constant<'a>(
         &'a self,
         place: &Fact,
@@ -106,11 +106,11 @@ impl TokenLocations {
     }
 
     fn in_cookies<'a>(&'a self, lines: &'a [HeaderValue]) -> impl Iterator<Item = &'a [u8]> {
-        let named = self.cookies.iter().flat_map(move |name| {
+        let matching_cookies = self.cookies.iter().flat_map(move |name| {
             let all = lines.iter().flat_map(cookie::in_line);
             all.filter(move |cookie| cookie.name == name.as_bytes())
         });
-        named
+        matching_cookies
             .filter_map(|cookie| cookie.value)
             .map(unquote)
             .map(without_scheme)

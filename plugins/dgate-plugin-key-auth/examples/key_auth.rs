@@ -14,7 +14,7 @@ use tower::Layer;
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let ann = Consumer::new("ann", vec![Credential::Key("s3cret".into())]);
-    let consumers = Consumers::new(vec![ann]).map_err(|_| "a key exists twice")?;
+    let consumers = Consumers::new(vec![ann]).map_err(|_| "duplicate API key")?;
     let key_auth = KeyAuth::new(KeyAuthConfig::default())?.among(consumers.into());
     let stack = Pipeline::builder()
         .layer(HookLayer::plugin(key_auth))

@@ -67,7 +67,7 @@ impl Plugin for Mirror {
     fn new(config: MirrorConfig, setup: &Setup) -> Result<Self, BoxError> {
         setup.declare("/service", Behavior::ForwardsRequests);
         if config.without_body && config.max_body != max_body() {
-            let detail = "`max_body` has no effect with `without_body`: leave one of them out";
+            let detail = "`max_body` has no effect with `without_body`: remove one of them";
             setup.warn("/max_body", detail);
         }
         let counters = RequestCopies::RESULTS.map(|result| {

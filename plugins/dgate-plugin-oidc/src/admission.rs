@@ -65,8 +65,8 @@ fn is_valid_entry(text: &str) -> bool {
     let Some((name, domain)) = text.split_once('@') else {
         return false;
     };
-    let is_plain = |part: &str| !part.is_empty() && !part.contains(['*', '@', ',', ' ']);
-    (name == "*" || is_plain(name)) && is_plain(domain)
+    let is_valid_part = |part: &str| !part.is_empty() && !part.contains(['*', '@', ',', ' ']);
+    (name == "*" || is_valid_part(name)) && is_valid_part(domain)
 }
 
 #[cfg(test)]

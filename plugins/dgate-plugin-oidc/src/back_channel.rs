@@ -26,15 +26,15 @@ const LEEWAY: f64 = 60.0;
 /// token's client.
 pub(crate) async fn serve(clients: &Clients, body: Body) -> Result<Response, Error> {
     let token = read_token(body).await?;
-    let addressed = addressed_clients(clients, &token)?;
-    // A route may have a longer `session` than the client that verifies the token.
-    let ttl = addressed
+    let target_clients = clients_for_token(clients, &token)?;
+    // Routes can have different session lifetimes, so retain the revocation for the longest one.
+    let ttl = target_clients
         .iter()
         .map(|client| max_credential_lifetime(client))
         .max()
         .unwrap_or_default();
     let mut distinct: Vec<&Client> = Vec::new();
-    for client in &addressed {
+    for client in &target_clients {
         if !distinct.iter().any(|other| are_equivalent(other, client)) {
             distinct.push(client);
         }
@@ -43,7 +43,7 @@ pub(crate) async fn serve(clients: &Clients, body: Body) -> Result<Response, Err
     if !results.iter().any(Result::is_ok) {
         let failure = results.into_iter().find_map(Result::err);
         return Err(to_error(failure.unwrap_or(Failure::Invalid(
-            "the token is for no known issuer and client",
+            "the token matches no configured issuer and client",
         ))));
     }
     let mut response = Response::new(Body::empty());
@@ -81,7 +81,7 @@ async fn read_token(body: Body) -> Result<String, Error> {
 }
 
 /// Returns the clients that match the unverified token's issuer and audience.
-fn addressed_clients(clients: &Clients, token: &str) -> Result<Vec<Arc<Client>>, Error> {
+fn clients_for_token(clients: &Clients, token: &str) -> Result<Vec<Arc<Client>>, Error> {
     let token = Token::parse(token.as_bytes())
         .map_err(|rejected| to_error(Failure::Invalid(rejected.text())))?;
     let issuer = token.claim("iss").unwrap_or_default().trim_end_matches('/');
@@ -99,7 +99,7 @@ fn addressed_clients(clients: &Clients, token: &str) -> Result<Vec<Arc<Client>>,
 }
 
 async fn log_out(client: &Client, token: &str, ttl: Duration) -> Result<(), Failure> {
-    let provider = client.discovered().await?;
+    let provider = client.provider_metadata().await?;
     let claims = provider.verifier.logout_token(token).await?;
     let subjects = client.registration.revoked_subjects(&claims);
     if subjects.is_empty() {

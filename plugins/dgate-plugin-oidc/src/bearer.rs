@@ -28,7 +28,7 @@ pub(crate) async fn user(
     let Some(token) = find(&authorization).map_err(refused)? else {
         return Ok(None);
     };
-    let provider = client.discovered().await;
+    let provider = client.provider_metadata().await;
     let provider = provider.map_err(|failure| {
         Error::new(ErrorKind::AuthUnavailable).with_cause(failure.to_string())
     })?;

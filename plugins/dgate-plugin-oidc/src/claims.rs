@@ -39,8 +39,9 @@ pub(crate) fn additional_claims(mut extra: Claims, claims: &Claims) -> Claims {
     let verifies_no_address = !claims.contains_key("email") && has_verification(claims);
     let drops_email = verifies_no_address && verified_email(&extra).is_none();
     extra.retain(|name, _| {
-        let is_foreign = has_other_email && is_verification(name) || drops_email && name == "email";
-        !claims.contains_key(name) && !is_foreign
+        let mismatches_email =
+            has_other_email && is_verification(name) || drops_email && name == "email";
+        !claims.contains_key(name) && !mismatches_email
     });
     extra
 }
@@ -61,7 +62,7 @@ pub(crate) fn carried_over(earlier: Claims, new: &Claims) -> Claims {
     }
 }
 
-/// Removes the earlier claims for which the userinfo endpoint has newer ones.
+/// Removes the `earlier` claims that the userinfo response (`extra`) replaces. An unchanged email address keeps its verification flags.
 pub(crate) fn supersede(earlier: &mut Claims, extra: &Claims) {
     let has_other_email = extra
         .get("email")
@@ -87,7 +88,7 @@ fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
 }
 
 /// Claims indicating that the provider omitted other claims.
-const OMISSIONS: [&str; 2] = ["_claim_names", "hasgroups"];
+const OMISSION_MARKERS: [&str; 2] = ["_claim_names", "hasgroups"];
 
 /// Copies the claim `name` to `groups`, wrapping a single string in a list.
 pub(crate) fn put_groups(claims: &mut Claims, name: &str) {
@@ -113,11 +114,11 @@ pub(crate) struct AccessGroups {
 }
 
 impl AccessGroups {
-    pub(crate) fn select(token: &Claims, names: Vec<String>, known: &Claims) -> Self {
+    pub(crate) fn select(token: &Claims, names: Vec<String>, existing_claims: &Claims) -> Self {
         let mut claims = Claims::new();
-        for name in names.iter().map(String::as_str).chain(OMISSIONS) {
+        for name in names.iter().map(String::as_str).chain(OMISSION_MARKERS) {
             if let Some(value) = find(token, name)
-                && find(known, name).is_none()
+                && find(existing_claims, name).is_none()
             {
                 claims.insert(name.to_owned(), value.clone());
             }
@@ -134,7 +135,7 @@ impl AccessGroups {
         if !self.names.iter().any(|selected| selected == name) {
             return None;
         }
-        for name in OMISSIONS.into_iter().chain([name]) {
+        for name in OMISSION_MARKERS.into_iter().chain([name]) {
             if let Some(value) = self.claims.get(name) {
                 claims.insert(name.to_owned(), value.clone());
             }

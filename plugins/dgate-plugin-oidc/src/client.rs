@@ -201,7 +201,7 @@ impl Clients {
 }
 
 impl Client {
-    pub(crate) fn path_of(&self, endpoint: Endpoint) -> String {
+    pub(crate) fn endpoint_path(&self, endpoint: Endpoint) -> String {
         format!("{}{}", self.config.path, endpoint.suffix())
     }
 
@@ -229,11 +229,11 @@ impl Client {
         shared_site
             .as_ref()
             .unwrap_or(site)
-            .url(&self.path_of(Endpoint::Callback))
+            .url(&self.endpoint_path(Endpoint::Callback))
     }
 
-    pub(crate) async fn discovered(&self) -> Result<Arc<ProviderMetadata>, Failure> {
-        self.provider.discovered(&self.config).await
+    pub(crate) async fn provider_metadata(&self) -> Result<Arc<ProviderMetadata>, Failure> {
+        self.provider.provider_metadata(&self.config).await
     }
 
     /// The session of a request, unless it has ended.
@@ -298,7 +298,7 @@ impl Client {
             .map_err(|error| Failure::Unavailable(error.to_string()))?;
         if cookie.len() > MAX_CHUNKED_VALUE {
             return Err(Failure::Invalid(
-                "the tokens are too large for cookies: let the provider send fewer claims or groups",
+                "the tokens are too large for cookies: configure the provider to send fewer claims or groups",
             ));
         }
         self.cache_session(cookie, scope, content)

@@ -185,7 +185,7 @@ impl OidcConfig {
         if let Some(index) = self.scopes.iter().position(|scope| !is_scope(scope)) {
             return Err(FieldError::new(
                 format!("/scopes/{index}"),
-                "expected one scope: write each as an item of the list",
+                "expected one scope per list item",
             ));
         }
         if !self.scopes.iter().any(|scope| scope == "openid") {
@@ -270,7 +270,7 @@ impl OidcConfig {
                 "`{host}` cannot set cookies for `{domain}`: use a host in `cookie_domain`"
             )),
             None => invalid(
-                "`callback_host` needs `cookie_domain`: set the domain that all its hosts are in",
+                "`callback_host` needs `cookie_domain`: set it to the hosts' common parent domain",
             ),
         }
     }

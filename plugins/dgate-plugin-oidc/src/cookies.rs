@@ -73,7 +73,7 @@ impl CookieJar {
     pub(crate) fn get(&self, site: &Site, name: &str) -> Option<&[u8]> {
         let (_, value) = self
             .plugin_cookies(site)
-            .find(|(found, _)| *found == name)?;
+            .find(|(cookie_name, _)| *cookie_name == name)?;
         Some(value)
     }
 
@@ -87,19 +87,19 @@ impl CookieJar {
     ) -> impl Iterator<Item = Cow<'a, [u8]>> {
         let first_parts = self
             .plugin_cookies(site)
-            .filter(move |(found, _)| *found == name);
+            .filter(move |(cookie_name, _)| *cookie_name == name);
         first_parts
             .take(MAX_SAME_NAME)
             .filter_map(move |(_, value)| {
                 let [count @ b'1'..=b'9', b'.', first @ ..] = value else {
                     return None;
                 };
-                let mut whole = Cow::Borrowed(first);
+                let mut joined_value = Cow::Borrowed(first);
                 for index in 1..usize::from(count - b'0') {
                     let part = self.get(site, &chunk_name(name, index))?;
-                    whole.to_mut().extend_from_slice(part);
+                    joined_value.to_mut().extend_from_slice(part);
                 }
-                Some(whole)
+                Some(joined_value)
             })
     }
 }
@@ -173,9 +173,10 @@ pub(crate) fn remove(site: &Site, name: &str) -> Option<HeaderValue> {
 /// Strips the plugin's cookies from the upstream request. Other plugin instances can still read
 /// them.
 pub(crate) fn hide(ctx: &Exchange, headers: &mut HeaderMap) {
-    let is_own =
+    let is_plugin_cookie =
         |cookie: &Cookie<'_>| without_browser_prefix(cookie.name).starts_with(PREFIX.as_bytes());
-    let others = cookie::join(cookie::in_headers(headers).filter(|cookie| !is_own(cookie)));
+    let others =
+        cookie::join(cookie::in_headers(headers).filter(|cookie| !is_plugin_cookie(cookie)));
     hide_header(ctx, headers, &header::COOKIE);
     match others {
         Some(line) => headers.insert(header::COOKIE, line),

@@ -93,7 +93,7 @@ impl fmt::Display for ProviderError {
     }
 }
 
-/// Redacts secrets and JWTs, and shortens the description to one line.
+/// Redacts secrets and JWTs, which start with `eyJ`, and shortens the description to one line.
 fn sanitize_for_log(description: &str, secrets: &[String]) -> String {
     let mut text = description.to_owned();
     for secret in secrets.iter().filter(|secret| !secret.is_empty()) {

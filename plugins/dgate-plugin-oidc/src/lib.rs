@@ -82,7 +82,7 @@ struct ForbiddenPage(Link);
 impl Plugin for Oidc {
     const NAME: &'static str = "oidc";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
-    /// It sets the consumer, so a rollout by consumer must run it first.
+    /// The plugin identifies the consumer, so it must run before a rollout that assigns traffic by consumer.
     const CONSUMERS: bool = true;
     type Config = OidcConfig;
 
@@ -108,7 +108,7 @@ impl Plugin for Oidc {
             access: Access::new(CHALLENGE),
         };
         for endpoint in Endpoint::ALL {
-            let path = plugin.client.path_of(endpoint);
+            let path = plugin.client.endpoint_path(endpoint);
             setup.serve_path("/path", &path, Pipeline::of(plugin.service(endpoint)))?;
         }
         Ok(plugin)
@@ -229,7 +229,7 @@ impl Oidc {
         session: &Session,
     ) -> Result<(), Error> {
         if pages::expects_html(req.headers()) {
-            let url = site.url(&self.client.path_of(Endpoint::Logout));
+            let url = site.url(&self.client.endpoint_path(Endpoint::Logout));
             let label = "Log out, and use another account";
             ctx.vars().insert(ForbiddenPage(Link { label, url }));
         }
@@ -260,12 +260,12 @@ fn warn_of_missing_callback(client: &Client, setup: &Setup) {
     };
     let host = site::without_port(authority);
     let detail = format!(
-        "logins end with 404, because `{host}` has no callback: add it to the `hosts` of a route with this plugin"
+        "logins will fail with 404, because no route serves the callback on `{host}`: add it to the `hosts` of a route with this plugin"
     );
     setup.warn_unless_served(
         "/callback_host",
         host,
-        &client.path_of(Endpoint::Callback),
+        &client.endpoint_path(Endpoint::Callback),
         detail,
     );
 }

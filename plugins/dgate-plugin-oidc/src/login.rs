@@ -42,7 +42,7 @@ const MISSING_ISSUER: &str = "the response lacks the parameter `iss`, which the 
 struct StateParameter {
     /// The name of the attempt's cookie.
     attempt_name: String,
-    /// The target for a browser without that cookie.
+    /// The redirect target to use if the attempt's cookie is missing.
     target: String,
     /// See [`Client::variant`].
     variant: String,
@@ -77,7 +77,7 @@ impl StateParameter {
     }
 }
 
-/// The cookie of an attempt.
+/// The state of a login in progress, stored in an encrypted cookie.
 #[derive(Serialize, Deserialize)]
 struct Attempt {
     verifier: String,
@@ -107,7 +107,9 @@ pub(crate) async fn serve_login(
     if !site.is_safe_redirect(target) {
         let error = Error::new(ErrorKind::BadRequest)
             .with_detail("`next` must be a path such as `/orders`, or a URL of this site");
-        return Err(browser.with_retry_page(error, site.url(&client.path_of(Endpoint::Login))));
+        return Err(
+            browser.with_retry_page(error, site.url(&client.endpoint_path(Endpoint::Login)))
+        );
     }
     // A session that needs a refresh may have ended at the provider.
     let session = client.session(site, &browser.jar);
@@ -124,7 +126,7 @@ pub(crate) async fn begin(
     mut target: String,
 ) -> Result<Response, Error> {
     let site = &browser.site;
-    let provider = client.discovered().await;
+    let provider = client.provider_metadata().await;
     let provider = provider.map_err(|failure| login_error(client, browser, failure, &target))?;
     let mut start_page = "/".to_owned();
     if site.cookie_domain.is_some() {
@@ -285,16 +287,16 @@ fn has_newer_attempt(site: &Site, jar: &CookieJar, name: &str) -> bool {
     names.any(|other| other.starts_with(ATTEMPT_PREFIX) && other > name)
 }
 
-/// Returns `Set-Cookie` values that delete sessions from earlier configurations. Small amounts are
-/// left alone, because they may belong to a gateway on another port of this host.
+/// Returns `Set-Cookie` values that delete sessions from earlier configurations. They may instead belong to a gateway on another port of this host, so they are deleted only if their total size exceeds one full cookie.
 fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &CookieJar) -> Vec<HeaderValue> {
+    const MAX_EXAMINED_COOKIES: usize = 64;
     let is_unknown = |name: &str| {
         let client_name = name.split('_').next().unwrap_or(name);
         !name.starts_with(ATTEMPT_PREFIX) && clients.with_name(client_name).is_empty()
     };
     let unknown: Vec<_> = jar
         .plugin_cookies(site)
-        .take(64)
+        .take(MAX_EXAMINED_COOKIES)
         .filter(|(name, _)| is_unknown(name))
         .collect();
     let size: usize = unknown.iter().map(|(_, value)| value.len()).sum();
@@ -335,7 +337,13 @@ async fn finish(
         }
         return Err(Failure::Rejected(error));
     }
-    if issuer.is_none() && client.discovered().await?.document.sends_iss_parameter() {
+    if issuer.is_none()
+        && client
+            .provider_metadata()
+            .await?
+            .document
+            .sends_iss_parameter()
+    {
         return Err(Failure::Invalid(MISSING_ISSUER));
     }
     let Some(code) = query.get("code") else {

@@ -101,7 +101,7 @@ async fn logout_response(
             target.clone()
         }
     });
-    let provider = client.discovered().await.ok();
+    let provider = client.provider_metadata().await.ok();
     let endpoint = provider
         .as_ref()
         .and_then(|provider| provider.document.end_session_endpoint.as_ref());

@@ -150,7 +150,7 @@ impl Provider {
 
     /// Returns the discovery document. A stale document is used while the provider is unavailable
     /// or another request is fetching it.
-    pub(crate) async fn discovered(
+    pub(crate) async fn provider_metadata(
         &self,
         config: &OidcConfig,
     ) -> Result<Arc<ProviderMetadata>, Failure> {
@@ -225,7 +225,7 @@ impl Provider {
         if issuer.trim_end_matches('/') != config.issuer {
             let advice = self.advice_on_issuer(issuer);
             return Err(unusable(format!(
-                "the provider calls itself {issuer:?}: {advice}"
+                "the provider reports the issuer {issuer:?}: {advice}"
             )));
         }
         if let Some(url) = self.resolve_endpoints(&mut document) {
@@ -240,7 +240,7 @@ impl Provider {
         }
         match &self.internal {
             Some(internal) if internal.contains(issuer) || !is_secure(issuer) => {
-                "tell the provider its public URL, at Keycloak with `KC_HOSTNAME`"
+                "configure the provider's public URL (`KC_HOSTNAME` in Keycloak)"
             }
             Some(_) => "use that as `issuer`",
             None => {

@@ -61,7 +61,7 @@ pub(crate) async fn refresh_if_due(
                 return SessionStatus::Ended;
             }
             RefreshOutcome::Postponed => {
-                // The task may have ended before its entry was stored.
+                // The refresh task also shortens the entry's TTL, but it may have finished before the entry was inserted.
                 client.history.settle(&session.id);
                 break;
             }
@@ -123,7 +123,7 @@ async fn refresh_with_provider(client: &Client, session: &Session) -> RefreshOut
                 namespace,
                 issuer,
                 error,
-                "cannot refresh a session, which continues"
+                "cannot refresh a session; keeping its current tokens"
             );
             RefreshOutcome::Postponed
         }

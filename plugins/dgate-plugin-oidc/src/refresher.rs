@@ -190,7 +190,7 @@ impl Refresher {
         };
         tracing::warn!(
             error,
-            "the cluster cannot agree on a node for the refresh of a session: each node refreshes by itself"
+            "cannot coordinate a session refresh with the cluster; each node refreshes independently"
         );
         self.uncoordinated_until
             .store(now() + UNCOORDINATED_MS, Relaxed);

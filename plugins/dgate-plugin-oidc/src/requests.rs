@@ -93,7 +93,7 @@ fn parse_tokens(status: StatusCode, body: Value, secrets: &[String]) -> Result<T
     let has_tokens = body["access_token"].is_string() || body["id_token"].is_string();
     if !status.is_success() || !has_tokens {
         return Err(Failure::Unavailable(format!(
-            "the token endpoint responds with {status}, and without tokens"
+            "the token endpoint responds with {status} but no tokens"
         )));
     }
     // serde's error message could quote a token.

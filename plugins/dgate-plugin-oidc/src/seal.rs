@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use std::io::Read;
 
 /// Maximum size of a decompressed value.
-const MAX_PLAIN: u64 = 1024 * 1024;
+const MAX_DECOMPRESSED_BYTES: u64 = 1024 * 1024;
 
 /// Encrypts and decrypts values for one OIDC client.
 pub(crate) struct CookieCipher {
@@ -29,8 +29,7 @@ fn internal(cause: &'static str) -> Error {
 
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| internal("the system provides no random numbers"))?;
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| internal("cannot generate random numbers"))?;
     Ok(bytes)
 }
 
@@ -97,7 +96,7 @@ impl CookieCipher {
     ) -> Option<T> {
         let mut bytes = BASE64URL_NOPAD.decode(text).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
-        let plain = self
+        let plaintext = self
             .key()?
             .open_in_place(
                 Nonce::assume_unique_for_key(*nonce),
@@ -106,8 +105,8 @@ impl CookieCipher {
             )
             .ok()?;
         let mut json = Vec::new();
-        DeflateDecoder::new(&*plain)
-            .take(MAX_PLAIN)
+        DeflateDecoder::new(&*plaintext)
+            .take(MAX_DECOMPRESSED_BYTES)
             .read_to_end(&mut json)
             .ok()?;
         serde_json::from_slice(&json).ok()

@@ -33,7 +33,7 @@ pub(crate) struct Grant<'a> {
 
 /// Exchanges an authorization code for a new session.
 pub(crate) async fn redeem(client: &Client, grant: &Grant<'_>) -> Result<SessionData, Failure> {
-    let provider = client.discovered().await?;
+    let provider = client.provider_metadata().await?;
     let form = [
         ("grant_type", "authorization_code"),
         ("code", grant.code),
@@ -46,7 +46,10 @@ pub(crate) async fn redeem(client: &Client, grant: &Grant<'_>) -> Result<Session
         .as_deref()
         .ok_or(Failure::Invalid("the provider has sent no ID token"))?;
     let claims = provider.verifier.id_token(text).await?;
-    if claims.get("nonce").is_none_or(|sent| sent != grant.nonce) {
+    if claims
+        .get("nonce")
+        .is_none_or(|token_nonce| token_nonce != grant.nonce)
+    {
         return Err(Failure::Invalid("the token belongs to another login"));
     }
     let elapsed = now().saturating_sub(grant.began) / 1000;
@@ -83,7 +86,7 @@ pub(crate) async fn refresh(
     client: &Client,
     mut content: SessionData,
 ) -> Result<SessionData, Failure> {
-    let provider = client.discovered().await?;
+    let provider = client.provider_metadata().await?;
     let token = content.refresh_token.as_deref().unwrap_or_default();
     let tokens = requests::tokens(
         client,
@@ -108,7 +111,7 @@ pub(crate) async fn refresh(
                     Jwt::parse(text).ok_or(Failure::Invalid("the token is malformed"))?;
                 new_claims = Some(claims);
             }
-            // The old refresh token is used up, so the new one must not be lost.
+            // The signing keys are unavailable. Continue with the old ID token, because failing would discard the new refresh token after the old one was consumed.
             Err(Failure::Unavailable(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -160,7 +163,7 @@ fn with_tokens(
         ForwardToken::Access => tokens.access_token.or(content.access_token),
         _ => None,
     };
-    // The upstream must not get expired tokens.
+    // If the forwarded token cannot be renewed, end the session with it, so that the upstream never receives an expired token.
     if content.refresh_token.is_none() && forward != ForwardToken::None {
         content.ends_at = content
             .ends_at

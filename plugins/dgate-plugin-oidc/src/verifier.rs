@@ -110,7 +110,7 @@ impl Verifier {
             }
             None if has_other_audiences => {
                 return Err(Failure::Invalid(
-                    "the token has further audiences, and does not name this client in azp",
+                    "the token has additional audiences but no azp claim",
                 ));
             }
             _ => {}

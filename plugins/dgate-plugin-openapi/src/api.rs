@@ -20,16 +20,18 @@ const METHODS: [&str; 9] = [
 const ANY: &str = "ANY";
 /// Limits the operations, parameters, media types and responses, which references can multiply.
 const MAX_PARTS: usize = 500_000;
+const MAX_OPERATION_ID_CHARS: usize = 256;
 const MAX_PARAMETERS: usize = 1000;
 
 /// A path's operations, by method. They are sorted by query, so one without a query is first.
 type Methods = BTreeMap<String, BTreeMap<String, usize>>;
 
 /// Some documents distinguish operations by a fixed query, as in `/responses?beta=true`.
-fn select_by_query(variants: &BTreeMap<String, usize>, sent: &str) -> Option<usize> {
+fn select_by_query(variants: &BTreeMap<String, usize>, request_query: &str) -> Option<usize> {
     let matching = variants.iter().rfind(|(fixed, _)| {
         query::parameters(fixed).all(|pair| {
-            query::first_value(sent, &pair.name()).as_deref() == Some(pair.value().as_bytes())
+            query::first_value(request_query, &pair.name()).as_deref()
+                == Some(pair.value().as_bytes())
         })
     });
     matching
@@ -83,7 +85,7 @@ impl Api {
         if operations.is_empty() {
             warnings.push("the document has no operations: add them under `paths`".to_owned());
         }
-        // The validator can reuse this memory.
+        // Free the document before compiling the validator, to reduce peak memory usage.
         drop(root);
         Ok(Self {
             paths,
@@ -197,11 +199,11 @@ impl<'a> ApiCompiler<'a> {
         template: &Template,
     ) -> Result<Operation, String> {
         let document = self.document;
-        let own = items(&definition["parameters"]);
+        let operation_parameters = items(&definition["parameters"]);
         let body = definition
             .get("requestBody")
             .and_then(|body| document.resolve(body));
-        let parameter_count = inherited.len() + own.len();
+        let parameter_count = inherited.len() + operation_parameters.len();
         self.part_count += 1 + parameter_count + entries(&definition["responses"]).count();
         self.part_count += body.map_or(0, |body| entries(&body["content"]).count());
         if self.part_count > MAX_PARTS {
@@ -222,7 +224,7 @@ impl<'a> ApiCompiler<'a> {
         let mut parameters = Parameters::default();
         for source in inherited
             .iter()
-            .chain(own)
+            .chain(operation_parameters)
             .filter_map(|source| document.resolve(source))
         {
             if let Some(parameter) = Parameter::new(
@@ -240,7 +242,7 @@ impl<'a> ApiCompiler<'a> {
                 .as_str()
                 .unwrap_or_default()
                 .chars()
-                .take(256)
+                .take(MAX_OPERATION_ID_CHARS)
                 .collect(),
             parameters,
             body: body

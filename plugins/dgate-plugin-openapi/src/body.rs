@@ -20,7 +20,7 @@ const MAX_FORM_FIELDS: usize = 10_000;
 enum Format {
     Json(SchemaId),
     Form(SchemaId, Form),
-    /// The body streams through.
+    /// The body is forwarded without validation.
     Opaque,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct BodyRules {
     contents: Vec<Content>,
 }
 
-/// What remains to be done about a request's body after authentication.
+/// The body validation to perform after authentication.
 pub(crate) enum BodyCheck {
     Missing,
     /// The media type is not declared, so the body must turn out to be empty.
@@ -47,8 +47,8 @@ pub(crate) enum BodyCheck {
     Content(Recording, usize),
 }
 
-/// Whether a request's head announces a body. HTTP/3 signals the end of a request only later.
-pub(crate) fn is_announced(req: &Request) -> bool {
+/// Whether the request appears to have a body. In HTTP/3, even a bodyless request's stream may still be open, so the headers decide.
+pub(crate) fn has_request_body(req: &Request) -> bool {
     !req.body().is_end_stream()
         && (req.version() != Version::HTTP_3
             || req.headers().contains_key(header::CONTENT_TYPE)
@@ -95,7 +95,7 @@ impl BodyRules {
     /// Decides how to check a request's body, and starts to record it if necessary.
     pub(crate) fn prepare(&self, ctx: &Exchange, req: &mut Request) -> Option<BodyCheck> {
         // Browsers cannot send a body with GET, whatever a document demands.
-        if matches!(req.method().as_str(), "GET" | "HEAD") && !is_announced(req) {
+        if matches!(req.method().as_str(), "GET" | "HEAD") && !has_request_body(req) {
             return None;
         }
         let headers = req.headers();
@@ -104,13 +104,14 @@ impl BodyRules {
             return Some(BodyCheck::Missing);
         }
         let value = media_type(headers);
-        let sent = match &value {
+        let request_type = match &value {
             Some(value) => std::str::from_utf8(value.as_bytes()).ok().map(essence),
             None if headers.contains_key(header::CONTENT_TYPE) => None,
             None => Some("application/octet-stream"),
         };
-        let is_declared =
-            |content: &Content| sent.is_some_and(|sent| includes(&content.range, sent));
+        let is_declared = |content: &Content| {
+            request_type.is_some_and(|request_type| includes(&content.range, request_type))
+        };
         let Some(index) = self.contents.iter().position(is_declared) else {
             return Some(BodyCheck::Undeclared(Recording::start(
                 ctx,
@@ -119,7 +120,7 @@ impl BodyRules {
             )));
         };
         let is_readable = match self.contents[index].format {
-            Format::Json(_) if sent.is_some_and(is_json) => {
+            Format::Json(_) if request_type.is_some_and(is_json) => {
                 JsonBody::check_request_headers(headers).is_ok()
             }
             Format::Form(..) => !is_encoded(headers) && has_form_charset(headers),
@@ -149,7 +150,7 @@ impl BodyRules {
             }
             BodyCheck::Content(recording, index) => {
                 let bytes = recording.finish().await?;
-                // A form without fields is empty too.
+                // An empty body is a form without fields, so validate it if a body is required.
                 let is_form = matches!(self.contents[*index].format, Format::Form(..));
                 if !bytes.is_empty() || is_form && self.is_required {
                     return Ok(Some((*index, bytes)));

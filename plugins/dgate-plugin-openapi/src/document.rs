@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 const MAX_REFERENCE_CHAIN: usize = 32;
+const MAX_SERVER_URL_PARTS: usize = 32;
 const MAX_WARNINGS: usize = 20;
 /// The maximum number of schemas that [`Document::related`] returns.
 const MAX_RELATED: usize = 1024;
@@ -14,7 +15,7 @@ const MAX_RELATED: usize = 1024;
 /// Identifies a value in the document by its memory address.
 pub(crate) type NodeId = *const Value;
 
-pub(crate) fn id_of(value: &Value) -> NodeId {
+pub(crate) fn node_id(value: &Value) -> NodeId {
     value
 }
 
@@ -81,7 +82,7 @@ impl<'a> Document<'a> {
             .as_str()
             .unwrap_or_default()
             .split_inclusive('}')
-            .take(32)
+            .take(MAX_SERVER_URL_PARTS)
         {
             let (literal, name) = part.split_once('{').unwrap_or((part, ""));
             match &server["variables"][name.trim_end_matches('}')]["default"] {
@@ -149,7 +150,7 @@ impl<'a> Document<'a> {
             let members = keywords.iter().flat_map(|name| one_or_many(&schema[*name]));
             let room = MAX_RELATED.saturating_sub(found.len());
             let included = self.target(schema).into_iter().chain(members).take(room);
-            found.extend(included.filter(|member| seen.insert(id_of(member))));
+            found.extend(included.filter(|member| seen.insert(node_id(member))));
             next += 1;
         }
         found
@@ -170,7 +171,10 @@ impl<'a> Document<'a> {
     /// Records why a part of the document is not checked.
     pub(crate) fn warn(&self, part: &Value, cause: impl Into<String>) {
         let mut defects = self.defects.borrow_mut();
-        defects.entry(id_of(part)).or_default().insert(cause.into());
+        defects
+            .entry(node_id(part))
+            .or_default()
+            .insert(cause.into());
     }
 
     /// The warnings, each with its location.
@@ -199,7 +203,7 @@ impl<'a> Document<'a> {
         for cause in self
             .defects
             .borrow()
-            .get(&id_of(value))
+            .get(&node_id(value))
             .into_iter()
             .flatten()
         {

@@ -83,11 +83,11 @@ impl std::fmt::Debug for OpenApi {
 struct Inspection {
     /// The instance's memory address, because a route can have several instances.
     instance: usize,
-    finding: Finding,
+    request_match: RequestMatch,
     earlier: Option<Arc<Inspection>>,
 }
 
-enum Finding {
+enum RequestMatch {
     Exempt,
     Document(Arc<Publication>),
     UnknownOperation { allowed_methods: String },
@@ -167,22 +167,22 @@ impl Plugin for OpenApi {
         })
         .find(|inspection| inspection.instance == self.address())
         .unwrap_or_else(|| Arc::new(self.inspect(ctx, &mut req)));
-        match &inspection.finding {
-            Finding::Exempt => {}
-            Finding::Document(publication) => {
+        match &inspection.request_match {
+            RequestMatch::Exempt => {}
+            RequestMatch::Document(publication) => {
                 let publication = publication.clone();
                 let base_path = self.base_path.clone();
                 let create = move |ctx: &Exchange| publication.respond(ctx, &base_path);
                 return respond(ctx, req, next, create).await;
             }
-            Finding::UnknownOperation { allowed_methods } => {
+            RequestMatch::UnknownOperation { allowed_methods } => {
                 self.report(ctx, None, unknown_operation(allowed_methods))?;
             }
-            Finding::Operation(found) => {
-                let operation = &self.api.operations[found.index];
-                let mut result = self.check_parameters(ctx, found, req.headers());
+            RequestMatch::Operation(operation_request) => {
+                let operation = &self.api.operations[operation_request.index];
+                let mut result = self.check_parameters(ctx, operation_request, req.headers());
                 if result.is_ok() {
-                    result = self.check_body(found).await;
+                    result = self.check_body(operation_request).await;
                 }
                 if let Err(error) = result {
                     self.report(ctx, Some(&operation.name), error)?;
@@ -204,48 +204,48 @@ impl OpenApi {
     }
 
     fn inspect(&self, ctx: &Exchange, req: &mut Request) -> Inspection {
-        let mut finding = self.inspect_head(ctx, req);
-        if let Finding::Operation(found) = &mut finding
-            && let Some(rules) = &self.api.operations[found.index].body
+        let mut request_match = self.inspect_head(ctx, req);
+        if let RequestMatch::Operation(operation_request) = &mut request_match
+            && let Some(rules) = &self.api.operations[operation_request.index].body
             && self.config.validate.contains(&RequestPart::Body)
         {
-            found.body = rules.prepare(ctx, req);
+            operation_request.body = rules.prepare(ctx, req);
         }
         Inspection {
             instance: self.address(),
-            finding,
+            request_match,
             earlier: ctx.call_var(),
         }
     }
 
-    fn inspect_head(&self, ctx: &Exchange, req: &Request) -> Finding {
+    fn inspect_head(&self, ctx: &Exchange, req: &Request) -> RequestMatch {
         let method = req.method();
         let path = req.uri().path();
         if is_preflight(req) {
-            return Finding::Exempt;
+            return RequestMatch::Exempt;
         }
         if let Some(publication) = &self.publication
             && publication.path == path
             && (method == Method::GET || method == Method::HEAD)
         {
-            return Finding::Document(publication.clone());
+            return RequestMatch::Document(publication.clone());
         }
-        if let Some(found) = self.match_operation(ctx, req, path) {
-            return Finding::Operation(found);
+        if let Some(operation_request) = self.match_operation(ctx, req, path) {
+            return RequestMatch::Operation(operation_request);
         }
         if self.config.unknown_operations == UnknownOperations::Reject {
             let path = paths::strip_base(path, &self.base_path);
             let allowed_methods = path
                 .map(|path| self.api.allowed_methods(path))
                 .unwrap_or_default();
-            return Finding::UnknownOperation { allowed_methods };
+            return RequestMatch::UnknownOperation { allowed_methods };
         }
         // Many upstreams ignore extra slashes, so they must not bypass validation.
         let segments = path.split('/').filter(|segment| !segment.is_empty());
-        let plain: String = segments.flat_map(|segment| ["/", segment]).collect();
-        self.match_operation(ctx, req, &plain)
-            .or_else(|| self.match_operation(ctx, req, &format!("{plain}/")))
-            .map_or(Finding::Exempt, Finding::Operation)
+        let normalized_path: String = segments.flat_map(|segment| ["/", segment]).collect();
+        self.match_operation(ctx, req, &normalized_path)
+            .or_else(|| self.match_operation(ctx, req, &format!("{normalized_path}/")))
+            .map_or(RequestMatch::Exempt, RequestMatch::Operation)
     }
 
     fn match_operation(
@@ -261,10 +261,10 @@ impl OpenApi {
         let name = operation.name.as_str();
         ctx.state().entry(OPERATION).or_insert_with(|| name.into());
         if ctx.log_field(OPERATION).is_none() {
-            // A full log record is no reason to fail the request.
+            // This fails only if the access log record is full, which must not fail the request.
             let _ = ctx.set_log_field(OPERATION, name.into());
         }
-        let mut found = OperationRequest {
+        let mut operation_request = OperationRequest {
             index,
             url_violations: Vec::new(),
             has_valid_headers: true,
@@ -273,27 +273,27 @@ impl OpenApi {
         if self.config.validate.contains(&RequestPart::Parameters) {
             let schemas = &self.api.schemas;
             let query = req.uri().query().unwrap_or_default();
-            found.url_violations = operation
+            operation_request.url_violations = operation
                 .parameters
                 .check_url(schemas, ctx, &variables, query);
-            found.has_valid_headers = operation
+            operation_request.has_valid_headers = operation
                 .parameters
                 .check_headers(schemas, ctx, req.headers())
                 .is_empty();
         }
-        Some(found)
+        Some(operation_request)
     }
 
     fn check_parameters(
         &self,
         ctx: &Exchange,
-        found: &OperationRequest,
+        operation_request: &OperationRequest,
         headers: &HeaderMap,
     ) -> Result<(), Error> {
-        let mut violations = found.url_violations.clone();
-        if !found.has_valid_headers {
+        let mut violations = operation_request.url_violations.clone();
+        if !operation_request.has_valid_headers {
             // Authentication may have added a required header since, such as the consumer's name.
-            let parameters = &self.api.operations[found.index].parameters;
+            let parameters = &self.api.operations[operation_request.index].parameters;
             violations.extend(parameters.check_headers(&self.api.schemas, ctx, headers));
         }
         if violations.is_empty() {
@@ -302,11 +302,11 @@ impl OpenApi {
         Err(rejection(ErrorKind::BadRequest, &violations))
     }
 
-    async fn check_body(&self, found: &OperationRequest) -> Result<(), Error> {
-        let Some((rules, check)) = self.api.operations[found.index]
+    async fn check_body(&self, operation_request: &OperationRequest) -> Result<(), Error> {
+        let Some((rules, check)) = self.api.operations[operation_request.index]
             .body
             .as_ref()
-            .zip(found.body.as_ref())
+            .zip(operation_request.body.as_ref())
         else {
             return Ok(());
         };
@@ -359,7 +359,7 @@ fn is_preflight(req: &Request) -> bool {
     let headers = req.headers();
     req.method() == Method::OPTIONS
         && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
-        && !body::is_announced(req)
+        && !body::has_request_body(req)
 }
 
 fn unknown_operation(allowed_methods: &str) -> Error {

@@ -1,6 +1,6 @@
 //! Mock responses, which are prepared when the document is compiled.
 
-use crate::document::{Document, NodeId, entries, id_of};
+use crate::document::{Document, NodeId, entries, node_id};
 use crate::media::{essence, is_json};
 use crate::sample;
 use crate::violation::{Violation, rejection};
@@ -22,12 +22,12 @@ struct Example {
 impl Example {
     fn from_response<'a>(document: &'a Document<'a>, response: &'a Value) -> Option<Self> {
         let (name, media) = entries(&response["content"]).min_by_key(|(name, _)| !is_json(name))?;
-        let named = || {
+        let first_named_example = || {
             entries(&media["examples"])
                 .find_map(|(_, example)| document.resolve(example)?.get("value"))
         };
-        let given = media.get("example").or_else(named).cloned();
-        let value = given.or_else(|| sample::from_schema(document, &media["schema"]));
+        let explicit_example = media.get("example").or_else(first_named_example).cloned();
+        let value = explicit_example.or_else(|| sample::from_schema(document, &media["schema"]));
         let name = if name.contains('*') {
             "application/json"
         } else {
@@ -63,7 +63,7 @@ impl MockCompiler {
         let mut mock = Mock::default();
         for (status, response) in entries(&operation["responses"]) {
             let response = document.resolve(response).unwrap_or(response);
-            let example = self.examples.entry(id_of(response)).or_insert_with(|| {
+            let example = self.examples.entry(node_id(response)).or_insert_with(|| {
                 let example = Example::from_response(document, response).unwrap_or_default();
                 self.total_bytes += example.body.len();
                 example
@@ -88,8 +88,10 @@ impl Mock {
             Some(code) => final_status(code)
                 .filter(|status| self.example(*status).is_some())
                 .ok_or_else(|| {
-                    let known = Vec::from_iter(self.0.keys().map(String::as_str)).join(", ");
-                    let message = format!("`code` must select one of the responses: {known}");
+                    let declared_codes =
+                        Vec::from_iter(self.0.keys().map(String::as_str)).join(", ");
+                    let message =
+                        format!("`code` must select one of the responses: {declared_codes}");
                     rejection(
                         ErrorKind::BadRequest,
                         &[Violation::new("header", "Prefer", &message)],

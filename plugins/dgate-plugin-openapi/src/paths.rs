@@ -37,9 +37,9 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    pub(crate) fn parse(written: &str) -> Option<Self> {
+    pub(crate) fn parse(source: &str) -> Option<Self> {
         // Some documents distinguish operations by a query or a fragment.
-        let path = written
+        let path = source
             .split(['?', '#'])
             .next()?
             .trim_end_matches(['{', ' ']);
@@ -89,8 +89,9 @@ impl<T: Default> PathTree<T> {
                 continue;
             }
             let patterns = &mut node.patterns;
-            let found = patterns
-                .binary_search_by(|(known, _)| (rank(known), known).cmp(&(rank(segment), segment)));
+            let found = patterns.binary_search_by(|(pattern, _)| {
+                (rank(pattern), pattern).cmp(&(rank(segment), segment))
+            });
             let index = found.unwrap_or_else(|index| {
                 patterns.insert(index, (segment.clone(), Self::default()));
                 index

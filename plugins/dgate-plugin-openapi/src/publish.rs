@@ -70,7 +70,7 @@ fn without_servers(value: &RawValue, level: Level) -> serde_json::Result<Box<Raw
     let Ok(fields) = serde_json::from_str::<IndexMap<String, &RawValue>>(value.get()) else {
         return Ok(value.to_owned());
     };
-    let mut kept = IndexMap::new();
+    let mut retained_fields = IndexMap::new();
     for (name, value) in fields {
         let value = match (level, name.as_str()) {
             (Level::Root | Level::PathItem | Level::Operation, "servers") => continue,
@@ -83,9 +83,9 @@ fn without_servers(value: &RawValue, level: Level) -> serde_json::Result<Box<Raw
             (Level::PathItem | Level::Operations, _) => without_servers(value, Level::Operation)?,
             _ => value.to_owned(),
         };
-        kept.insert(name, value);
+        retained_fields.insert(name, value);
     }
-    to_raw_value(&kept)
+    to_raw_value(&retained_fields)
 }
 
 /// A body in two parts, so that responses share the large one.

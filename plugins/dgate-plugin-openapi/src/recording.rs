@@ -1,8 +1,6 @@
 //! Records a request body at the plugin's position, without reading it there.
 //!
-//! The body must not be buffered before authentication, but by then a later plugin may have
-//! transformed it. The request therefore continues with a body that keeps a copy of what is read
-//! from it. The validator reads the remainder ahead, and that data is forwarded unchanged.
+//! Validation runs after authentication, so that unauthenticated clients cannot make the gateway buffer a body. By then, another plugin may have transformed it. The body is therefore wrapped to keep a copy of the original bytes as they are read. If the validator reads them first, they are queued and forwarded unchanged.
 
 use bytes::{Bytes, BytesMut};
 use dgate_core::body::patient;
@@ -22,14 +20,14 @@ struct Recorder {
     /// The data so far, or the reason why it is incomplete.
     copy: Result<BytesMut, ErrorKind>,
     /// Receives the data of `copy` when the body is complete.
-    whole: Option<Bytes>,
+    complete_body: Option<Bytes>,
     remaining_limit: u64,
     /// The data that has been read, but not yet forwarded. As a list of tiny frames, it could take
     /// a hundred times the memory.
     queued_data: BytesMut,
     /// The trailers and errors that follow the data.
-    ending: VecDeque<Result<Frame<Bytes>, Error>>,
-    /// The source wakes only its latest reader, which wakes the others.
+    final_frames: VecDeque<Result<Frame<Bytes>, Error>>,
+    /// The tasks waiting for data. The source stores only the most recent waker, so the task that receives a frame wakes the others.
     readers: Vec<Waker>,
 }
 
@@ -46,10 +44,10 @@ impl Recording {
             } else {
                 Err(ErrorKind::BodyTooLarge)
             },
-            whole: None,
+            complete_body: None,
             remaining_limit: limit,
             queued_data: BytesMut::new(),
-            ending: VecDeque::new(),
+            final_frames: VecDeque::new(),
             readers: Vec::new(),
         }));
         *body = Body::new(RecordedBody(recorder.clone()));
@@ -72,14 +70,14 @@ impl Recording {
 impl Recorder {
     fn whole_body(&mut self) -> Result<Bytes, ErrorKind> {
         let copy = self.copy.as_mut().map_err(|kind| *kind)?;
-        let whole = self
-            .whole
+        let complete_body = self
+            .complete_body
             .get_or_insert_with(|| std::mem::take(copy).freeze());
-        Ok(whole.clone())
+        Ok(complete_body.clone())
     }
 
     fn is_drained(&self) -> bool {
-        self.queued_data.is_empty() && self.ending.is_empty()
+        self.queued_data.is_empty() && self.final_frames.is_empty()
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -93,12 +91,12 @@ impl Recorder {
         match next {
             Some(Ok(frame)) => match frame.into_data() {
                 Ok(data) => self.record(&data),
-                Err(trailers) => self.ending.push_back(Ok(trailers)),
+                Err(trailers) => self.final_frames.push_back(Ok(trailers)),
             },
             Some(Err(error)) => {
                 let error = Error::classify(error.into());
                 self.copy = Err(error.kind());
-                self.ending.push_back(Err(error));
+                self.final_frames.push_back(Err(error));
             }
             None => {}
         }
@@ -132,7 +130,7 @@ impl http_body::Body for RecordedBody {
             ready!(recorder.poll_source(cx));
         }
         if recorder.queued_data.is_empty() {
-            return Poll::Ready(recorder.ending.pop_front());
+            return Poll::Ready(recorder.final_frames.pop_front());
         }
         let data = std::mem::take(&mut recorder.queued_data);
         Poll::Ready(Some(Ok(Frame::data(data.freeze()))))

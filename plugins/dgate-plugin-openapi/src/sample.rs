@@ -1,6 +1,6 @@
 //! Derives an example value from a response schema.
 
-use crate::document::{Document, NodeId, entries, id_of, items, one_or_many};
+use crate::document::{Document, NodeId, entries, items, node_id, one_or_many};
 use serde_json::{Map, Value};
 
 const MAX_DEPTH: usize = 32;
@@ -29,21 +29,21 @@ impl<'a> Sampler<'a> {
     /// Returns `None` for a recursive or unconstrained schema.
     fn sample(&mut self, schema: &'a Value) -> Option<Value> {
         self.budget = self.budget.checked_sub(COST_PER_SCHEMA)?;
-        let given = [
+        let explicit_values = [
             &schema["const"],
             &schema["example"],
             &schema["examples"][0],
             &schema["default"],
             &schema["enum"][0],
         ];
-        if let Some(value) = given.into_iter().find(|value| !value.is_null()) {
+        if let Some(value) = explicit_values.into_iter().find(|value| !value.is_null()) {
             self.budget = self.budget.saturating_sub(value.to_string().len());
             return Some(value.clone());
         }
-        if self.ancestors.len() >= MAX_DEPTH || self.ancestors.contains(&id_of(schema)) {
+        if self.ancestors.len() >= MAX_DEPTH || self.ancestors.contains(&node_id(schema)) {
             return None;
         }
-        self.ancestors.push(id_of(schema));
+        self.ancestors.push(node_id(schema));
         let mut parts = Vec::new();
         let mut branches = items(&schema["oneOf"])
             .iter()

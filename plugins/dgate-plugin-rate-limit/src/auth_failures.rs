@@ -64,7 +64,7 @@ impl FailureLimit {
 /// A call variable that records whether the current attempt has reached its [`AfterAuth`].
 struct Admission {
     has_passed: Arc<AtomicBool>,
-    /// The attempt of another limit that may watch the same plugin.
+    /// The state of an enclosing rate limit that monitors the same authentication plugin.
     outer: Option<Arc<Admission>>,
 }
 

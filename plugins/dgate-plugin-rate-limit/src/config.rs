@@ -133,13 +133,13 @@ impl TryFrom<f64> for Amount {
 }
 
 impl Amount {
-    fn narrow(self) -> NonZeroU32 {
+    fn to_nonzero_u32(self) -> NonZeroU32 {
         NonZeroU32::new(self.0 as u32).unwrap_or(NonZeroU32::MIN)
     }
 
-    /// The number, unless [`Self::narrow`] is exact.
-    fn wide(self) -> Option<f64> {
-        (f64::from(self.narrow().get()) != self.0).then_some(self.0)
+    /// Returns the original number if converting it to `NonZeroU32` would lose information.
+    fn unrepresentable_value(self) -> Option<f64> {
+        (f64::from(self.to_nonzero_u32().get()) != self.0).then_some(self.0)
     }
 }
 
@@ -151,12 +151,12 @@ impl From<Fields> for RateLimitConfig {
             Scope::Node
         };
         Self {
-            limit: fields.limit.narrow(),
+            limit: fields.limit.to_nonzero_u32(),
             window: fields.window.unwrap_or_else(minute),
             period: fields.period,
             enforce: fields.enforce,
             has_explicit_window: fields.window.is_some(),
-            burst: fields.burst.map(Amount::narrow),
+            burst: fields.burst.map(Amount::to_nonzero_u32),
             by: fields.by,
             scope: fields.scope.unwrap_or(default_scope),
             status: fields.status,
@@ -165,8 +165,8 @@ impl From<Fields> for RateLimitConfig {
             limit_from: fields.limit_from,
             zone: fields.zone,
             reserve: fields.reserve,
-            wide_limit: fields.limit.wide(),
-            wide_burst: fields.burst.and_then(Amount::wide),
+            wide_limit: fields.limit.unrepresentable_value(),
+            wide_burst: fields.burst.and_then(Amount::unrepresentable_value),
         }
     }
 }
@@ -326,8 +326,10 @@ impl RateLimitConfig {
             let detail = "the window must be longer than 0s";
             return Err(FieldError::new("/window", detail));
         }
-        for (pointer, wide) in [("/limit", self.wide_limit), ("/burst", self.wide_burst)] {
-            let Some(number) = wide else {
+        for (pointer, unrepresentable_value) in
+            [("/limit", self.wide_limit), ("/burst", self.wide_burst)]
+        {
+            let Some(number) = unrepresentable_value else {
                 continue;
             };
             let expected = match self.count {
@@ -377,11 +379,11 @@ impl RateLimitConfig {
         }
         let is_variable = self.count != Count::Requests || self.limit_from.is_some();
         let detail = if self.zone.is_none() {
-            "only other entries of a zone can use the reserve: set `zone`, or lower `burst` instead"
+            "`reserve` requires a zone: set `zone`, or lower `burst` instead"
         } else if is_variable || self.scope == Scope::Cluster {
             "a reserve works only for requests with `scope: node`, and without `limit_from`: remove it"
         } else if f64::from(self.reserve) >= self.exact_burst() {
-            "no request would pass: set it below `burst`"
+            "`reserve` must be below `burst`, or every request would be rejected"
         } else {
             return Ok(());
         };

@@ -67,7 +67,7 @@ impl Counter {
     pub(crate) fn joint(&self, live: &Self) -> Self {
         let rate = self.rate.covering(live.rate);
         let leases = match (&self.leases, &live.leases) {
-            (Some(own), Some(live)) => Some(Arc::new(own.joint(live, rate))),
+            (Some(self_leases), Some(live)) => Some(Arc::new(self_leases.joint(live, rate))),
             _ => None,
         };
         Self {
@@ -81,7 +81,7 @@ impl Counter {
     /// Whether both have the same buckets in a cluster.
     pub(crate) fn shares_buckets_with(&self, other: &Self) -> bool {
         match (self.in_cluster(), other.in_cluster()) {
-            (Some(own), Some(other)) => own.name == other.name,
+            (Some(self_leases), Some(other)) => self_leases.name == other.name,
             _ => false,
         }
     }

@@ -124,7 +124,7 @@ fn policy_header(name: &str, count: Count, policy: AdvertisedPolicy) -> HeaderVa
         .expect("a word, two numbers and their punctuation are visible ASCII")
 }
 
-/// The value of `RateLimit`. Each response needs it, and `format!` takes five times as long.
+/// Builds the `RateLimit` value. Avoids `format!`, which takes five times as long, because this runs for every response.
 fn ratelimit_header(word: &str, remaining: u64, reset: u64) -> HeaderValue {
     let mut digits = itoa::Buffer::new();
     let mut text = Vec::with_capacity(64);

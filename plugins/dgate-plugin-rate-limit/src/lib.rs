@@ -135,7 +135,8 @@ impl Limiter {
         let burst = config.burst.unwrap_or(config.limit).get();
         let rate = Rate::new(limit, config.window.get(), burst).ok_or_else(|| {
             let window = config.window;
-            let text = format!("{limit} requests in {window} are more than 1000000 a second");
+            let text =
+                format!("{limit} requests in {window} exceeds the maximum of 1000000 per second");
             FieldError::new("/limit", text)
         })?;
         let live = setup.handover.live::<Self>();
@@ -190,7 +191,7 @@ impl Plugin for RateLimitLayer {
             setup.warn("/limit_from", detail);
         }
         if config.legacy_headers && config.count == Count::Cost {
-            let detail = "`legacy_headers` has no effect with `count: cost`: leave it out";
+            let detail = "`legacy_headers` has no effect with `count: cost`: remove it";
             setup.warn("/legacy_headers", detail);
         }
         match config.count {

@@ -79,21 +79,20 @@ impl OtherVersions {
     /// version.
     fn add_weight(&self, weight: u64) -> bool {
         let before = self.weights.fetch_add(weight, Relaxed);
-        // Rounds the sum up, because each node of a cluster has its own, and must not leave
-        // requests uncounted.
+        // Count a request whenever the sum, rounded up, reaches the next whole request. Each node has its own sum, so rounding down would undercount on every node.
         before.wrapping_sub(1) % FULL_WEIGHT + weight >= FULL_WEIGHT
     }
 }
 
 impl OtherVersion {
-    /// Checks and counts a request served by the version `own`.
+    /// Checks and counts a request served by the version `serving_version`.
     pub(crate) async fn decide(
         &self,
-        own: &Limiter,
+        serving_version: &Limiter,
         ctx: &Exchange,
         headers: &HeaderMap,
     ) -> Verdict {
-        let counter = &own.counter;
+        let counter = &serving_version.counter;
         let other = &self.version.counter;
         let verdict = counter.verdict(ctx, headers).await;
         if !verdict.allowed() || counter.shares_buckets_with(other) {
@@ -106,7 +105,7 @@ impl OtherVersion {
                 return joint_verdict;
             }
         }
-        if own
+        if serving_version
             .other_versions
             .add_weight(weight(counter.rate, other.rate))
         {
@@ -118,9 +117,9 @@ impl OtherVersion {
 
 /// How much a request counts against the other version. Less than [`FULL_WEIGHT`] if that version's
 /// rate and burst are both lower.
-fn weight(own: Rate, other: Rate) -> u64 {
-    let by_rate = own.interval as f64 / other.interval as f64;
-    let by_burst = other.burst() as f64 / own.burst() as f64;
+fn weight(serving_version: Rate, other: Rate) -> u64 {
+    let by_rate = serving_version.interval as f64 / other.interval as f64;
+    let by_burst = other.burst() as f64 / serving_version.burst() as f64;
     let ratio = by_rate.max(by_burst).min(1.0);
     ((ratio * FULL_WEIGHT as f64) as u64).max(1)
 }

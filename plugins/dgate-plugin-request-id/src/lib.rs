@@ -84,7 +84,7 @@ impl Plugin for RequestId {
             drop_all(req.headers_mut(), |name| {
                 *name != self.name && is_same_name(name.as_str(), self.name.as_str())
             });
-            // The gateway's own header must keep matching the log.
+            // The log switches to the generated ID, so update `X-Request-Id` to match.
             if let Some(id) = req.headers_mut().get_mut(X_REQUEST_ID)
                 && *id == *ctx.id_value()
             {

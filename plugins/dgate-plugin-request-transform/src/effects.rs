@@ -15,8 +15,8 @@ pub(crate) fn declare(config: &RequestTransformConfig, setup: &Setup) {
     if let Some(method) = config.method {
         setup.declare("/method", Behavior::SetsMethod(method.to_method()));
     }
-    if let Some(kept) = &config.keep.headers {
-        let listed = kept.iter().chain(config.rename.headers.keys());
+    if let Some(allowlist) = &config.keep.headers {
+        let listed = allowlist.iter().chain(config.rename.headers.keys());
         let mut except: Vec<_> = listed.map(Fact::header).collect();
         except.extend(ALWAYS_ALLOWED.map(Fact::header));
         except.extend(["x-consumer-*", "x-credential-*"].map(Fact::header));
@@ -25,8 +25,8 @@ pub(crate) fn declare(config: &RequestTransformConfig, setup: &Setup) {
     if config.query_string.is_some() {
         setup.changes(Fact::query("*"), Vec::new(), Effect::Overwrites);
     }
-    if let Some(kept) = &config.keep.query {
-        let listed = kept.iter().chain(config.rename.query.keys());
+    if let Some(allowlist) = &config.keep.query {
+        let listed = allowlist.iter().chain(config.rename.query.keys());
         setup.changes(
             Fact::query("*"),
             listed.map(Fact::query).collect(),
@@ -126,11 +126,11 @@ pub(crate) fn credential_source(config: &RequestTransformConfig) -> Option<Crede
     {
         return Some(CredentialSource::Request);
     }
-    let written = [&config.replace, &config.set, &config.add, &config.append]
+    let written_headers = [&config.replace, &config.set, &config.add, &config.append]
         .into_iter()
         .flat_map(|values| &values.headers);
     let mut source = None;
-    for (_, text) in written.filter(|(name, _)| is_credential(name)) {
+    for (_, text) in written_headers.filter(|(name, _)| is_credential(name)) {
         if config.placeholders && effect_of_placeholders(text).is_some() {
             return Some(CredentialSource::Request);
         }

@@ -54,7 +54,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time limit for each frame of a body in a stack without a route.
+/// The timeout between body frames when the plugin runs outside a gateway.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Changes the headers, the query string and the JSON body of requests.

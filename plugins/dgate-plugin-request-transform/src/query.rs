@@ -33,7 +33,7 @@ fn render<'a>(text: &'a Text<String>, ctx: &Exchange) -> Cow<'a, str> {
 impl QueryOperations {
     pub(crate) fn new(config: &RequestTransformConfig, setup: &Setup) -> Result<Self, FieldError> {
         let parse_name = |name: &str| match name {
-            "" => Err("a parameter needs a name".to_owned()),
+            "" => Err("the parameter name must not be empty".to_owned()),
             name => Ok(name.to_owned()),
         };
         let parse_value = |text: &String, _: &_, pointer: &str| {
@@ -81,8 +81,7 @@ impl QueryOperations {
             && !operations.rename.iter().any(|(from, _)| *from == pair.name)
     }
 
-    /// Marks all sources before renaming any, so that no rename overwrites another's source. A
-    /// source that is absent at first may be the result of an earlier rename.
+    /// Applies `rename`. All source parameters are marked first, so that `{a: b, b: a}` swaps them. If a source is missing from the original query, it can match the result of an earlier rename.
     fn rename(&self, pairs: &mut Vec<Pair>) {
         let renames = &self.operations.rename;
         for pair in pairs.iter_mut() {

@@ -28,8 +28,8 @@ impl QueryAliases {
         for values in [&config.replace, &config.set, &config.add, &config.append] {
             explicit.extend(values.query.keys().cloned());
         }
-        let written = parameters(config.query_string.as_deref().unwrap_or(""));
-        explicit.extend(written.map(|parameter| parameter.name().into_owned()));
+        let configured_parameters = parameters(config.query_string.as_deref().unwrap_or(""));
+        explicit.extend(configured_parameters.map(|parameter| parameter.name().into_owned()));
         Some(Self {
             set: set.collect(),
             explicit,
@@ -39,10 +39,10 @@ impl QueryAliases {
     /// Whether PHP would parse `name` as a parameter in `set` or one of its elements, unless `name`
     /// is explicitly configured.
     pub(crate) fn contains(&self, name: &str) -> bool {
-        let read = normalize_php_name(name);
+        let php_name = normalize_php_name(name);
         let is_inside = |outer: &String| {
             // PHP ignores any text after the last index.
-            let rest = read.strip_prefix(outer.as_str());
+            let rest = php_name.strip_prefix(outer.as_str());
             rest.is_some_and(|rest| {
                 rest.is_empty() || rest.starts_with('[') || outer.ends_with(']')
             })

@@ -101,8 +101,7 @@ fn is_credential(name: &str) -> bool {
     name == "authorization" || CREDENTIAL_SUFFIXES.iter().any(|end| name.ends_with(end))
 }
 
-/// Whether a value is the same for all requests. Other values, such as a token from a cookie, are
-/// the client's anyway.
+/// Whether a value is the same for all requests. Templated credentials, such as a token copied from a cookie, need no warning because the client already controls them.
 fn is_constant(config: &RequestTransformConfig, text: &str) -> bool {
     !(config.placeholders
         && Template::parse(text, Escape::None)
@@ -124,16 +123,16 @@ fn changes_header(config: &RequestTransformConfig, name: &str) -> bool {
 
 fn client_can_send_header(config: &RequestTransformConfig, name: &str) -> bool {
     let is_reserved = HeaderName::try_from(name).is_ok_and(|name| claims_identity(&name));
-    let is_kept = config.keep.headers.as_ref().is_none_or(|kept| {
-        let mut passing = kept.iter().map(String::as_str).chain(ALWAYS_ALLOWED);
-        passing.any(|other| other.eq_ignore_ascii_case(name))
+    let is_allowed = config.keep.headers.as_ref().is_none_or(|allowlist| {
+        let mut allowed_names = allowlist.iter().map(String::as_str).chain(ALWAYS_ALLOWED);
+        allowed_names.any(|other| other.eq_ignore_ascii_case(name))
     });
-    is_kept && !is_reserved && !is_always_present(name) && !changes_header(config, name)
+    is_allowed && !is_reserved && !is_always_present(name) && !changes_header(config, name)
 }
 
 fn client_can_send_parameter(config: &RequestTransformConfig, name: &String) -> bool {
-    let kept = config.keep.query.as_ref();
-    kept.is_none_or(|kept| kept.contains(name))
+    let allowlist = config.keep.query.as_ref();
+    allowlist.is_none_or(|allowlist| allowlist.contains(name))
         && !config
             .query_string
             .as_deref()
@@ -154,7 +153,7 @@ fn client_can_send_field(config: &RequestTransformConfig, pointer: &str) -> bool
         let rest = pointer.strip_prefix(outer.as_str());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    // `-` is the end of a list, where the client has no value.
+    // A pointer ending in `/-` appends to an array, so it cannot conflict with a client's value.
     !(pointer.ends_with("/-")
         || config.remove.json.iter().any(is_inside)
         || config.rename.json.keys().any(is_inside)

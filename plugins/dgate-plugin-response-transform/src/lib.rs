@@ -165,7 +165,7 @@ pub struct ResponseTransform(Arc<Transforms>);
 struct Transforms {
     headers: HeaderOperations,
     /// The headers whose values come only from this plugin, because it removes the original ones.
-    own_headers: Vec<HeaderName>,
+    overwritten_headers: Vec<HeaderName>,
     body: BodyTransform,
     /// A hash of the JSON operations, used in ETags.
     json_hash: u64,
@@ -195,7 +195,7 @@ impl Plugin for ResponseTransform {
         let json = json.with_set(&config.set.json)?;
         let body = BodyTransform::for_responses(json, config.max_body);
         if body.is_empty() && config.max_body != ResponseTransformConfig::default().max_body {
-            let detail = "`max_body` has no effect without an operation on `json`: leave it out";
+            let detail = "`max_body` has no effect without an operation on `json`: remove it";
             setup.warn("/max_body", detail);
         }
         validate(&config)?;
@@ -206,7 +206,7 @@ impl Plugin for ResponseTransform {
             text_rules.map(|(at, rule)| TextRule::new(rule, at, config.placeholders, setup));
         let plugin = Self(Arc::new(Transforms {
             headers,
-            own_headers: own_headers(&config),
+            overwritten_headers: overwritten_headers(&config),
             body,
             json_hash: json_hash(&config),
             selection: Selection::new(&config)?,
@@ -291,12 +291,12 @@ impl ResponseTransform {
         ClientTags::keep(ctx, req, self.instance());
         let transforms = self.0.clone();
         let types = validators::likely_types(req);
-        let is_likely = types.is_empty()
+        let is_likely_transformed = types.is_empty()
             || types
                 .iter()
                 .any(|media_type| transforms.changes_type(media_type));
         require_whole_body(ctx, req, move |res| {
-            transforms.changes_whole_body(res, is_likely)
+            transforms.changes_whole_body(res, is_likely_transformed)
         });
     }
 }
@@ -325,9 +325,9 @@ fn validate(config: &ResponseTransformConfig) -> Result<(), FieldError> {
             return Err(FieldError::new(pointer, detail));
         }
     }
-    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
+    let is_charset_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     if let Some(charset) = &config.charset
-        && (charset.is_empty() || !charset.bytes().all(is_letter))
+        && (charset.is_empty() || !charset.bytes().all(is_charset_byte))
     {
         let detail = "expected the name of a charset, such as `utf-8`";
         return Err(FieldError::new("/charset", detail));
@@ -335,8 +335,8 @@ fn validate(config: &ResponseTransformConfig) -> Result<(), FieldError> {
     Ok(())
 }
 
-fn own_headers(config: &ResponseTransformConfig) -> Vec<HeaderName> {
-    let is_own = |name: &&String| {
+fn overwritten_headers(config: &ResponseTransformConfig) -> Vec<HeaderName> {
+    let is_overwritten = |name: &&String| {
         let is_same = |other: &String| other.eq_ignore_ascii_case(name);
         config.remove.headers.iter().any(is_same) && !config.rename.headers.values().any(is_same)
     };
@@ -345,7 +345,9 @@ fn own_headers(config: &ResponseTransformConfig) -> Vec<HeaderName> {
         .headers
         .keys()
         .chain(config.append.headers.keys());
-    let names = added.filter(is_own).filter_map(|name| name.parse().ok());
+    let names = added
+        .filter(is_overwritten)
+        .filter_map(|name| name.parse().ok());
     names.collect()
 }
 
@@ -374,9 +376,8 @@ impl Transforms {
         !self.text_rules.is_empty() || self.body.applies_to(&headers)
     }
 
-    /// Whether the full representation behind a response would be transformed. `is_likely` is the
-    /// fallback for a 304 without a media type.
-    fn changes_whole_body(&self, res: &Response, is_likely: bool) -> bool {
+    /// Whether the full response corresponding to a 206 or 304 would be transformed. `is_likely_transformed` is the guess to use for a 304 without a media type.
+    fn changes_whole_body(&self, res: &Response, is_likely_transformed: bool) -> bool {
         if !self.selection.contains_with_status(res, StatusCode::OK) || is_encoded(res.headers()) {
             return false;
         }
@@ -385,7 +386,7 @@ impl Transforms {
         let media_type = res.headers().get(header::CONTENT_TYPE);
         match media_type.or_else(|| omitted?.get(header::CONTENT_TYPE)) {
             Some(media_type) => self.changes_type(media_type),
-            None => is_likely && res.status() == StatusCode::NOT_MODIFIED,
+            None => is_likely_transformed && res.status() == StatusCode::NOT_MODIFIED,
         }
     }
 
@@ -401,7 +402,7 @@ impl Transforms {
         let body = self.replace_text(ctx, &mut head, body)?;
         urls::replace(&self.urls, ctx, &mut head.headers);
         if head.status == StatusCode::NOT_MODIFIED && !self.adds_to_not_modified {
-            self.change_not_modified(ctx, &mut head);
+            self.transform_not_modified(ctx, &mut head);
         } else {
             self.headers.apply_for(ctx, &mut head.headers, false);
         }
@@ -423,9 +424,8 @@ impl Transforms {
         if head.status == StatusCode::PARTIAL_CONTENT
             && range.is_some_and(|range| range.as_bytes().starts_with(b"bytes"))
         {
-            // An inner layer set the media type. The client would combine this range with
-            // transformed data and corrupt the file.
-            return Err("`replace_text` cannot change a part of a body: remove `Range` with `request-transform`".into());
+            // The range was not replaced by a full response, because an inner layer set the media type afterwards. Fail, because the client would combine this range with transformed data and corrupt the file.
+            return Err("`replace_text` cannot transform a partial response: remove `Range` with `request-transform`".into());
         }
         let searches = text::searches(&self.text_rules, ctx, &head.headers);
         validators::renew(&mut head.headers, hash(&searches), body.is_end_stream());
@@ -464,7 +464,7 @@ impl Transforms {
 
     /// Transforms a 304. Its headers replace the client's cached headers, so a header is only added
     /// if its value in the full response is known.
-    fn change_not_modified(&self, ctx: &Exchange, head: &mut http::response::Parts) {
+    fn transform_not_modified(&self, ctx: &Exchange, head: &mut http::response::Parts) {
         // The `files` plugin attaches the headers that it omitted from the response.
         if let Some(omitted) = head.extensions.get::<HeaderMap>() {
             self.headers.apply_for(ctx, &mut head.headers, false);
@@ -474,12 +474,12 @@ impl Transforms {
             return;
         }
         self.headers.apply_for(ctx, &mut head.headers, true);
-        if self.own_headers.is_empty() {
+        if self.overwritten_headers.is_empty() {
             return;
         }
         let mut added = HeaderMap::new();
         self.headers.apply_for(ctx, &mut added, false);
-        for name in &self.own_headers {
+        for name in &self.overwritten_headers {
             head.headers.remove(name);
             for value in added.get_all(name) {
                 head.headers.append(name, value.clone());

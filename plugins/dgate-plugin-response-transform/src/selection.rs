@@ -50,8 +50,9 @@ impl Selection {
         if !self.statuses.is_empty() && !self.statuses.iter().any(|range| range.contains(status)) {
             return false;
         }
-        self.from_files
-            .is_none_or(|wanted| wanted == res.extensions().get::<FromFiles>().is_some())
+        self.from_files.is_none_or(|requires_files| {
+            requires_files == res.extensions().get::<FromFiles>().is_some()
+        })
     }
 
     pub(crate) fn contains_type(&self, media_type: Option<&HeaderValue>) -> bool {

@@ -173,9 +173,9 @@ impl ReplacedBody {
 
     /// Whether the unsent data starts with the text, or can do so when more has arrived.
     fn may_start_with(&self, text: &[u8]) -> bool {
-        let known = text.len().min(self.unsent.len());
-        let can_be_complete = known == text.len() || !self.has_all_data;
-        can_be_complete && self.unsent[..known].eq_ignore_ascii_case(&text[..known])
+        let available_len = text.len().min(self.unsent.len());
+        let can_be_complete = available_len == text.len() || !self.has_all_data;
+        can_be_complete && self.unsent[..available_len].eq_ignore_ascii_case(&text[..available_len])
     }
 
     fn receive(&mut self, frame: Frame<Bytes>) {

@@ -50,14 +50,14 @@ impl ClientTags {
         let Some(tag) = res.headers().get(ETAG) else {
             return;
         };
-        let is_known = ctx.call_var::<Self>().is_some_and(|known| {
-            known.instance == instance
-                && known
+        let matches_client_etag = ctx.call_var::<Self>().is_some_and(|client_tags| {
+            client_tags.instance == instance
+                && client_tags
                     .lines
                     .iter()
                     .any(|line| line == "*" || tag_suffix::lists(line, tag))
         });
-        if is_known && res.status() == StatusCode::OK && tag_suffix::is_in(tag) {
+        if matches_client_etag && res.status() == StatusCode::OK && tag_suffix::is_in(tag) {
             *res.status_mut() = StatusCode::NOT_MODIFIED;
             *res.body_mut() = Body::empty();
             res.headers_mut().remove(CONTENT_LENGTH);

@@ -31,9 +31,9 @@ pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bo
     } else {
         ResponseReader::Unreadable
     };
-    let is_changed = hides_usage && matches!(reader, ResponseReader::Events(_));
+    let filters_stream = hides_usage && matches!(reader, ResponseReader::Events(_));
     meter.accept(headers, reader);
-    if is_changed {
+    if filters_stream {
         headers.remove(CONTENT_LENGTH);
         headers.remove(CONTENT_ENCODING);
         about_another_body(headers, false);
@@ -44,7 +44,7 @@ pub(crate) fn metered(mut response: Response, meter: Arc<Meter>, hides_usage: bo
             inner,
             meter,
             decoder,
-            is_changed,
+            filters_stream,
             has_ended: false,
             may_drain: true,
         })
@@ -63,10 +63,10 @@ struct MeteredBody {
     inner: Body,
     meter: Arc<Meter>,
     decoder: Option<Box<MultiGzDecoder<Decoded>>>,
-    /// Whether the client gets what the meter returns, and not the provider's bytes.
-    is_changed: bool,
+    /// Whether the client receives the decompressed stream without the usage event, instead of the original bytes.
+    filters_stream: bool,
     has_ended: bool,
-    /// Whether the rest may be read for its usage when the client drops the body.
+    /// Whether to keep reading for the usage event after the client drops the body.
     may_drain: bool,
 }
 
@@ -84,7 +84,7 @@ impl Drop for MeteredBody {
             inner: std::mem::take(&mut self.inner),
             meter: self.meter.clone(),
             decoder: self.decoder.take(),
-            is_changed: false,
+            filters_stream: false,
             has_ended: false,
             may_drain: false,
         };
@@ -98,16 +98,16 @@ impl MeteredBody {
     }
 
     /// Meters a chunk and returns the bytes to forward to the client.
-    fn pass(&mut self, chunk: Bytes) -> Result<Bytes, Error> {
+    fn process_chunk(&mut self, chunk: Bytes) -> Result<Bytes, Error> {
         let Some(decoder) = &mut self.decoder else {
             return Ok(self.meter.feed(chunk));
         };
         match decode(decoder, &chunk) {
             Ok(decoded) => {
                 let output = self.meter.feed(decoded);
-                Ok(if self.is_changed { output } else { chunk })
+                Ok(if self.filters_stream { output } else { chunk })
             }
-            Err(cause) if self.is_changed => {
+            Err(cause) if self.filters_stream => {
                 Err(Error::new(ErrorKind::UpstreamProtocol).with_cause(cause))
             }
             Err(_) => {
@@ -130,16 +130,18 @@ impl http_body::Body for MeteredBody {
         while !self.has_ended {
             let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(cx)) else {
                 self.has_ended = true;
-                let held = self.meter.end();
-                return Poll::Ready((!held.is_empty()).then(|| Ok(Frame::data(held))));
+                let buffered_bytes = self.meter.end();
+                return Poll::Ready(
+                    (!buffered_bytes.is_empty()).then(|| Ok(Frame::data(buffered_bytes))),
+                );
             };
             self.may_drain &= frame.is_ok();
             let chunk = match frame.map_err(|error| error.into_inner())?.into_data() {
                 Ok(chunk) => chunk,
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             };
-            let output = self.pass(chunk)?;
-            // Readers do not poll a body that has ended.
+            let output = self.process_chunk(chunk)?;
+            // Finish now, because the caller may not poll again once `is_end_stream` returns true.
             if self.is_end_stream() {
                 self.meter.end();
             }
@@ -151,11 +153,11 @@ impl http_body::Body for MeteredBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.has_ended || !self.is_changed && self.inner.is_end_stream()
+        self.has_ended || !self.filters_stream && self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.is_changed {
+        if self.filters_stream {
             SizeHint::default()
         } else {
             self.inner.size_hint()

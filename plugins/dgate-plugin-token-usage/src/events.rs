@@ -10,7 +10,7 @@ const DATA: &[u8] = b"data:";
 
 /// Maximum bytes buffered for an incomplete event. The usage event is much smaller, so longer
 /// events are forwarded early.
-const MAX_HELD_BYTES: usize = 16 << 10;
+const MAX_BUFFERED_BYTES: usize = 16 << 10;
 
 /// The type of the current line, based on the bytes received so far.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -49,10 +49,10 @@ pub(crate) struct EventReader {
 #[derive(Default)]
 struct UsageFilter {
     /// The start of the current event, from earlier chunks.
-    held: Vec<u8>,
+    buffered_bytes: Vec<u8>,
     /// Whether the start of the current event was already forwarded.
     is_released: bool,
-    has_hidden_last: bool,
+    dropped_last_event: bool,
 }
 
 impl EventReader {
@@ -87,12 +87,12 @@ impl EventReader {
     }
 
     /// Takes the buffered bytes of an unterminated event.
-    pub(crate) fn take_held(&mut self) -> Bytes {
-        let held = self
+    pub(crate) fn take_buffered(&mut self) -> Bytes {
+        let buffered_bytes = self
             .usage_filter
             .as_mut()
-            .map(|usage_filter| std::mem::take(&mut usage_filter.held));
-        held.unwrap_or_default().into()
+            .map(|usage_filter| std::mem::take(&mut usage_filter.buffered_bytes));
+        buffered_bytes.unwrap_or_default().into()
     }
 
     /// Returns the scan results for the unterminated event.
@@ -169,27 +169,29 @@ impl UsageFilter {
         is_only_usage: bool,
     ) {
         match boundary {
-            Boundary::TrailingLf if self.has_hidden_last => output.omit(part),
+            Boundary::TrailingLf if self.dropped_last_event => output.omit(part),
             Boundary::TrailingLf => {}
-            Boundary::BetweenEvents => self.has_hidden_last = false,
+            Boundary::BetweenEvents => self.dropped_last_event = false,
             Boundary::InEvent
-                if self.is_released || self.held.len() + part.len() > MAX_HELD_BYTES =>
+                if self.is_released
+                    || self.buffered_bytes.len() + part.len() > MAX_BUFFERED_BYTES =>
             {
                 self.is_released = true;
-                output.prepend(std::mem::take(&mut self.held));
+                output.prepend(std::mem::take(&mut self.buffered_bytes));
             }
             Boundary::InEvent => {
-                self.held.extend_from_slice(&output.chunk[part.clone()]);
+                self.buffered_bytes
+                    .extend_from_slice(&output.chunk[part.clone()]);
                 output.omit(part);
             }
             Boundary::EndOfEvent => {
-                let held = std::mem::take(&mut self.held);
+                let buffered_bytes = std::mem::take(&mut self.buffered_bytes);
                 let was_released = std::mem::take(&mut self.is_released);
-                self.has_hidden_last = is_only_usage && !was_released;
-                if self.has_hidden_last {
+                self.dropped_last_event = is_only_usage && !was_released;
+                if self.dropped_last_event {
                     output.omit(part);
                 } else {
-                    output.prepend(held);
+                    output.prepend(buffered_bytes);
                 }
             }
         }
@@ -215,9 +217,9 @@ impl<'a> Output<'a> {
 
     /// Prepends bytes buffered from earlier chunks, which can only belong to this chunk's first
     /// event.
-    fn prepend(&mut self, held: Vec<u8>) {
-        if !held.is_empty() {
-            self.start = held;
+    fn prepend(&mut self, buffered_bytes: Vec<u8>) {
+        if !buffered_bytes.is_empty() {
+            self.start = buffered_bytes;
         }
     }
 
@@ -284,8 +286,11 @@ mod tests {
         let mut reader = EventReader::new(true);
         assert_eq!(pass(&mut reader, &[b": pi", b"ng\n"]).0, b": ping\n");
         assert_eq!(pass(&mut reader, &[b"data: {"]).0, b"");
-        let spaces = [b' '; MAX_HELD_BYTES];
-        assert_eq!(pass(&mut reader, &[&spaces]).0.len(), MAX_HELD_BYTES + 7);
+        let spaces = [b' '; MAX_BUFFERED_BYTES];
+        assert_eq!(
+            pass(&mut reader, &[&spaces]).0.len(),
+            MAX_BUFFERED_BYTES + 7
+        );
         let rest = b"\"usage\": {}}\n\n";
         assert_eq!(pass(&mut reader, &[rest]).0, rest);
     }

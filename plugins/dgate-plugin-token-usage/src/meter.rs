@@ -1,4 +1,6 @@
-//! Reports the usage of one call to the log, the metrics and the budgets, however the call ends.
+//! Reports the token usage of one LLM call to the access log, metrics and budgets, even if the call fails or is cancelled.
+//!
+//! Meters can be nested: a route's *outer* meter wraps a module, and each upstream call that the module makes has an *inner* meter. The outer meter skips usage that inner meters have counted. A *lost attempt* is an upstream attempt that received no response, but whose prompt may still be billed.
 
 use crate::TokenUsage;
 use crate::accuracy::{self, Accuracy};
@@ -19,7 +21,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// An access record, which is written when its last clone is dropped.
-type HeldRecord = Arc<dyn Send + Sync>;
+type AccessRecordGuard = Arc<dyn Send + Sync>;
 
 /// How long to wait for the usage event after a client disconnects with the complete output.
 pub(crate) const USAGE_WAIT: Duration = Duration::from_secs(2);
@@ -61,14 +63,14 @@ pub(crate) struct Meter {
 struct MeterState {
     reader: ResponseReader,
     tracker: UsageTracker,
-    sent: SentPrompt,
+    sent_prompt: SentPrompt,
     has_response: bool,
     is_cancelled: bool,
     /// Whether this call was recorded in the call metric.
     is_recorded: bool,
     charged: TokensByModel,
     /// Set while the access record waits for the usage.
-    record: Option<HeldRecord>,
+    record: Option<AccessRecordGuard>,
 }
 
 /// Returns the service that a module selected, or else the route's service.
@@ -123,7 +125,7 @@ impl Meter {
         let attempts = self.ctx.take_lost_attempts() + u64::from(may_be_billed);
         let state = &mut *self.state.lock();
         state.is_cancelled = attempts == 0 || self.inner_calls.lock().started > 0;
-        state.sent.lost_attempts += attempts.saturating_sub(1);
+        state.sent_prompt.lost_attempts += attempts.saturating_sub(1);
     }
 
     /// Processes the headers of a successful response.
@@ -135,7 +137,7 @@ impl Meter {
         }
         state.reader = reader;
         state.tracker.add_headers(headers);
-        state.sent.lost_attempts += self.ctx.take_lost_attempts();
+        state.sent_prompt.lost_attempts += self.ctx.take_lost_attempts();
     }
 
     /// Stops parsing because the rest of the response cannot be decoded.
@@ -149,7 +151,7 @@ impl Meter {
         let output = state.reader.feed(chunk, &mut state.tracker);
         // Charge the budget first, because the client may send its next request as soon as it
         // receives this chunk.
-        if std::mem::take(&mut state.tracker.is_due) {
+        if std::mem::take(&mut state.tracker.needs_report) {
             self.report(state);
         }
         output
@@ -158,9 +160,9 @@ impl Meter {
     /// Handles the normal end of the response. Returns any buffered bytes.
     pub(crate) fn end(&self) -> Bytes {
         let state = &mut *self.state.lock();
-        let held = state.reader.end(&mut state.tracker);
+        let buffered_bytes = state.reader.end(&mut state.tracker);
         self.report(state);
-        held
+        buffered_bytes
     }
 
     /// Whether the output is complete and the exact usage is worth a short wait.
@@ -172,8 +174,7 @@ impl Meter {
     fn is_counted_by_inner_meter(&self, state: &MeterState) -> bool {
         let inner = *self.inner_calls.lock();
         if inner.started == inner.failed {
-            // The module may have called another provider with `fetch`, or returned a canned
-            // response.
+            // No inner call succeeded. If the response names a model or reports usage, the module may have called another provider with `fetch`, so this meter counts it. Otherwise, a response after failed calls is a static fallback and costs nothing.
             return inner.started > 0
                 && state.tracker.reported.model.is_none()
                 && !state.tracker.has_usage();
@@ -209,16 +210,16 @@ impl Meter {
     /// Charges the increase since the last report. Tokens are never refunded.
     fn charge_new_tokens(&self, state: &mut MeterState) {
         let requested_model = self.prompt.model();
-        state.sent.text_bytes = self.prompt.text_bytes();
+        state.sent_prompt.text_bytes = self.prompt.text_bytes();
         if let Some(prefixes) = self.prompt.take_prefixes() {
-            state.sent.cached_share = self
+            state.sent_prompt.cached_share = self
                 .recent_prefixes
                 .add((&self.service, &requested_model), &prefixes);
         }
         if !state.has_response {
-            state.sent.lost_attempts += self.ctx.take_lost_attempts();
+            state.sent_prompt.lost_attempts += self.ctx.take_lost_attempts();
         }
-        let count = state.tracker.count(state.sent);
+        let count = state.tracker.count(state.sent_prompt);
         let accuracy = if count.is_estimated {
             Accuracy::Estimated
         } else {
@@ -265,11 +266,11 @@ impl Meter {
             return;
         }
         let reason = if accuracy == Accuracy::Uncounted {
-            "the call has no model, prompt or usage that `token-usage` knows"
-        } else if !state.has_response || state.sent.lost_attempts > 0 {
+            "the call contains no recognized model, prompt or usage"
+        } else if !state.has_response || state.sent_prompt.lost_attempts > 0 {
             "the prompt was sent, but no response has arrived"
         } else if state.tracker.has_ended || state.tracker.has_final_usage() {
-            "the response has no complete usage that `token-usage` knows"
+            "the response contains no complete usage in a supported format"
         } else {
             "the response was interrupted, or the client disconnected"
         };
@@ -282,7 +283,7 @@ impl Meter {
 }
 
 impl UsageMeter for Meter {
-    fn settle(self: Arc<Self>, record: HeldRecord) {
+    fn settle(self: Arc<Self>, record: AccessRecordGuard) {
         let runtime = match Handle::try_current() {
             Ok(runtime) if self.awaits_usage() => runtime,
             _ => return self.report_now(),

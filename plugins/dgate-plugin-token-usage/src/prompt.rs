@@ -21,7 +21,7 @@ const COMPRESSION_RATIO: u64 = 4;
 
 /// Measurements of the request body sent so far.
 pub(crate) struct Prompt {
-    sent: Arc<Mutex<PromptScanner>>,
+    body_scanner: Arc<Mutex<PromptScanner>>,
     pub(crate) api: Api,
     model_in_path: Option<String>,
     caches_only_on_request: bool,
@@ -37,7 +37,7 @@ enum PromptScanner {
 
 impl Prompt {
     pub(crate) fn watch(req: &mut Request, api: Api, wants_prefixes: bool) -> Self {
-        let sent = if api == Api::Unknown && is_media(req) {
+        let body_scanner = if api == Api::Unknown && is_media(req) {
             PromptScanner::Media
         } else if is_encoded(req.headers()) {
             PromptScanner::Compressed { bytes: 0 }
@@ -48,16 +48,16 @@ impl Prompt {
             scanner.prefixes = wants_prefixes.then(Box::default);
             PromptScanner::Json(scanner)
         };
-        let sent = Arc::new(Mutex::new(sent));
+        let body_scanner = Arc::new(Mutex::new(body_scanner));
         let has_begun = Arc::<AtomicBool>::default();
         let inner = std::mem::take(req.body_mut());
         *req.body_mut() = Body::new(MeasuredBody {
             inner,
-            sent: sent.clone(),
+            body_scanner: body_scanner.clone(),
             has_begun: has_begun.clone(),
         });
         Self {
-            sent,
+            body_scanner,
             api,
             has_begun,
             caches_only_on_request: caches_only_on_request(req.uri().path()),
@@ -75,7 +75,7 @@ impl Prompt {
         if self.api != Api::Unknown {
             return self.api != Api::Free;
         }
-        let may_have_prompt = match &*self.sent.lock() {
+        let may_have_prompt = match &*self.body_scanner.lock() {
             PromptScanner::Json(scanner) => scanner.result.has_prompt,
             PromptScanner::Form(form) => form.text_bytes > 0,
             PromptScanner::Media => false,
@@ -90,7 +90,7 @@ impl Prompt {
         if self.model_in_path.is_some() {
             return self.model_in_path.clone();
         }
-        match &*self.sent.lock() {
+        match &*self.body_scanner.lock() {
             PromptScanner::Json(scanner) => scanner.result.model_name(),
             PromptScanner::Form(form) => form.model.clone(),
             PromptScanner::Media | PromptScanner::Compressed { .. } => None,
@@ -98,7 +98,7 @@ impl Prompt {
     }
 
     pub(crate) fn text_bytes(&self) -> u64 {
-        match &*self.sent.lock() {
+        match &*self.body_scanner.lock() {
             PromptScanner::Json(scanner) => scanner.result.string_bytes,
             PromptScanner::Form(form) => form.text_bytes,
             PromptScanner::Media => 0,
@@ -107,7 +107,7 @@ impl Prompt {
     }
 
     pub(crate) fn take_prefixes(&self) -> Option<Box<Prefixes>> {
-        match &mut *self.sent.lock() {
+        match &mut *self.body_scanner.lock() {
             PromptScanner::Json(scanner)
                 if scanner.result.requests_caching || !self.caches_only_on_request =>
             {
@@ -130,7 +130,7 @@ fn is_media(req: &Request) -> bool {
 struct MeasuredBody {
     has_begun: Arc<AtomicBool>,
     inner: Body,
-    sent: Arc<Mutex<PromptScanner>>,
+    body_scanner: Arc<Mutex<PromptScanner>>,
 }
 
 impl http_body::Body for MeasuredBody {
@@ -146,7 +146,7 @@ impl http_body::Body for MeasuredBody {
             && let Some(chunk) = frame.data_ref()
         {
             self.has_begun.store(true, Relaxed);
-            match &mut *self.sent.lock() {
+            match &mut *self.body_scanner.lock() {
                 PromptScanner::Json(scanner) => scanner.feed(chunk),
                 PromptScanner::Form(form) => form.feed(chunk),
                 PromptScanner::Media => {}

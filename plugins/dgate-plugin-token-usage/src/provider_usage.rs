@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const MAX_TOKENS: f64 = 1e8;
 
 /// Input counts that include cache reads and writes (OpenAI chat and Gemini).
-const WHOLE_INPUT: &[&str] = &["/prompt_tokens", "/promptTokenCount"];
+const INPUT_INCLUDING_CACHED: &[&str] = &["/prompt_tokens", "/promptTokenCount"];
 /// Input counts that exclude cached tokens, unless an [`INCLUDED_CACHED`] field is present
 /// (Anthropic, Bedrock and Cohere).
 const INPUT: &[&str] = &[
@@ -103,8 +103,8 @@ impl Tokens {
     }
 
     fn update_input(&mut self, usage: &Value) -> bool {
-        let whole = number(usage, WHOLE_INPUT);
-        let mut input = whole.or_else(|| number(usage, INPUT));
+        let total_input = number(usage, INPUT_INCLUDING_CACHED);
+        let mut input = total_input.or_else(|| number(usage, INPUT));
         // Some embedding APIs only report a total.
         if usage.as_object().is_some_and(|fields| fields.len() == 1) {
             input = input.or_else(|| number(usage, &["/total_tokens", "/totalTokenCount"]));
@@ -120,7 +120,7 @@ impl Tokens {
             return false;
         }
         if let Some(input) = input
-            && (whole.is_some() || included_cached.is_some())
+            && (total_input.is_some() || included_cached.is_some())
         {
             let from_tools = number(usage, &["/toolUsePromptTokenCount"]).unwrap_or(0);
             self.cached = included_cached.or(read).unwrap_or(0).min(input);
@@ -128,7 +128,7 @@ impl Tokens {
             self.uncached = input - self.cached - self.cache_write + from_tools;
             return true;
         }
-        // A later event may leave some numbers out.
+        // Keep the previous values of counts that this event omits.
         self.uncached = input.unwrap_or(self.uncached);
         self.cached = read.unwrap_or(self.cached);
         self.cache_write = cache_write.unwrap_or(self.cache_write);
@@ -198,7 +198,7 @@ impl ReportedUsage {
             .rfind(|step| step["type"] == "fallback_message")
         {
             primary_type = "fallback_message";
-            // The start of a stream names the model that has declined.
+            // The stream's first event names the model that declined the request, so use the fallback model's name instead.
             if let Some(model) = fallback["model"].as_str() {
                 self.model = Some(model.to_owned());
             }
@@ -227,6 +227,6 @@ fn number(usage: &Value, pointers: &[&str]) -> Option<u64> {
     let mut numbers = pointers
         .iter()
         .filter_map(|pointer| usage.pointer(pointer)?.as_f64());
-    let possible = numbers.find(|number| (0.0..=MAX_TOKENS).contains(number))?;
-    Some(possible.ceil() as u64)
+    let plausible_count = numbers.find(|number| (0.0..=MAX_TOKENS).contains(number))?;
+    Some(plausible_count.ceil() as u64)
 }

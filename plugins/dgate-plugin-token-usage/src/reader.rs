@@ -56,8 +56,8 @@ impl ResponseReader {
         match self {
             Self::Unreadable | Self::TextOrJson => {}
             Self::Text => tracker.add_output(chunk.len() as u64),
-            Self::Documents(documents) => documents.feed(&chunk, |object, is_whole| {
-                if is_whole {
+            Self::Documents(documents) => documents.feed(&chunk, |object, is_entire_response| {
+                if is_entire_response {
                     tracker.add_document(object);
                 } else {
                     tracker.add_event(object);
@@ -78,15 +78,15 @@ impl ResponseReader {
 
     /// Handles the normal end of the response. Returns any buffered bytes.
     pub(crate) fn end(&mut self, tracker: &mut UsageTracker) -> Bytes {
-        let mut held = Bytes::new();
+        let mut buffered_bytes = Bytes::new();
         if let Self::Events(events) = self {
             // Some providers leave out the last empty line.
             if events.unfinished().is_complete {
                 tracker.add_event(events.unfinished());
             }
-            held = events.take_held();
+            buffered_bytes = events.take_buffered();
         }
         tracker.end();
-        held
+        buffered_bytes
     }
 }

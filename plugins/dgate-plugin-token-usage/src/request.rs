@@ -44,7 +44,7 @@ fn is_accepted_gzip(item: &[u8]) -> bool {
 pub(crate) async fn set_usage_option(
     ctx: &Exchange,
     req: &mut Request,
-    is_wanted: bool,
+    include_usage: bool,
 ) -> Result<bool, Error> {
     let limit = ctx.max_buffered_body();
     if is_encoded(req.headers()) || req.body().size_hint().lower() > limit {
@@ -64,33 +64,34 @@ pub(crate) async fn set_usage_option(
             return Ok(false);
         }
     }
-    let changed = with_usage_option(&start, is_wanted);
+    let changed = with_usage_option(&start, include_usage);
     let is_changed = changed.is_some();
-    let whole = changed.unwrap_or(start);
+    let complete_body = changed.unwrap_or(start);
     let headers = req.headers_mut();
     headers.remove(TRANSFER_ENCODING);
-    headers.insert(CONTENT_LENGTH, whole.len().into());
+    headers.insert(CONTENT_LENGTH, complete_body.len().into());
     if is_changed {
         about_another_body(headers, false);
     }
-    *req.body_mut() = Body::from(whole);
+    *req.body_mut() = Body::from(complete_body);
     Ok(is_changed)
 }
 
 /// Rewrites the option. Other values are copied verbatim, because their key order and numeric
 /// precision can matter.
-fn with_usage_option(json: &[u8], is_wanted: bool) -> Option<Vec<u8>> {
+fn with_usage_option(json: &[u8], include_usage: bool) -> Option<Vec<u8>> {
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
     if members.get("stream")?.get() != "true" {
         return None;
     }
-    let given = members.remove("stream_options").map_or("", RawValue::get);
-    let mut options: Map<String, Value> = serde_json::from_str(given).unwrap_or_default();
+    let original_options = members.remove("stream_options").map_or("", RawValue::get);
+    let mut options: Map<String, Value> =
+        serde_json::from_str(original_options).unwrap_or_default();
     let is_set = options.remove("include_usage") == Some(true.into());
-    if is_set == is_wanted {
+    if is_set == include_usage {
         return None;
     }
-    if is_wanted {
+    if include_usage {
         options.insert("include_usage".to_owned(), true.into());
     }
     let written_options = to_raw_value(&options).ok()?;

@@ -9,7 +9,7 @@ use crate::prefixes::Prefixes;
 
 /// A larger `usage` is ignored.
 const MAX_USAGE_BYTES: usize = 64 << 10;
-/// Only this much of a string is kept, so longer names of models are ignored.
+/// Maximum number of bytes buffered per string. Longer keys and model names are ignored.
 const MAX_NAME_BYTES: usize = 200;
 /// A longer string without spaces is assumed to be an encoded file, unless its key is known to hold
 /// text.
@@ -19,7 +19,7 @@ const MAX_WORD_BYTES: usize = 4096;
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Key {
     Usage,
-    /// Cohere's usage, which is at various depths.
+    /// Cohere's usage object, which can be nested up to three levels deep.
     BilledUnits,
     /// Ollama's token counts, which are top-level members.
     InputCount,
@@ -142,7 +142,7 @@ pub(crate) struct Scanner {
     string_size: usize,
     /// The number of `\uXXXX` escapes in that string.
     unicode_escapes: usize,
-    has_words: bool,
+    looks_like_text: bool,
     /// While inside the usage object, the depth of its parent.
     usage_depth: Option<usize>,
     usage: Vec<u8>,
@@ -260,10 +260,10 @@ impl Scanner {
 
     fn add_to_string(&mut self, part: &[u8]) {
         self.string_size += part.len();
-        // Base64 and URLs have no spaces.
-        self.has_words =
-            self.has_words || memchr::memchr2(b' ', b'"', part).is_some() || !part.is_ascii();
-        if self.key == Key::Media && self.has_words {
+        // Base64 data and URLs contain no spaces, quotes or non-ASCII characters, so any of these indicates text.
+        self.looks_like_text =
+            self.looks_like_text || memchr::memchr2(b' ', b'"', part).is_some() || !part.is_ascii();
+        if self.key == Key::Media && self.looks_like_text {
             self.key = Key::Other;
         }
         if let Some(prefixes) = &mut self.prefixes
@@ -296,7 +296,7 @@ impl Scanner {
         self.string.clear();
         self.string_size = 0;
         self.unicode_escapes = 0;
-        self.has_words = false;
+        self.looks_like_text = false;
     }
 
     /// The approximate decoded size of the last string. A six-byte escape decodes to at most three
@@ -321,7 +321,7 @@ impl Scanner {
             _ => {}
         }
         let is_long_word =
-            self.string_size > MAX_WORD_BYTES && !self.has_words && self.unicode_escapes == 0;
+            self.string_size > MAX_WORD_BYTES && !self.looks_like_text && self.unicode_escapes == 0;
         let is_media = self.key == Key::Media || self.key == Key::Other && is_long_word;
         if !is_media {
             self.result.string_bytes += size;

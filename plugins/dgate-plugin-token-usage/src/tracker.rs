@@ -13,7 +13,7 @@ const BYTES_PER_TOKEN: u64 = 4;
 pub(crate) struct UsageTracker {
     pub(crate) reported: ReportedUsage,
     /// Whether the usage should be reported before the client gets the current chunk.
-    pub(crate) is_due: bool,
+    pub(crate) needs_report: bool,
     pub(crate) has_ended: bool,
     /// Whether the provider has reported an error despite a successful status.
     has_error: bool,
@@ -80,6 +80,7 @@ impl UsageTracker {
     }
 
     pub(crate) fn add_event(&mut self, event: &ScanResult) {
+        // The `[DONE]` event ends the stream.
         if event.is_list {
             return self.end();
         }
@@ -104,7 +105,7 @@ impl UsageTracker {
             self.progress = Progress::Running;
         } else {
             self.progress = Progress::Final;
-            self.is_due = true;
+            self.needs_report = true;
         }
     }
 
@@ -114,7 +115,7 @@ impl UsageTracker {
         self.add_output(document.output_bytes);
         if self.reported.add(document) {
             self.progress = Progress::Final;
-            self.is_due = true;
+            self.needs_report = true;
         }
     }
 
@@ -134,7 +135,7 @@ impl UsageTracker {
     /// Marks the response as complete.
     pub(crate) fn end(&mut self) {
         self.has_ended = true;
-        self.is_due = true;
+        self.needs_report = true;
         if self.progress == Progress::Running && !self.has_failed_before_output() {
             self.progress = Progress::Final;
         }
@@ -174,8 +175,8 @@ impl UsageTracker {
             && (reported.output > 0 || self.reported.is_only_input || !tokens.is_empty());
         if !is_output_reported {
             let bytes = self.output_bytes + self.unfinished_output_bytes;
-            let seen = bytes.div_ceil(BYTES_PER_TOKEN).max(self.events_with_output);
-            estimated.output = seen.saturating_sub(reported.output);
+            let observed_tokens = bytes.div_ceil(BYTES_PER_TOKEN).max(self.events_with_output);
+            estimated.output = observed_tokens.saturating_sub(reported.output);
         }
         let sum = tokens.entry(None).or_default();
         for part in [reported, estimated] {

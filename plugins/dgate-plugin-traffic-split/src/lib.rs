@@ -41,11 +41,11 @@ pub struct TrafficSplit {
 struct ParsedRule {
     conditions: Matchers,
     /// Each backend with its cumulative weight.
-    backends: Vec<(u64, Arc<CountedBackend>)>,
+    backends: Vec<(u64, Arc<ParsedBackend>)>,
     total: u64,
 }
 
-struct CountedBackend {
+struct ParsedBackend {
     destination: Destination,
     requests: Counter,
     request_headers: Option<HeaderOperations>,
@@ -84,7 +84,7 @@ impl Destination {
 
 /// The backend selected for a request. A more specific plugin instance overrides it.
 #[derive(Clone)]
-struct Choice(Arc<CountedBackend>);
+struct Choice(Arc<ParsedBackend>);
 
 impl ParsedRule {
     fn parse(rule: &Rule, pointer: &str, setup: &Setup) -> Result<Self, FieldError> {
@@ -110,7 +110,7 @@ impl ParsedRule {
                 ("service", &backend.service),
             ];
             let pointer = format!("{pointer}/backends/{index}");
-            let counted = CountedBackend {
+            let parsed_backend = ParsedBackend {
                 request_headers: headers::parse(
                     backend.request_headers.as_ref(),
                     &format!("{pointer}/request_headers"),
@@ -125,7 +125,7 @@ impl ParsedRule {
                 requests: setup.counter("dgate_split_requests_total", &labels),
             };
             total += u64::from(backend.weight);
-            backends.push((total, Arc::new(counted)));
+            backends.push((total, Arc::new(parsed_backend)));
         }
         if total == 0 {
             return Err(FieldError::new(
@@ -156,7 +156,7 @@ impl ParsedRule {
 
     /// Maps a hash to a backend. When weights change, only hashes near the range boundaries are
     /// reassigned.
-    fn backend_at(&self, hash: u64) -> Option<&Arc<CountedBackend>> {
+    fn backend_at(&self, hash: u64) -> Option<&Arc<ParsedBackend>> {
         let weight = ((u128::from(hash) * u128::from(self.total)) >> 64) as u64;
         let (_, backend) = self.backends.iter().find(|(end, _)| weight < *end)?;
         Some(backend)
@@ -164,9 +164,9 @@ impl ParsedRule {
 }
 
 impl TrafficSplit {
-    fn owns(&self, counted: &Arc<CountedBackend>) -> bool {
+    fn owns(&self, parsed_backend: &Arc<ParsedBackend>) -> bool {
         let mut all = self.rules.iter().flat_map(|rule| &rule.backends);
-        all.any(|(_, known)| Arc::ptr_eq(known, counted))
+        all.any(|(_, candidate)| Arc::ptr_eq(candidate, parsed_backend))
     }
 }
 
@@ -222,12 +222,12 @@ impl Plugin for TrafficSplit {
             // A rollout's shadow request shares this ID, so it reaches the same service.
             None => BuildHasherDefault::<DefaultHasher>::default().hash_one(ctx.generated_id()),
         };
-        if let Some(counted) = rule.and_then(|rule| rule.backend_at(hash())) {
-            match &counted.destination {
+        if let Some(parsed_backend) = rule.and_then(|rule| rule.backend_at(hash())) {
+            match &parsed_backend.destination {
                 Destination::Service(service) => service.choose(ctx),
                 Destination::Status(_) => ctx.choose_no_service(),
             }
-            ctx.set_call_var(Choice(counted.clone()));
+            ctx.set_call_var(Choice(parsed_backend.clone()));
         }
         Ok(Guard::Passed)
     }
@@ -239,36 +239,36 @@ impl Plugin for TrafficSplit {
         mut next: Next,
     ) -> Flow<Response> {
         let choice = ctx.call_var::<Choice>().map(Arc::unwrap_or_clone);
-        let Some(Choice(counted)) = choice.filter(|choice| self.owns(&choice.0)) else {
+        let Some(Choice(parsed_backend)) = choice.filter(|choice| self.owns(&choice.0)) else {
             ctx.trace_note(|| "no rule selected a backend");
             return Ok(next.run(req).await?);
         };
         if !ctx.is_shadow() {
-            counted.requests.add(1);
+            parsed_backend.requests.add(1);
         }
-        let service = match &counted.destination {
+        let service = match &parsed_backend.destination {
             Destination::Service(service) => service,
             Destination::Status(status) => {
                 let error = Error::new(ErrorKind::NoEndpoint)
                     .with_status(*status)
-                    .with_cause("`traffic-split` has chosen a backend with `status`");
+                    .with_cause("`traffic-split` selected a backend that returns a fixed `status`");
                 return Err(error.into());
             }
         };
         let name = service.name();
         ctx.trace_note(|| format!("selected the service {name}"));
-        // The route's own service keeps its fallback.
+        // If the backend is the route's own service, keep the existing pipeline, which includes its fallback.
         if ctx.route().and_then(|route| route.service.as_deref()) != Some(name) {
             let missing = || {
                 Error::new(ErrorKind::NoEndpoint).with_cause(format!("service `{name}` is unknown"))
             };
             next = next.with_service(service.for_route(ctx).ok_or_else(missing)?);
         }
-        if let Some(changes) = &counted.request_headers {
+        if let Some(changes) = &parsed_backend.request_headers {
             changes.apply(req.headers_mut());
         }
         let mut response = next.run(req).await?;
-        if let Some(changes) = &counted.response_headers
+        if let Some(changes) = &parsed_backend.response_headers
             && !is_relayed_error(&response)
         {
             let is_not_modified = response.status() == StatusCode::NOT_MODIFIED;

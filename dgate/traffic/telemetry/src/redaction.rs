@@ -36,12 +36,12 @@ impl EventRedactor {
         if !secrets::exist() {
             return None;
         }
-        let mut found = Self {
+        let mut redactor = Self {
             namespace: None,
             target: event.metadata().target(),
         };
-        event.record(&mut found);
-        Some(found)
+        event.record(&mut redactor);
+        Some(redactor)
     }
 
     pub(crate) fn hide<'t>(&self, field: &str, text: &'t str) -> Cow<'t, str> {
@@ -59,8 +59,7 @@ impl EventRedactor {
         if let Some(namespace) = &self.namespace {
             return Scope::Namespace(namespace);
         }
-        // A team must not be able to censor the audit log by choosing a secret that matches its
-        // text.
+        // Namespace secrets do not apply to gateway events. Otherwise, a namespace's owner could censor the audit log by choosing a secret that matches its text.
         let is_gateway_event =
             self.target.starts_with("dgate::") && !self.target.starts_with("dgate::plugin");
         if is_gateway_event {

@@ -100,6 +100,7 @@ pub(super) fn check_interpretations(
     read: impl Fn(Interpretation) -> Value,
 ) -> Result<(), InvalidValue> {
     let result = schemas.check(schema, read(Interpretation::default()));
+    // Try the other seven combinations of the three flags.
     let mut others = (1..8).map(|bits| Interpretation {
         prefers_strings: bits & 1 != 0,
         prefers_lists: bits & 2 != 0,

@@ -104,9 +104,9 @@ impl Parameter {
             return None;
         };
         let content = entries(&definition["content"]).next();
-        let written_style = definition["style"].as_str().unwrap_or("form");
+        let style_name = definition["style"].as_str().unwrap_or("form");
         let is_known_style = matches!(
-            written_style,
+            style_name,
             "form"
                 | "simple"
                 | "label"
@@ -127,9 +127,9 @@ impl Parameter {
             }
         };
         let shape = shapes.get(document, &[schema], 0);
-        let syntax = syntax_of(definition, &source);
+        let syntax = parameter_syntax(definition, &source);
         let is_object = shape.allows(Types::OBJECT) && !shape.allows(Types::SCALAR);
-        let style = match (&source, written_style) {
+        let style = match (&source, style_name) {
             _ if content.is_some_and(|(name, _)| is_json(name)) => Style::Json,
             (Source::Path(_), "label") => Style::Label,
             (Source::Path(_), "matrix") => Style::Matrix,
@@ -219,7 +219,7 @@ impl Parameter {
     }
 }
 
-fn syntax_of(definition: &Value, source: &Source) -> Syntax {
+fn parameter_syntax(definition: &Value, source: &Source) -> Syntax {
     let explode = definition["explode"] == true;
     let delimiter = match definition["style"].as_str() {
         Some("label") if explode => Some('.'),

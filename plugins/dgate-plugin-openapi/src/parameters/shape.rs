@@ -1,7 +1,7 @@
 //! The types that a schema permits. URLs and forms contain only strings, so the types decide
 //! whether `7` is a number, a string or a list with one item.
 
-use crate::document::{Document, NodeId, entries, id_of, items, one_or_many};
+use crate::document::{Document, NodeId, entries, items, node_id, one_or_many};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl Shapes {
     ) -> Arc<Shape> {
         let is_within_limits = depth <= MAX_DEPTH && self.0.len() < MAX_SHAPES;
         let schemas = if is_within_limits { schemas } else { &[] };
-        let key = (schemas.iter().copied().map(id_of).collect(), depth);
+        let key = (schemas.iter().copied().map(node_id).collect(), depth);
         if let Some(known) = self.0.get(&key) {
             return known.clone();
         }

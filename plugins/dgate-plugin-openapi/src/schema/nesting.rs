@@ -12,7 +12,7 @@ const MAX_RECURSION: usize = 2048;
 
 pub(super) struct NestingLimits {
     /// The definitions to which a reference was removed, because it is circular or too deep.
-    pub(super) cut: Vec<usize>,
+    pub(super) unlinked_definitions: Vec<usize>,
     /// The number of levels that a value may have.
     pub(super) max_value_depth: usize,
 }
@@ -22,20 +22,20 @@ pub(super) fn limit(definitions: &mut [Value]) -> NestingLimits {
     let mut meter = HeightMeter {
         definitions,
         heights: vec![None; count],
-        cut: Vec::new(),
+        unlinked_definitions: Vec::new(),
     };
     for index in 0..count {
         meter.definition(index, 0);
     }
-    let mut tallest = 1;
+    let mut max_height = 1;
     for index in 0..count {
         let mut schema = meter.definitions[index].take();
-        tallest = tallest.max(meter.tallest_within(&mut schema));
+        max_height = max_height.max(meter.max_height_within(&mut schema));
         meter.definitions[index] = schema;
     }
     NestingLimits {
-        cut: meter.cut,
-        max_value_depth: MAX_RECURSION / tallest,
+        unlinked_definitions: meter.unlinked_definitions,
+        max_value_depth: MAX_RECURSION / max_height,
     }
 }
 
@@ -43,7 +43,7 @@ struct HeightMeter<'a> {
     /// A definition is null while it is being measured.
     definitions: &'a mut [Value],
     heights: Vec<Option<usize>>,
-    cut: Vec<usize>,
+    unlinked_definitions: Vec<usize>,
 }
 
 impl HeightMeter<'_> {
@@ -60,28 +60,28 @@ impl HeightMeter<'_> {
     }
 
     fn height(&mut self, schema: &mut Value, depth: usize) -> usize {
-        let mut below = 0;
+        let mut child_height = 0;
         if let Some(target) = schema["$ref"].as_str()
             && let Ok(index) = target.trim_start_matches(DEFINITIONS).parse()
         {
-            below = self.definition(index, depth + 1).unwrap_or_else(|| {
-                self.cut.push(index);
+            child_height = self.definition(index, depth + 1).unwrap_or_else(|| {
+                self.unlinked_definitions.push(index);
                 *schema = json!({INEXACT: true});
                 0
             });
         }
         for child in subschemas(schema, applies_to_same_value) {
-            below = below.max(self.height(child, depth + 1));
+            child_height = child_height.max(self.height(child, depth + 1));
         }
-        below + 1
+        child_height + 1
     }
 
-    fn tallest_within(&mut self, schema: &mut Value) -> usize {
-        let own = self.height(schema, 0);
+    fn max_height_within(&mut self, schema: &mut Value) -> usize {
+        let schema_height = self.height(schema, 0);
         let children = subschemas(schema, |_| true).into_iter();
         children
-            .map(|child| self.tallest_within(child))
-            .fold(own, usize::max)
+            .map(|child| self.max_height_within(child))
+            .fold(schema_height, usize::max)
     }
 }
 
@@ -92,10 +92,10 @@ fn applies_to_same_value(keyword: &str) -> bool {
     )
 }
 
-fn subschemas(schema: &mut Value, is_wanted: fn(&str) -> bool) -> Vec<&mut Value> {
+fn subschemas(schema: &mut Value, keyword_filter: fn(&str) -> bool) -> Vec<&mut Value> {
     let mut found = Vec::new();
     let fields = schema.as_object_mut().into_iter().flatten();
-    for (keyword, value) in fields.filter(|(keyword, _)| is_wanted(keyword)) {
+    for (keyword, value) in fields.filter(|(keyword, _)| keyword_filter(keyword)) {
         if holds_schema(keyword) {
             found.push(value);
         } else if holds_list(keyword) {

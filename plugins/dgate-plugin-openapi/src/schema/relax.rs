@@ -1,7 +1,6 @@
-//! Keeps an omitted constraint from rejecting a valid value.
+//! Prevents unsupported schema constraints from causing valid values to be rejected.
 //!
-//! A schema that accepts too much makes `not` accept too little, lets two branches of `oneOf`
-//! match, and sends `if` down the wrong branch. These keywords are weakened around such a schema.
+//! A schema is *inexact* if translation dropped one of its constraints, so it accepts more values than intended. That can make an enclosing keyword stricter: `not` rejects more values, two `oneOf` branches may both match, and `if` may select the wrong branch. Such keywords are removed or weakened, for example by replacing `oneOf` with `anyOf`.
 
 use super::keywords::{holds_list, holds_map, holds_schema};
 use super::{DEFINITIONS, INEXACT, add_constraint};

@@ -1,9 +1,11 @@
-//! Translates the schemas that requests use to JSON Schema 2020-12.
+//! Translates OpenAPI request schemas to JSON Schema 2020-12.
+//!
+//! Each referenced schema becomes a numbered definition in `$defs`. Unsupported constraints are dropped, and their schema is marked `INEXACT` so that `relax` can adjust the keywords that depend on it.
 
 use super::keywords::{has_impossible_enum, holds_list, holds_map, holds_schema, is_supported};
 use super::{DEFINITIONS, INEXACT, SchemaId, Schemas, add_constraint};
 use super::{discriminator, nesting, patterns, relax};
-use crate::document::{Document, NodeId, entries, id_of, items};
+use crate::document::{Document, NodeId, entries, items, node_id};
 use dgate_core::json_schema;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, HashMap};
@@ -17,7 +19,7 @@ const REPRESENTATIONS: [&str; 5] = ["double", "float", "int32", "int64", "passwo
 struct Context<'a> {
     /// The properties that other schemas of the same object declare as `readOnly`.
     read_only: BTreeSet<&'a str>,
-    /// Whether one of the schema's own subtypes includes it.
+    /// Whether the schema is inherited by one of its subtypes through `allOf`. Subtype selection is then skipped, because it would lead back to that subtype.
     is_base: bool,
 }
 
@@ -67,7 +69,7 @@ impl<'a> SchemaCompiler<'a> {
             }
         }
         let limits = nesting::limit(&mut definitions);
-        for index in limits.cut {
+        for index in limits.unlinked_definitions {
             self.document.warn(
                 self.sources[index].0,
                 "a reference to it is circular or nested too deeply",
@@ -98,7 +100,7 @@ impl<'a> SchemaCompiler<'a> {
         }
         *self
             .indexes
-            .entry((id_of(schema), context.clone()))
+            .entry((node_id(schema), context.clone()))
             .or_insert_with(|| {
                 self.sources.push((schema, context));
                 self.sources.len() - 1
@@ -231,10 +233,12 @@ impl<'a> SchemaCompiler<'a> {
             "format" => self.add_format(value, out),
             "pattern" => match self.pattern(value.as_str().unwrap_or_default()) {
                 Ok(split) if split.get(keyword).is_none() => add_constraint(out, split),
-                Ok(mut plain) => out[keyword] = plain[keyword].take(),
+                Ok(mut pattern_schema) => out[keyword] = pattern_schema[keyword].take(),
                 Err(cause) => self.omit(value, &cause, out),
             },
-            "patternProperties" if !entries(value).all(|(name, _)| self.is_plain_pattern(name)) => {
+            "patternProperties"
+                if !entries(value).all(|(name, _)| self.is_supported_verbatim(name)) =>
+            {
                 self.omit(value, "a pattern is invalid or unsupported", out);
             }
             "then" | "else" => out[keyword] = self.translate(value, context.clone()),
@@ -261,7 +265,7 @@ impl<'a> SchemaCompiler<'a> {
             .clone()
     }
 
-    fn is_plain_pattern(&mut self, pattern: &'a str) -> bool {
+    fn is_supported_verbatim(&mut self, pattern: &'a str) -> bool {
         self.pattern(pattern)
             .is_ok_and(|schema| schema["pattern"] == pattern)
     }
@@ -279,7 +283,7 @@ impl<'a> SchemaCompiler<'a> {
             if !is_known && !matches!(name, "binary" | "byte") {
                 self.document.warn(
                     format,
-                    format!("the format `{name}` is unknown, here and elsewhere"),
+                    format!("the format `{name}` is unknown (reported only once)"),
                 );
             }
             is_known
@@ -332,24 +336,24 @@ impl<'a> SchemaCompiler<'a> {
 
     fn choice(&mut self, keyword: &str, branches: &[&'a Value], context: &Context<'a>) -> Value {
         self.translated_count += branches.len();
-        let mut others = Vec::new();
+        let mut non_null_branches = Vec::new();
         for branch in branches.iter().filter(|branch| branch["type"] != "null") {
-            others.push(self.reference(branch, context.clone()));
+            non_null_branches.push(self.reference(branch, context.clone()));
         }
-        let allows_null = others.len() < branches.len();
-        let choice = match others.len() {
+        let allows_null = non_null_branches.len() < branches.len();
+        let choice = match non_null_branches.len() {
             0 if allows_null => json!({"type": "null"}),
             0 => json!({INEXACT: true}),
-            1 => others.remove(0),
+            1 => non_null_branches.remove(0),
             // Inside `if`, the validator does not collect the errors of every branch, which takes
             // exponential time with a recursive schema.
-            _ => json!({"if": {keyword: others}, "else": false}),
+            _ => json!({"if": {keyword: non_null_branches}, "else": false}),
         };
         if allows_null { or_null(choice) } else { choice }
     }
 }
 
-/// Unlike `anyOf`, this form reports the location of an error inside the value.
+/// Makes a schema nullable. Uses `if` and `else` because `anyOf` would hide the location of errors inside the value.
 fn or_null(schema: Value) -> Value {
     let mut out = json!({"if": {"type": "null"}});
     out["else"] = schema;

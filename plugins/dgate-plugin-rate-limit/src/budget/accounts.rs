@@ -1,6 +1,6 @@
-//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the
-//! amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit
-//! changes, and can be fractional or exceed the limit.
+//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit changes, and can be fractional or exceed the limit.
+//!
+//! Changed balances are collected for the journal, which persists them and replicates them to other nodes. Accounts are grouped into *pools* with separate capacity limits, so that a busy pool cannot evict another pool's accounts.
 
 use crate::gcra::{KEYS_PER_SHARD, SHARDS};
 use parking_lot::{Mutex, MutexGuard};
@@ -29,7 +29,7 @@ impl Balance {
     }
 }
 
-/// Compares two rates, either of which may have been rounded in a stored record.
+/// Compares two rates with a relative tolerance, because serialization may have rounded them.
 pub(super) fn is_same_rate(a: f64, b: f64) -> bool {
     (a - b).abs() <= a * 1e-12
 }
@@ -67,7 +67,7 @@ pub(super) struct AccountRef {
     /// Each pool has its own capacity, so a new account evicts only accounts of the same pool.
     pub(super) pool: u32,
     /// Whether the account is persisted in the journal.
-    pub(super) is_recorded: bool,
+    pub(super) is_persistent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -76,11 +76,11 @@ struct Account {
     /// The balance before the rate last changed, for [`Accounts::balance_with_rate`].
     previous: Option<Box<Balance>>,
     pool: u32,
-    is_recorded: bool,
+    is_persistent: bool,
     /// Whether this process has charged the account.
     is_charged_here: bool,
     /// The amount charged locally since the last journal write, or `None` if no write is needed.
-    unrecorded: Option<f64>,
+    unsaved_amount: Option<f64>,
 }
 
 impl Account {
@@ -144,7 +144,7 @@ pub(super) struct Accounts(Box<[Mutex<Shard>]>);
 /// The result of [`Accounts::charge`].
 pub(super) struct ChargeResult {
     pub(super) spent_before: f64,
-    pub(super) needs_record: bool,
+    pub(super) needs_write: bool,
 }
 
 impl Accounts {
@@ -155,9 +155,9 @@ impl Accounts {
     /// Charges `amount` and switches the account to `to.rate`.
     pub(super) fn charge(&self, to: AccountRef, amount: f64, now: f64) -> ChargeResult {
         let mut shard = self.shard(to.key);
-        let known = shard.accounts.get(&to.key).map(|account| account.balance);
-        let spent_before = known.map_or(0.0, |balance| balance.spent_at(now));
-        let has_new_rate = known.is_some_and(|balance| balance.rate != to.rate);
+        let current_balance = shard.accounts.get(&to.key).map(|account| account.balance);
+        let spent_before = current_balance.map_or(0.0, |balance| balance.spent_at(now));
+        let has_new_rate = current_balance.is_some_and(|balance| balance.rate != to.rate);
         let is_changed = amount > 0.0 || has_new_rate;
         if is_changed {
             let account = shard.open(to.key, to.pool, now);
@@ -167,14 +167,14 @@ impl Accounts {
                 rate: to.rate,
             });
             account.is_charged_here |= amount > 0.0;
-            if to.is_recorded {
-                account.is_recorded = true;
-                *account.unrecorded.get_or_insert_default() += amount;
+            if to.is_persistent {
+                account.is_persistent = true;
+                *account.unsaved_amount.get_or_insert_default() += amount;
             }
         }
         ChargeResult {
             spent_before,
-            needs_record: is_changed && to.is_recorded,
+            needs_write: is_changed && to.is_persistent,
         }
     }
 
@@ -203,8 +203,8 @@ impl Accounts {
             at: account.balance.at.max(now),
             rate: to.rate,
         });
-        account.is_recorded = true;
-        account.unrecorded.get_or_insert_default();
+        account.is_persistent = true;
+        account.unsaved_amount.get_or_insert_default();
     }
 
     pub(super) fn has_pool(&self, pool: u32) -> bool {
@@ -218,10 +218,14 @@ impl Accounts {
     pub(super) fn merge(&self, update: BalanceUpdate, now: f64) -> bool {
         let mut shard = self.shard(update.key);
         let account = shard.open(update.key, update.pool, now);
-        let own = account.balance;
-        let other = update.balance;
-        let newest = if other.at > own.at { other } else { own };
-        let remote_spent = other.spent_at(newest.at);
+        let local_balance = account.balance;
+        let remote_balance = update.balance;
+        let newest = if remote_balance.at > local_balance.at {
+            remote_balance
+        } else {
+            local_balance
+        };
+        let remote_spent = remote_balance.spent_at(newest.at);
         // Only nodes that charge the account sum the deltas, and they publish the total. Updates
         // restored from a backup arrive in any order, so a balance may already include them.
         let added = if account.is_charged_here {
@@ -230,14 +234,15 @@ impl Accounts {
         } else {
             0.0
         };
-        let spent = (own.spent_at(newest.at) + added).max(remote_spent);
+        let spent = (local_balance.spent_at(newest.at) + added).max(remote_spent);
         account.set_balance(Balance { spent, ..newest });
-        account.is_recorded = true;
-        let needs_record = added > 0.0 && spent > remote_spent * (1.0 + 1e-6);
-        if needs_record {
-            account.unrecorded.get_or_insert_default();
+        account.is_persistent = true;
+        // The tolerance prevents rounding errors from triggering another update.
+        let needs_write = added > 0.0 && spent > remote_spent * (1.0 + 1e-6);
+        if needs_write {
+            account.unsaved_amount.get_or_insert_default();
         }
-        needs_record
+        needs_write
     }
 
     /// Marks all persistent balances for rewriting. Returns whether there are any.
@@ -248,34 +253,34 @@ impl Accounts {
                 .lock()
                 .accounts
                 .values_mut()
-                .filter(|account| account.is_recorded)
+                .filter(|account| account.is_persistent)
             {
-                account.unrecorded.get_or_insert_default();
+                account.unsaved_amount.get_or_insert_default();
                 has_any = true;
             }
         }
         has_any
     }
 
-    /// Collects all balances in `whole_shard` and up to `max_changes` changes from other shards.
+    /// Collects all balances in `snapshot_shard` and up to `max_changes` changes from other shards.
     /// Also returns whether changes remain.
     pub(super) fn collect_updates(
         &self,
-        whole_shard: usize,
+        snapshot_shard: usize,
         mut max_changes: usize,
         now: f64,
     ) -> (Vec<BalanceUpdate>, bool) {
         // Drop expired accounts, or a deleted plugin entry's pool would stay in memory.
-        self.0[whole_shard]
+        self.0[snapshot_shard]
             .lock()
-            .retain(|account| account.unrecorded.is_some() || account.balance.end() > now);
+            .retain(|account| account.unsaved_amount.is_some() || account.balance.end() > now);
         let mut updates = Vec::new();
         // Rotate the starting shard, so that `max_changes` cannot starve any shard.
-        for index in (whole_shard..SHARDS).chain(0..whole_shard) {
+        for index in (snapshot_shard..SHARDS).chain(0..snapshot_shard) {
             for (key, account) in &mut self.0[index].lock().accounts {
-                let is_due = index == whole_shard && account.is_recorded;
-                if !is_due {
-                    if account.unrecorded.is_none() {
+                let is_in_snapshot = index == snapshot_shard && account.is_persistent;
+                if !is_in_snapshot {
+                    if account.unsaved_amount.is_none() {
                         continue;
                     }
                     if max_changes == 0 {
@@ -286,7 +291,7 @@ impl Accounts {
                 updates.push(BalanceUpdate {
                     key: *key,
                     balance: account.balance,
-                    added: account.unrecorded.take().unwrap_or_default(),
+                    added: account.unsaved_amount.take().unwrap_or_default(),
                     pool: account.pool,
                 });
             }
@@ -307,7 +312,7 @@ mod tests {
         key: 7,
         rate: 1.0,
         pool: 0,
-        is_recorded: true,
+        is_persistent: true,
     };
 
     fn charge(accounts: &Accounts, to: AccountRef, amount: f64, now: f64) -> f64 {

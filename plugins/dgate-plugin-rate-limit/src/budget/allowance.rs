@@ -28,7 +28,7 @@ pub(super) struct Allowance {
     /// The time until a calendar quota resets.
     period_left: Option<Duration>,
     /// The minimum remaining amount required to allow a request.
-    needed: f64,
+    min_remaining: f64,
 }
 
 impl Allowance {
@@ -50,14 +50,14 @@ impl Allowance {
             limit = limit.floor();
         }
         let mut burst = limit * (config.exact_burst() / config.exact_limit());
-        let mut needed = 1.0;
+        let mut min_remaining = 1.0;
         if config.count == Count::Cost && meter.is_some() {
-            // Only enough to absorb rounding errors.
-            needed = burst * 1e-9;
+            // A calendar quota can be spent completely, so the threshold only absorbs rounding errors.
+            min_remaining = burst * 1e-9;
         } else if config.count == Count::Cost {
             // The budget refills continuously, so a zero threshold would allow requests immediately
             // after it is exhausted.
-            needed = (burst / 1000.0).min(1.0);
+            min_remaining = (burst / 1000.0).min(1.0);
         } else {
             burst = burst.round().max(1.0) - f64::from(config.reserve);
         }
@@ -68,7 +68,7 @@ impl Allowance {
             burst,
             rate: limit / config.window.as_secs_f64(),
             debt_rate: None,
-            needed,
+            min_remaining,
             window: length.unwrap_or(config.window.get()),
             period_left,
         }
@@ -80,7 +80,7 @@ impl Allowance {
 
     /// The highest spent amount at which a request passes.
     fn ceiling(self) -> f64 {
-        self.burst - self.needed
+        self.burst - self.min_remaining
     }
 
     /// Evaluates a request that costs `price` against an account that has already `spent` an
@@ -132,7 +132,7 @@ impl Allowance {
 
 /// Reads the limit override from the consumer's metadata field `name`.
 fn metadata_limit(ctx: &Exchange, name: &str) -> Option<f64> {
-    static NO_NUMBER: NamespaceRateLimit<1> = NamespaceRateLimit::new();
+    static WARNING_LIMIT: NamespaceRateLimit<1> = NamespaceRateLimit::new();
     let consumer = ctx.identity()?;
     let value = consumer.metadata.get(name)?;
     if value.is_null() {
@@ -140,7 +140,7 @@ fn metadata_limit(ctx: &Exchange, name: &str) -> Option<f64> {
     }
     let metadata_limit = parse_limit(value);
     if metadata_limit.is_none()
-        && let Some(suppressed) = NO_NUMBER.admit(ctx.namespace().as_deref())
+        && let Some(suppressed) = WARNING_LIMIT.admit(ctx.namespace().as_deref())
     {
         tracing::warn!(
             target: LOG_TARGET,
@@ -148,7 +148,7 @@ fn metadata_limit(ctx: &Exchange, name: &str) -> Option<f64> {
             consumer = consumer.name,
             limit_from = name,
             suppressed,
-            "the metadata of a consumer has no number for `limit_from`, so `limit` applies"
+            "the consumer's `limit_from` metadata value is not a number; using `limit`"
         );
     }
     Some(metadata_limit?.clamp(0.0, MAX_AMOUNT))

@@ -109,7 +109,7 @@ fn holder(by: &Key, key: u128, ctx: &Exchange, headers: &HeaderMap) -> BudgetHol
             ctx.namespace(),
             ctx.identity().map(|consumer| consumer.name.clone()),
         ),
-        // Show a hash, because the header value is often a credential.
+        // Show the top 48 bits of the hashed key, because the header value is often a credential.
         Key::Header(name) if !shown(ctx, headers, name).is_empty() => {
             BudgetHolder::new(by.word(), None, Some(format!("#{:012x}", key >> 80)))
         }

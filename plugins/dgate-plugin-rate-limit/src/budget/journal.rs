@@ -32,8 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of balance updates per record.
 const MAX_UPDATES: usize = 4096;
 
-/// Leaves room for a shard with one pool, so a page of [`JournalKind::Budgets`] never has several
-/// parts.
+/// Maximum number of changes per page. Reserves space for the snapshot of a single-pool shard, so that a [`JournalKind::Budgets`] page always fits in one record.
 const MAX_CHANGES: usize = MAX_UPDATES - KEYS_PER_SHARD;
 
 /// The range for the lifetime of a page, in seconds.
@@ -55,8 +54,7 @@ impl JournalKind {
     fn ring_size(self) -> u64 {
         match self {
             Self::Budgets => SHARDS as u64,
-            // The parts of a page are not written atomically, so they must not replace the only
-            // copy of their shard.
+            // A multi-part page is not written atomically. The extra slot ensures that it never overwrites the only complete snapshot of its shard.
             Self::FixedWindows => SHARDS as u64 + 1,
         }
     }
@@ -163,7 +161,7 @@ impl Journal {
     /// Charges `amount` and returns the amount spent before.
     pub(super) fn charge(&self, to: AccountRef, amount: f64) -> f64 {
         let charged = self.accounts.charge(to, amount, now());
-        if charged.needs_record {
+        if charged.needs_write {
             self.note_change();
         }
         charged.spent_before

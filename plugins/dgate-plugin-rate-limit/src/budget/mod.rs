@@ -93,7 +93,7 @@ impl Budget {
         let limit = allowance.limit;
         let window = self.config.window;
         let unit = self.config.count.word();
-        let reached = match (self.config.period, self.config.count) {
+        let summary = match (self.config.period, self.config.count) {
             (Some(period), Count::Cost) => {
                 format!("the budget of {limit} per {} is spent", period.as_str())
             }
@@ -105,7 +105,7 @@ impl Budget {
             (None, _) => format!("the limit of {limit} {unit} in {window} is reached"),
         };
         let advice = if allowance.is_zero() {
-            "ask for a higher one".to_owned()
+            "request a higher limit".to_owned()
         } else {
             format!("try again in {wait} s")
         };
@@ -117,7 +117,7 @@ impl Budget {
         let mut error = Error::new(ErrorKind::RateLimited)
             .with_plugin("rate-limit")
             .with_status(self.status)
-            .with_detail(format!("{reached}: {advice}"));
+            .with_detail(format!("{summary}: {advice}"));
         for (name, value) in &headers {
             error = error.with_header(name.clone(), value.clone());
         }
@@ -127,12 +127,13 @@ impl Budget {
     fn add_headers(&self, allowance: Allowance, verdict: Verdict, response: &mut Response) {
         self.add_ratelimit_headers(allowance, verdict, response.headers_mut());
         // If several budgets apply, report the one with the fewest remaining tokens.
-        let shown = response.extensions().get::<ReportedTokens>();
-        let is_tightest = shown.is_none_or(|shown| verdict.remaining < shown.0);
+        let reported_tokens = response.extensions().get::<ReportedTokens>();
+        let is_tightest =
+            reported_tokens.is_none_or(|reported_tokens| verdict.remaining < reported_tokens.0);
         if self.config.count == Count::Tokens && is_tightest {
             headers::set_token_headers(allowance.limit as u64, verdict, response.headers_mut());
-            let shown = ReportedTokens(verdict.remaining);
-            response.extensions_mut().insert(shown);
+            let reported_tokens = ReportedTokens(verdict.remaining);
+            response.extensions_mut().insert(reported_tokens);
         }
     }
 

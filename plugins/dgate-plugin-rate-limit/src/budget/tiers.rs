@@ -27,7 +27,7 @@ pub(super) struct TierLeases {
 impl TierLeases {
     pub(super) fn new(config: &RateLimitConfig, setup: &Setup) -> Self {
         let mut setup = setup.clone();
-        // Nodes of earlier releases use these names for the same buckets.
+        // The location is part of the cluster bucket's name, so it must match what earlier releases use during a rolling upgrade.
         match &config.zone {
             Some(zone) if config.limit_from.is_some() => setup.place = format!("zone/{zone}"),
             Some(zone) => setup.place = crate::zones::place(zone, config),
@@ -56,17 +56,17 @@ impl TierLeases {
         let mut config = config.clone();
         config.limit = limit;
         let leases = Arc::new(Leases::new(&config, rate, &self.setup, None));
-        let before = shard.rcu(|known| {
-            // The cluster has the counts, so clearing a full shard loses only spare tokens.
-            let mut tiers = if known.len() < TIERS_PER_SHARD {
-                HashMap::clone(known)
+        let before = shard.rcu(|current_tiers| {
+            // Clearing a full shard is safe: the cluster stores the counts, so only unused leased tokens are lost.
+            let mut tiers = if current_tiers.len() < TIERS_PER_SHARD {
+                HashMap::clone(current_tiers)
             } else {
                 HashMap::new()
             };
             tiers.entry(limit).or_insert_with(|| leases.clone());
             tiers
         });
-        // Another worker may have been faster.
+        // If another worker inserted this tier first, use its leases.
         Some(before.get(&limit).cloned().unwrap_or(leases))
     }
 }

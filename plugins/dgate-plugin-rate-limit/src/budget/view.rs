@@ -38,17 +38,17 @@ impl AdminView {
     }
 
     /// Returns an account's limit and, unless the account is unused, its locator.
-    fn find(&self, wanted: BudgetAccount) -> (Allowance, Option<AccountLocator>) {
+    fn find(&self, account: BudgetAccount) -> (Allowance, Option<AccountLocator>) {
         let budget = &self.budget;
-        let BudgetAccount::Recent(key) = wanted else {
-            let ctx = exchange_for(&wanted);
+        let BudgetAccount::Recent(key) = account else {
+            let ctx = exchange_for(&account);
             let allowance = budget.allowance(&ctx);
             let locator = budget.accounts.locator(allowance, &ctx, &HeaderMap::new());
-            let is_used = !matches!(wanted, BudgetAccount::Unused);
+            let is_used = !matches!(account, BudgetAccount::Unused);
             return (allowance, is_used.then_some(locator));
         };
         let consumer = budget.holders.holder(key).and_then(consumer_account);
-        let ctx = exchange_for(&consumer.unwrap_or(wanted));
+        let ctx = exchange_for(&consumer.unwrap_or(account));
         let limit_override = budget
             .config
             .limit_from

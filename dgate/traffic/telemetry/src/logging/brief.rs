@@ -23,13 +23,13 @@ pub struct SourceExcerpt {
     pub lines: String,
 }
 
-const MODULE: &str = "dgate::module";
-const FAILURE: &str = "dgate_core::layer::trace";
-const ACCESS: &str = "dgate::access";
+const MODULE_TARGET: &str = "dgate::module";
+const FAILURE_TARGET: &str = "dgate_core::layer::trace";
+const ACCESS_TARGET: &str = "dgate::access";
 
 /// Fields that help correlate production traffic but are noise during local development.
 #[rustfmt::skip]
-const OMITTED: &[&str] = &[
+const OMITTED_FIELDS: &[&str] = &[
     "attempt", "attempts", "bytes", "client", "error.source", "exchange.id", "host", "protocol", "request_bytes",
     "revision", "trace_id", "user_agent",
 ];
@@ -45,15 +45,16 @@ pub(super) fn write(
     mut record: Record<'_>,
     source_lines: Option<&SourceLines>,
 ) {
-    if [MODULE, FAILURE, ACCESS].contains(&record.target) {
+    if [MODULE_TARGET, FAILURE_TARGET, ACCESS_TARGET].contains(&record.target) {
         record.fields.retain(|(name, value)| {
             let is_default = *name == "namespace" && value.text() == "default";
-            !is_default && !OMITTED.contains(name)
+            !is_default && !OMITTED_FIELDS.contains(name)
         });
     }
     let message = field(&record, "message").to_owned();
-    let is_exception =
-        record.target == MODULE && record.level <= Level::WARN && message.contains("\n    at ");
+    let is_exception = record.target == MODULE_TARGET
+        && record.level <= Level::WARN
+        && message.contains("\n    at ");
     if !is_exception {
         style.write(out, &record);
         return;
@@ -76,6 +77,7 @@ pub(super) fn write(
     }
     for line in lines.take(MAX_EXCEPTION_LINES) {
         out.extend_from_slice(b"    ");
+        // The line is already shortened. The larger limit leaves room for escape sequences.
         escape::text(out, &line, EscapeMode::Bare, 8 * MAX_EXCEPTION_LINE_BYTES);
         out.push(b'\n');
     }
@@ -92,14 +94,14 @@ impl ModuleFailures {
     /// one of them.
     pub(super) fn is_repeated_by(&self, record: &Record<'_>) -> bool {
         let request_id = field(record, "exchange.id");
-        if record.target == MODULE && record.level == Level::ERROR {
+        if record.target == MODULE_TARGET && record.level == Level::ERROR {
             let mut logged = self.0.lock();
             logged.push_front(request_id.to_owned());
             logged.truncate(Self::CAPACITY);
         }
         let module_codes = [ErrorKind::Module.code(), ErrorKind::ModuleLimit.code()];
         // The record of a truncated body has no `error.source`, and is always shown.
-        record.target == FAILURE
+        record.target == FAILURE_TARGET
             && module_codes.contains(&field(record, "error.kind"))
             && !field(record, "error.source").is_empty()
             && self.0.lock().iter().any(|id| id == request_id)
@@ -107,7 +109,10 @@ impl ModuleFailures {
 }
 
 fn field<'a>(record: &'a Record<'_>, name: &str) -> &'a str {
-    let found = record.fields.iter().find(|(known, _)| *known == name);
+    let found = record
+        .fields
+        .iter()
+        .find(|(field_name, _)| *field_name == name);
     found.map_or("", |(_, value)| value.text())
 }
 
@@ -138,10 +143,10 @@ mod tests {
     #[test]
     fn a_failure_is_omitted_only_if_its_module_logged_an_error() {
         let failures = ModuleFailures::default();
-        assert!(!failures.is_repeated_by(&record(MODULE, "a", "")));
-        assert!(failures.is_repeated_by(&record(FAILURE, "a", "module_error")));
-        assert!(!failures.is_repeated_by(&record(FAILURE, "a", "upstream_timeout")));
+        assert!(!failures.is_repeated_by(&record(MODULE_TARGET, "a", "")));
+        assert!(failures.is_repeated_by(&record(FAILURE_TARGET, "a", "module_error")));
+        assert!(!failures.is_repeated_by(&record(FAILURE_TARGET, "a", "upstream_timeout")));
         // A native plugin fails with the same code, but logs nothing itself.
-        assert!(!failures.is_repeated_by(&record(FAILURE, "b", "module_error")));
+        assert!(!failures.is_repeated_by(&record(FAILURE_TARGET, "b", "module_error")));
     }
 }

@@ -14,7 +14,7 @@ const VERSION: &str = "8.11.0";
 
 /// Writes the record as a JSON object, truncating each string to `max_bytes`.
 pub(super) fn write(out: &mut Vec<u8>, record: &Record<'_>, max_bytes: usize) {
-    let has_field = |wanted: &str| record.fields.iter().any(|(name, _)| *name == wanted);
+    let has_field = |field_name: &str| record.fields.iter().any(|(name, _)| *name == field_name);
     let is_request = has_field("method") || has_field("status");
     let has_error = has_field("error");
     let level = record.level.as_str().to_ascii_lowercase();
@@ -64,6 +64,7 @@ fn write_nested(out: &mut Vec<u8>, fields: &[(Cow<'_, str>, FieldValue<'_>)], ma
         let mut parts = parts.skip(common_depth).peekable();
         while let Some(part) = parts.next() {
             out.push(b'"');
+            // A byte expands to at most six (`\u0000`), so a key is never truncated.
             escape::text(out, part, EscapeMode::Json, part.len() * 6);
             out.extend_from_slice(b"\":");
             if parts.peek().is_some() {

@@ -14,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
 /// The maximum total string size for the fast path, chosen so that the line never needs truncating.
-const MAX_DIRECT_BYTES: usize = 6 << 10;
+const MAX_FAST_PATH_BYTES: usize = 6 << 10;
 
 /// Writes the lines of access records. Results of writes are ignored, because writing to a vector
 /// cannot fail.
@@ -36,14 +36,15 @@ impl AccessFormatter {
 
     pub(super) fn line(&mut self, out: &mut Vec<u8>, time: SystemTime, record: &AccessRecord) {
         let strings = record.all_texts();
-        let direct =
-            strings.len() <= MAX_DIRECT_BYTES && is_plain(strings) && record.added().len() == 0;
+        let use_fast_path = strings.len() <= MAX_FAST_PATH_BYTES
+            && needs_no_escaping(strings)
+            && record.added().len() == 0;
         match self.style.format {
             LogFormat::Combined => combined::write(out, time, record),
             _ if self.style.is_brief => {
                 brief::write(self.style, out, Record::from_access(time, record), None);
             }
-            LogFormat::Json if direct => {
+            LogFormat::Json if use_fast_path => {
                 out.extend_from_slice(br#"{"timestamp":""#);
                 self.time(out, time);
                 out.extend_from_slice(br#"","level":"INFO","severity":"INFO","message":""#);
@@ -52,7 +53,7 @@ impl AccessFormatter {
                 record.fields(&mut UnescapedWriter::<true>(out));
                 out.extend_from_slice(b",\"target\":\"dgate::access\"}\n");
             }
-            LogFormat::Text if direct && !self.style.color => {
+            LogFormat::Text if use_fast_path && !self.style.color => {
                 self.time(out, time);
                 out.extend_from_slice(b"  INFO dgate::access: ");
                 out.extend_from_slice(AccessRecord::MESSAGE.as_bytes());
@@ -91,7 +92,7 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
             (false, true) => (b" ", b"=\""),
             (false, false) => (b" ", b"="),
         };
-        // The compiler folds these constants together, so the vector needs only one capacity check.
+        // Assemble the separator and name on the stack, in a buffer that fits the longest field name. After inlining, they become one constant, so the vector needs only one capacity check.
         let mut start = [0; 32];
         let name_start = before.len();
         let name_end = before.len() + name.len();
@@ -101,9 +102,9 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
         out.extend_from_slice(&start[..name_end + after.len()]);
         match value {
             Value::Text(text) => out.extend_from_slice(text),
-            Value::Number(value) => number(out, value),
-            Value::Thousandths(value) => thousandths(out, value),
-            Value::Address(ip) => address(out, ip),
+            Value::Number(value) => write_number(out, value),
+            Value::Thousandths(value) => write_thousandths(out, value),
+            Value::Address(ip) => write_address(out, ip),
         }
         if quoted {
             out.push(b'"');
@@ -111,22 +112,22 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
     }
 }
 
-/// Whether neither format escapes a character of the text. The loop has no early exit, so that it
-/// is vectorized.
-fn is_plain(text: &[u8]) -> bool {
-    let plain = |b: u8| (b' '..=b'~').contains(&b) & (b != b'"') & (b != b'\\');
-    text.iter().fold(true, |all, b| all & plain(*b))
+/// Whether the string can be written unescaped in both the text and JSON formats. The loop has no early exit, so that the compiler can vectorize it.
+fn needs_no_escaping(text: &[u8]) -> bool {
+    let is_safe_byte = |b: u8| (b' '..=b'~').contains(&b) & (b != b'"') & (b != b'\\');
+    text.iter().fold(true, |all, b| all & is_safe_byte(*b))
 }
 
-fn thousandths(out: &mut Vec<u8>, value: u64) {
-    number(out, value / 1000);
+/// Writes `value / 1000` with one to three decimal places, such as `1.5` for 1500.
+fn write_thousandths(out: &mut Vec<u8>, value: u64) {
+    write_number(out, value / 1000);
     let [first, second, third] = digits::<3>(value);
     out.extend_from_slice(&[b'.', first, second, third]);
     let zeros = usize::from(third == b'0') + usize::from(third == b'0' && second == b'0');
     out.truncate(out.len() - zeros);
 }
 
-fn number(out: &mut Vec<u8>, value: u64) {
+fn write_number(out: &mut Vec<u8>, value: u64) {
     match value {
         0..10 => out.push(b'0' + value as u8),
         _ => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
@@ -143,11 +144,11 @@ fn digits<const N: usize>(mut value: u64) -> [u8; N] {
     digits
 }
 
-fn address(out: &mut Vec<u8>, ip: IpAddr) {
+fn write_address(out: &mut Vec<u8>, ip: IpAddr) {
     match ip {
         IpAddr::V4(ip) => {
             for octet in ip.octets() {
-                number(out, octet.into());
+                write_number(out, octet.into());
                 out.push(b'.');
             }
             out.pop();
@@ -164,7 +165,7 @@ mod tests {
     fn latencies_look_like_floats() {
         for micros in (0..2100).chain([86_400_000_001]) {
             let mut out = Vec::new();
-            thousandths(&mut out, micros);
+            write_thousandths(&mut out, micros);
             assert_eq!(out, format!("{:?}", micros as f64 / 1000.0).into_bytes());
         }
     }

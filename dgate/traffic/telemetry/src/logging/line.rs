@@ -51,7 +51,7 @@ impl Style {
                 return;
             }
             out.truncate(start);
-            // One retry is enough for a single oversized string. Several need more iterations.
+            // Lower the per-string limit by the excess plus a 16-byte margin, but by at most a quarter per iteration, because several strings may contribute to the excess.
             max_bytes = max_bytes
                 .saturating_sub(size - MAX_LINE_BYTES + 16)
                 .max(max_bytes * 3 / 4);

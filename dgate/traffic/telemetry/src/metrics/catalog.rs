@@ -48,11 +48,11 @@ catalog! {
     dgate_cluster_applied_revision gauge Scrape "The revision that this node has applied.";
     dgate_cluster_certificate_expiry_timestamp_seconds gauge Scrape "When the certificate of this node, or of its authority, expires.";
     dgate_cluster_expected_voters gauge Scrape "The setting cluster.expect.";
-    dgate_cluster_has_leader gauge Scrape "1 if this node is or reaches a leader that has a majority.";
+    dgate_cluster_has_leader gauge Scrape "1 if this node is the leader or can reach it, and the leader has a quorum.";
     dgate_cluster_lag_entries gauge Scrape "Committed log entries that this node has not applied yet.";
     dgate_cluster_leader gauge Scrape "1 if this node leads its cluster.";
     dgate_cluster_leader_changes_total counter Process "Leader changes observed by this node, excluding the first election.";
-    dgate_cluster_log_size_bytes gauge Process "Size of the entries in the log of the cluster.";
+    dgate_cluster_log_size_bytes gauge Process "Total size of the cluster log entries.";
     dgate_cluster_nodes gauge Scrape "Nodes of the cluster.";
     dgate_cluster_reachable_voters gauge Scrape "Voters that respond to this node and can write their log.";
     dgate_cluster_role gauge Scrape "1 for the role of this node.";
@@ -64,7 +64,7 @@ catalog! {
     dgate_config_last_reload_successful gauge Scrape "1, or 0 if the gateway rejected the last configuration reload.";
     dgate_connections gauge Process "Open client connections.";
     dgate_connections_closed_total counter Process "Client connections closed by the gateway.";
-    dgate_connections_limit gauge Scrape "Connections that max_connections and the limit of open files allow.";
+    dgate_connections_limit gauge Scrape "The effective connection limit, given max_connections and the open file limit.";
     dgate_connections_refused_total counter Process "Connections that were rejected or delayed.";
     dgate_consumer_requests_total counter Resource "Completed requests of a consumer, by status class.";
     dgate_counters_redis_up gauge Scrape "1, or 0 while Redis is unavailable and the gateway uses local counters.";
@@ -74,7 +74,7 @@ catalog! {
     dgate_http3_connections gauge Process "Open HTTP/3 client connections.";
     dgate_http3_retries_total counter Process "QUIC clients that had to prove their address before the handshake.";
     dgate_http3_streams_reset_total counter Process "HTTP/3 streams rejected or reset by the gateway.";
-    dgate_js_entry_seconds histogram Resource "Time for which a module blocked its thread, from 0.2 ms.";
+    dgate_js_entry_seconds histogram Resource "How long a module blocked its thread, for calls of at least 0.2 ms.";
     dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow or failed.";
     dgate_mirror_requests_total counter Scrape "Requests copied by the mirror plugin, by result.";
     dgate_module_duration_seconds histogram Resource "Total hook duration, including time spent waiting.";
@@ -89,9 +89,9 @@ catalog! {
     dgate_requests_total counter Resource "Completed requests, by status class.";
     dgate_response_bytes_total counter Resource "Bytes of response bodies.";
     dgate_retries_skipped_total counter Resource "Retries that were not made.";
-    dgate_rollout_notifications_total counter Process "Attempts to send a notification of a rollout.";
+    dgate_rollout_notifications_total counter Process "Rollout notification delivery attempts.";
     dgate_rollout_share_ratio gauge Scrape "Share of the clients that a candidate serves.";
-    dgate_rollout_state gauge Scrape "1 for the state of the newest rollout of a namespace.";
+    dgate_rollout_state gauge Scrape "1 for the current state of a namespace's latest rollout.";
     dgate_scheduled_runs_skipped_total counter Resource "Scheduled runs that did not start.";
     dgate_split_requests_total counter Scrape "Requests that the plugin traffic-split has sent to a service.";
     dgate_storage_failed gauge Scrape "1 after a failed write or sync, until the gateway restarts.";
@@ -110,10 +110,10 @@ catalog! {
     dgate_token_cost_total counter Scrape "The cost of the tokens of language models, in the currency of the prices.";
     dgate_tokens_total counter Scrape "Language model tokens, by kind.";
     dgate_upstream_attempts_total counter Resource "Retries.";
-    dgate_upstream_duration_seconds histogram Resource "Time of an attempt until the response head or the failure.";
+    dgate_upstream_duration_seconds histogram Resource "Duration of an upstream attempt until its response headers or failure.";
     dgate_upstream_inflight_requests gauge Scrape "Requests in flight.";
     dgate_upstream_requests_total counter Resource "Attempts at an endpoint, by status class; error: missing or broken response; other: ended by the client.";
-    dgate_upstream_waiting_requests gauge Scrape "Requests in the queue of max_inflight.";
+    dgate_upstream_waiting_requests gauge Scrape "Requests queued because of max_inflight.";
     dgate_worker_busy_seconds_total counter Process "Time for which a worker was busy. Its rate is the load, from 0 to 1.";
     dgate_worker_stalled gauge Process "1 while a worker is stalled.";
     dgate_worker_stalls_total counter Process "How often a worker stalled for over a second.";

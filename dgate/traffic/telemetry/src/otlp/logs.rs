@@ -212,7 +212,7 @@ impl RecordEncoder {
             ("trace_id", Field::Text(hex)) => set_id(&mut self.head.trace_id, hex, 16),
             ("span_id", Field::Text(hex)) => {
                 set_id(&mut self.head.span_id, hex, 8);
-                // Only sampled requests have a span.
+                // Set the W3C `sampled` flag, because only sampled requests have a span.
                 self.head.flags = 1;
             }
             ("client", _) => self.attribute("", "client.address", value),

@@ -120,7 +120,7 @@ impl MetricsReader {
 }
 
 impl BatchWriter<'_> {
-    fn metric(&mut self, name: &str, snapshot: &MetricSnapshot, earlier: &MetricsReader) {
+    fn metric(&mut self, name: &str, snapshot: &MetricSnapshot, reader: &MetricsReader) {
         let Some((_, first)) = snapshot.series.first() else {
             return;
         };
@@ -132,7 +132,7 @@ impl BatchWriter<'_> {
             }
             let attributes = names::attributes(key, snapshot.is_built_in, self.state);
             let mut start = |total: f64| {
-                let start = earlier.start(key.get_hash(), total);
+                let start = reader.start(key.get_hash(), total);
                 self.totals
                     .insert(key.get_hash(), SeriesTotal { start, total });
                 start

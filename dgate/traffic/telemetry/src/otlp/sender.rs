@@ -85,13 +85,13 @@ impl Sender {
         Some(self.state.settings.export(self.counters.signal)?.interval)
     }
 
-    /// Waits until the next export is due or `earlier` completes.
-    pub(super) async fn wait_until_due(&mut self, earlier: impl Future<Output = ()>) {
+    /// Waits until the next export is due or `early_trigger` completes.
+    pub(super) async fn wait_until_due(&mut self, early_trigger: impl Future<Output = ()>) {
         let interval = self.interval().unwrap_or(Duration::MAX);
         let due = async {
             tokio::select! {
                 () = sleep(interval) => {}
-                () = earlier => {}
+                () = early_trigger => {}
             }
         };
         self.wait(due).await;

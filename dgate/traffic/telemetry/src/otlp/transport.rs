@@ -22,7 +22,7 @@ use std::time::Duration;
 const USER_AGENT: &str = concat!("dgate/", env!("CARGO_PKG_VERSION"));
 const MAX_RESPONSE: usize = 64 << 10;
 /// The maximum number of bytes to log from a collector's error message.
-const MAX_TEXT: usize = 300;
+const MAX_MESSAGE_BYTES: usize = 300;
 /// The size of the gRPC message prefix: a compression flag and a length.
 const GRPC_PREFIX: usize = 5;
 
@@ -224,12 +224,12 @@ impl Collector {
             if body.first() != Some(&1) {
                 return self.accepted(message);
             }
-            let mut plain = Vec::new();
+            let mut decompressed = Vec::new();
             // Ignore decompression errors, because the status already indicates success.
             let _ = GzDecoder::new(message)
                 .take(MAX_RESPONSE as u64)
-                .read_to_end(&mut plain);
-            return self.accepted(&plain);
+                .read_to_end(&mut decompressed);
+            return self.accepted(&decompressed);
         }
         let message = fields.get("grpc-message").map(HeaderValue::as_bytes);
         let message = percent_decode(message.unwrap_or_default()).decode_utf8_lossy();
@@ -265,7 +265,7 @@ impl Collector {
         for secret in words.filter(|word| word.len() >= 6) {
             message = message.replace(secret, "[redacted]");
         }
-        let message = &message[..message.floor_char_boundary(MAX_TEXT)];
+        let message = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
         if text.is_empty() || message.is_empty() {
             text + message
         } else {

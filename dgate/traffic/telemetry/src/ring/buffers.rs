@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// A request that takes at least this long is slow.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 /// The limits of each smaller buffer.
 const SMALL_MAX_LINES: usize = 1_000;
 const SMALL_MAX_BYTES: usize = 512 << 10;
@@ -70,7 +70,7 @@ impl RetentionClass {
     fn from_response(status: u16, latency: Duration) -> Self {
         match status {
             500.. => Self::ServerError,
-            _ if latency >= SLOW => Self::SlowRequest,
+            _ if latency >= SLOW_THRESHOLD => Self::SlowRequest,
             400.. => Self::ClientError,
             _ => Self::Request,
         }
@@ -84,7 +84,7 @@ impl RetentionClass {
                 .as_ref()
                 .is_none_or(|pattern| statuses.any(|status| pattern.matches(&status.to_string())))
         };
-        let allows_fast = filter.min_latency.is_none_or(|min| min < SLOW);
+        let allows_fast = filter.min_latency.is_none_or(|min| min < SLOW_THRESHOLD);
         let [_namespace, _route, module, ..] = &filter.strings;
         match self {
             Self::Message => true,
@@ -139,8 +139,8 @@ impl Buffers {
         buffer.bytes += line.memory_size();
         buffer.lines.push_back(line);
         while let Some(oldest) = self.pop_excess(class) {
-            let own_class = RetentionClass::from_line(&oldest);
-            if own_class == class {
+            let line_class = RetentionClass::from_line(&oldest);
+            if line_class == class {
                 let buffer = &mut self.0[class as usize];
                 buffer.evicted_until = Some(oldest.time).max(buffer.evicted_until);
                 if class == RetentionClass::Message && has_outcome(&oldest) {
@@ -148,7 +148,7 @@ impl Buffers {
                 }
                 evicted.push(oldest);
             } else {
-                self.push_to(own_class, oldest, evicted);
+                self.push_to(line_class, oldest, evicted);
             }
         }
     }

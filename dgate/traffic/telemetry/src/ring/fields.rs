@@ -18,12 +18,12 @@ pub(crate) fn access_record_json(record: &AccessRecord) -> String {
     fields.string("message", AccessRecord::MESSAGE);
     record.fields(&mut |name: &'static str, value: Value<'_>| match value {
         Value::Text(text) => fields.string(name, &String::from_utf8_lossy(text)),
-        Value::Number(number) => fields.plain(name, number),
-        Value::Thousandths(number) => fields.plain(name, number as f64 / 1000.0),
-        Value::Address(ip) => fields.plain(name, format_args!("\"{ip}\"")),
+        Value::Number(number) => fields.write_literal(name, number),
+        Value::Thousandths(number) => fields.write_literal(name, number as f64 / 1000.0),
+        Value::Address(ip) => fields.write_literal(name, format_args!("\"{ip}\"")),
     });
     for (name, value) in record.added() {
-        fields.plain(name, value);
+        fields.write_literal(name, value);
     }
     fields.text
 }
@@ -54,7 +54,7 @@ impl Fields {
     }
 
     /// Writes a value whose `Display` output is valid JSON.
-    fn plain(&mut self, field: &str, value: impl fmt::Display) {
+    fn write_literal(&mut self, field: &str, value: impl fmt::Display) {
         self.name(field);
         let from = self.text.len();
         // Writing to a string cannot fail.
@@ -67,11 +67,11 @@ impl Fields {
     }
 
     fn string(&mut self, field: &str, value: &str) {
-        let hidden = self
+        let redacted = self
             .secrets
             .as_ref()
             .map(|secrets| secrets.hide(field, value));
-        let value = hidden.as_deref().unwrap_or(value);
+        let value = redacted.as_deref().unwrap_or(value);
         self.name(field);
         let from = self.text.len();
         if value.len() <= MAX_FIELD_BYTES {
@@ -122,22 +122,22 @@ impl Visit for Fields {
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.plain(field.name(), value);
+        self.write_literal(field.name(), value);
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.plain(field.name(), value);
+        self.write_literal(field.name(), value);
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.plain(field.name(), value);
+        self.write_literal(field.name(), value);
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
         if value.is_finite() {
-            self.plain(field.name(), value);
+            self.write_literal(field.name(), value);
         } else {
-            self.plain(field.name(), "null");
+            self.write_literal(field.name(), "null");
         }
     }
 

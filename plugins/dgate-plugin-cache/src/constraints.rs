@@ -3,7 +3,7 @@
 
 use crate::directives::CDN_CACHE_CONTROL;
 use crate::entry::{EntryDraft, read_tags};
-use crate::policy::{LifetimeSource, Policy, ReusePolicy, SenderKind};
+use crate::policy::{IdentityLevel, LifetimeSource, Policy, ReusePolicy};
 use crate::{status, vary};
 use dgate_core::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
@@ -54,18 +54,17 @@ impl SubrequestResult {
 }
 
 /// The caching constraints that a handler's response imposes on its subrequests.
-pub(crate) struct Verdict {
+pub(crate) struct HandlerConstraints {
     /// The caching headers that the handler set itself.
     caching_headers: HeaderMap,
     /// The `Vary` headers, with their values in the handler's request.
     vary: Vec<(HeaderName, Vec<HeaderValue>)>,
     tags: Vec<u8>,
-    /// Whether the handler's response is derived from its only subrequest. Any other subrequest
-    /// might be an authentication check.
+    /// Whether the handler's response is derived from its only subrequest. Otherwise, a subrequest might be an authentication check, which is cached only if its response specifies a lifetime.
     uses_only_call: bool,
 }
 
-impl Verdict {
+impl HandlerConstraints {
     /// `None` if nothing may be stored.
     pub(crate) fn new(
         request: &http::Request<()>,
@@ -102,30 +101,35 @@ impl Verdict {
         })
     }
 
-    /// Applies the constraints to the response of a subrequest with the headers `sent`. Returns
+    /// Applies the constraints to the response of a subrequest with the headers `subrequest_headers`. Returns
     /// `None` if the response must not be stored.
     pub(crate) fn amend(
         &self,
         mut draft: EntryDraft,
         policy: &Policy,
-        sender: SenderKind,
-        sent: &HeaderMap,
+        identity_level: IdentityLevel,
+        subrequest_headers: &HeaderMap,
     ) -> Option<EntryDraft> {
         if draft.reuse.source != LifetimeSource::Response && !self.uses_only_call {
             return None;
         }
         if !self.caching_headers.is_empty() {
             let handler_policy = policy
-                .reuse_policy(draft.status, &self.caching_headers, sender, Duration::ZERO)
+                .reuse_policy(
+                    draft.status,
+                    &self.caching_headers,
+                    identity_level,
+                    Duration::ZERO,
+                )
                 .ok()?;
-            draft.reuse = combined(draft.reuse, handler_policy);
+            draft.reuse = merge_policies(draft.reuse, handler_policy);
         }
         for (name, values) in &self.vary {
             if draft.vary.contains(name) {
                 continue;
             }
             // The cache key can only include the subrequest's headers.
-            if !sent.get_all(name).iter().eq(values) {
+            if !subrequest_headers.get_all(name).iter().eq(values) {
                 return None;
             }
             draft.vary.push(name.clone());
@@ -137,7 +141,7 @@ impl Verdict {
 
 /// Merges two policies. A handler can shorten the service's lifetime or supply a missing one, but
 /// cannot widen the audience. Stale responses require both policies to allow them.
-fn combined(service_policy: ReusePolicy, handler_policy: ReusePolicy) -> ReusePolicy {
+fn merge_policies(service_policy: ReusePolicy, handler_policy: ReusePolicy) -> ReusePolicy {
     let is_shorter = handler_policy.source == LifetimeSource::Response
         && handler_policy.lifetime <= service_policy.lifetime;
     let chosen = if is_shorter || service_policy.source != LifetimeSource::Response {
