@@ -329,10 +329,12 @@ fn write_warnings<'a>(
     }
 }
 
-/// Formats the positions other than `named`, as in ` (also site.conf:9)`. Returns an empty string
+/// Formats the positions other than `primary`, as in ` (also site.conf:9)`. Returns an empty string
 /// if there are none.
-fn format_other_positions(named: &SourcePos, positions: &BTreeSet<&SourcePos>) -> String {
-    let mut others = positions.iter().filter(|source_pos| **source_pos != named);
+fn format_other_positions(primary: &SourcePos, positions: &BTreeSet<&SourcePos>) -> String {
+    let mut others = positions
+        .iter()
+        .filter(|source_pos| **source_pos != primary);
     let listed = Vec::from_iter(
         others
             .by_ref()

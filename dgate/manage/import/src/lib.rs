@@ -99,7 +99,7 @@ impl Import {
                 return ExitCode::from(INVALID);
             }
             Some(_) if self.from.is_some_and(|format| !format.is_old()) => {
-                let hint = "download the file, and import that";
+                let hint = "download the file and import the local copy";
                 print_error("a URL must point to a running DGate 1 or 2", Some(hint));
                 return ExitCode::from(INVALID);
             }
@@ -121,13 +121,13 @@ impl Import {
         // Relative paths resolve against the source file's directory.
         let base = url.map_or(self.source.as_path(), |_| Path::new(""));
         let file = base.with_file_name("<output>");
-        let checked = check(&file, text.as_bytes());
-        let is_valid = checked.is_ok();
-        let is_usable = checked
+        let check_result = check(&file, text.as_bytes());
+        let is_valid = check_result.is_ok();
+        let is_usable = check_result
             .as_ref()
             .err()
             .is_none_or(|errors| errors.iter().all(depends_on_machine));
-        let findings = checked
+        let findings = check_result
             .unwrap_or_else(|errors| errors.iter().map(ToString::to_string).collect())
             .join("\n");
         if !is_valid {
@@ -150,9 +150,9 @@ impl Import {
                 .replace(&name, "line ");
             eprintln!("  {}", sanitize(&line));
         }
-        let printed = print(&text);
+        let exit_code = print(&text);
         if is_usable {
-            printed
+            exit_code
         } else {
             ExitCode::from(INVALID)
         }

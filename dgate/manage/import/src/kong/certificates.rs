@@ -5,9 +5,12 @@ use crate::draft::{Draft, Kind};
 use serde_json::json;
 
 /// Adds the domains to `draft` and returns all server names that have a certificate.
-pub(super) fn translate(declared: &KongConfig, draft: &mut Draft) -> Result<Vec<String>, String> {
+pub(super) fn translate(
+    kong_config: &KongConfig,
+    draft: &mut Draft,
+) -> Result<Vec<String>, String> {
     let mut all_names = Vec::new();
-    for certificate in &declared.certificates {
+    for certificate in &kong_config.certificates {
         let mut names = Vec::new();
         for (_, sni) in &certificate.parts {
             names.push(sni.required_string("name")?.to_owned());
@@ -27,7 +30,7 @@ pub(super) fn translate(declared: &KongConfig, draft: &mut Draft) -> Result<Vec<
         if entity.has("cert_alt") {
             warnings.push(entity.note(
                 "cert_alt",
-                "`cert_alt` is left out: a domain has one certificate",
+                "`cert_alt` is omitted: a domain has one certificate",
             ));
         }
         draft.add(Kind::Domain, domain, warnings);

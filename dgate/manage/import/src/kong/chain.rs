@@ -66,7 +66,7 @@ struct Instance<'a> {
 }
 
 pub(super) struct Chains<'a> {
-    declared: &'a KongConfig,
+    kong_config: &'a KongConfig,
     /// All plugin instances, most specific first.
     instances: Vec<Instance<'a>>,
     service_names: Vec<String>,
@@ -74,16 +74,16 @@ pub(super) struct Chains<'a> {
 
 impl<'a> Chains<'a> {
     pub(super) fn read(
-        declared: &'a KongConfig,
+        kong_config: &'a KongConfig,
         consumers: &Consumers,
         services: &Services,
     ) -> Result<Self, String> {
         let mut instances = Vec::new();
-        for plugin in &declared.plugins {
+        for plugin in &kong_config.plugins {
             if streams::is_only_for_streams(&plugin.entity)? {
                 continue;
             }
-            let translation = plugins::translate(plugin, declared, consumers)?;
+            let translation = plugins::translate(plugin, kong_config, consumers)?;
             instances.push(Instance {
                 plugin,
                 translation,
@@ -97,7 +97,7 @@ impl<'a> Chains<'a> {
             .map(|service| service.name.clone())
             .collect();
         Ok(Self {
-            declared,
+            kong_config,
             instances,
             service_names,
         })
@@ -139,7 +139,7 @@ impl<'a> Chains<'a> {
         route_name: &str,
         consumers: &mut Consumers,
     ) -> Chain {
-        let service = self.declared.routes[route].service;
+        let service = self.kong_config.routes[route].service;
         let mut by_name = BTreeMap::<_, Vec<&Instance>>::new();
         for instance in self
             .instances
@@ -304,7 +304,7 @@ impl ChainBuilder<'_> {
             if entry["name"] == "cache" && self.has_auth {
                 entry["config"]["per_consumer"] = json!(true);
             }
-            self.push(entry, level_of(plugin));
+            self.push(entry, declaration_level(plugin));
         }
     }
 
@@ -336,7 +336,7 @@ impl ChainBuilder<'_> {
             let group = format!("terminated:{}", consumer.name);
             consumer.join(&group);
             groups.push(group);
-            if level_of(plugin) != Level::Global {
+            if declaration_level(plugin) != Level::Global {
                 level = Level::Service;
             }
         }
@@ -347,34 +347,34 @@ impl ChainBuilder<'_> {
 
     fn add_limits(&mut self, selection: &ApplicableInstances) {
         let limit_of = |instance: &Instance| instance.translation.limit.clone();
-        let mut own_limits = Vec::new();
+        let mut consumer_limits = Vec::new();
         for instance in &selection.for_consumers {
-            own_limits.extend(instance.plugin.scope.consumer.zip(limit_of(instance)));
+            consumer_limits.extend(instance.plugin.scope.consumer.zip(limit_of(instance)));
         }
         let general = selection
             .general
             .and_then(|instance| Some((instance.plugin, limit_of(instance)?)));
         let mut remaining_windows = Vec::from_iter(
-            own_limits
+            consumer_limits
                 .iter()
                 .flat_map(|(_, limit)| limit.windows.keys().copied()),
         );
         remaining_windows.sort_unstable();
         remaining_windows.dedup();
         if let Some((plugin, limit)) = &general {
-            self.hide_limit_headers(limit, level_of(plugin));
+            self.hide_limit_headers(limit, declaration_level(plugin));
             let zone = self.zone(plugin, limit);
             for (seconds, amount) in &limit.windows {
                 let mut config = limit.config(*seconds, amount, self.has_auth);
                 config["zone"] = json!(zone);
-                if limit.is_by_consumer() && !own_limits.is_empty() {
-                    config["limit_from"] = json!(self.store_limits(*seconds, &own_limits));
-                    remaining_windows.retain(|open| open != seconds);
+                if limit.is_by_consumer() && !consumer_limits.is_empty() {
+                    config["limit_from"] = json!(self.store_limits(*seconds, &consumer_limits));
+                    remaining_windows.retain(|window| window != seconds);
                 }
-                self.push(entry("rate-limit", config), level_of(plugin));
+                self.push(entry("rate-limit", config), declaration_level(plugin));
             }
         }
-        let Some((_, first)) = own_limits.first() else {
+        let Some((_, first)) = consumer_limits.first() else {
             return;
         };
         if general.is_none() {
@@ -384,7 +384,7 @@ impl ChainBuilder<'_> {
             let mut config = first.config(seconds, &Limit::unlimited(seconds), true);
             config["by"] = json!("consumer");
             config["zone"] = json!("consumers");
-            config["limit_from"] = json!(self.store_limits(seconds, &own_limits));
+            config["limit_from"] = json!(self.store_limits(seconds, &consumer_limits));
             self.push(entry("rate-limit", config), Level::Global);
         }
     }
@@ -399,7 +399,7 @@ impl ChainBuilder<'_> {
         self.push(entry("response-transform", config), level);
     }
 
-    fn store_limits(&mut self, seconds: i64, own_limits: &[(usize, Limit)]) -> String {
+    fn store_limits(&mut self, seconds: i64, consumer_limits: &[(usize, Limit)]) -> String {
         let amount_of = |limit: &Limit| {
             limit
                 .windows
@@ -407,7 +407,7 @@ impl ChainBuilder<'_> {
                 .cloned()
                 .unwrap_or_else(|| Limit::unlimited(seconds))
         };
-        let amounts = own_limits
+        let amounts = consumer_limits
             .iter()
             .map(|(consumer, limit)| (*consumer, amount_of(limit)));
         self.consumers
@@ -416,12 +416,13 @@ impl ChainBuilder<'_> {
 
     /// Returns the zone name through which all routes of a plugin instance share counters.
     fn zone(&self, plugin: &Plugin, limit: &Limit) -> String {
-        let mut zone = match level_of(plugin) {
+        let mut zone = match declaration_level(plugin) {
             Level::Global if limit.is_by_service => format!("global-{}", self.service_name),
             Level::Global => "global".to_owned(),
             Level::Service => format!("service-{}", self.service_name),
             Level::Route => format!("route-{}", self.route_name),
         };
+        // Truncate to the maximum length of a name.
         zone.truncate(64);
         zone.trim_end_matches(['-', '_', '.']).to_owned()
     }
@@ -431,7 +432,7 @@ impl ChainBuilder<'_> {
     }
 }
 
-fn level_of(plugin: &Plugin) -> Level {
+fn declaration_level(plugin: &Plugin) -> Level {
     match (plugin.scope.route, plugin.scope.service) {
         (Some(_), _) => Level::Route,
         (None, Some(_)) => Level::Service,

@@ -50,7 +50,7 @@ pub(super) struct ParentEntity {
 #[derive(Default)]
 pub(super) struct KongConfig {
     /// Whether the format predates 3.0, so that regex paths have no `~` prefix.
-    pub(super) is_before_3: bool,
+    pub(super) is_before_v3: bool,
     pub(super) has_hashed_passwords: bool,
     pub(super) services: Vec<Entity>,
     pub(super) routes: Vec<Route>,
@@ -68,27 +68,29 @@ pub(super) struct KongConfig {
 
 impl KongConfig {
     pub(super) fn read(root: &Entity, warnings: &mut Vec<ImportWarning>) -> Result<Self, String> {
-        let mut declared = Self {
-            is_before_3: is_before_3(root)?,
+        let mut kong_config = Self {
+            is_before_v3: is_before_v3(root)?,
             has_hashed_passwords: !root.flag("_transform", true)?,
             authorities: root.children("ca_certificates")?,
             ..Self::default()
         };
         let anchors = Vec::from_iter(root.fields().filter(|field| field.starts_with("x-")));
         let known = format!("{TOP_FIELDS} {CONSUMER_LISTS} {}", anchors.join(" "));
-        declared.unknown = root.unknown_fields("the file", &known);
+        kong_config.unknown = root.unknown_fields("the file", &known);
         if root.has("vaults") {
             warnings.push(root.note(
                 "vaults",
-                "`vaults` are left out: only `{vault://env/NAME}` becomes a variable",
+                "`vaults` are omitted: only `{vault://env/NAME}` becomes a variable",
             ));
         }
         let defaults = root.child("_info")?.child("defaults")?;
-        declared.consumers = declared.read_owners(root, "consumers", "consumer", CONSUMER_LISTS)?;
-        declared.certificates =
-            declared.read_owners(root, "certificates", "certificate", "snis")?;
-        declared.upstreams = declared.read_owners(root, "upstreams", "upstream", "targets")?;
-        for upstream in &mut declared.upstreams {
+        kong_config.consumers =
+            kong_config.read_owners(root, "consumers", "consumer", CONSUMER_LISTS)?;
+        kong_config.certificates =
+            kong_config.read_owners(root, "certificates", "certificate", "snis")?;
+        kong_config.upstreams =
+            kong_config.read_owners(root, "upstreams", "upstream", "targets")?;
+        for upstream in &mut kong_config.upstreams {
             upstream.entity = upstream
                 .entity
                 .clone()
@@ -97,9 +99,9 @@ impl KongConfig {
                 *target = target.clone().with_defaults(&defaults.child("target")?);
             }
         }
-        declared.read_services_and_routes(root, &defaults)?;
-        declared.read_plugins(root)?;
-        Ok(declared)
+        kong_config.read_services_and_routes(root, &defaults)?;
+        kong_config.read_plugins(root)?;
+        Ok(kong_config)
     }
 
     pub(super) fn position(&self, kind: &'static str, name_or_id: &str) -> Option<usize> {
@@ -290,7 +292,7 @@ impl KongConfig {
 
 impl Scope {
     pub(super) fn covers(&self, route: usize, service: Option<usize>) -> bool {
-        let has_route = self.route.is_none_or(|own| own == route);
+        let has_route = self.route.is_none_or(|scoped_route| scoped_route == route);
         has_route && (self.service.is_none() || self.service == service)
     }
 
@@ -309,7 +311,7 @@ impl Scope {
     }
 }
 
-fn is_before_3(root: &Entity) -> Result<bool, String> {
+fn is_before_v3(root: &Entity) -> Result<bool, String> {
     let version = root
         .get("_format_version")
         .map(|node| node.to_json().to_string());

@@ -67,8 +67,8 @@ impl Entity {
             Value::Map(entries) => entries.as_slice(),
             _ => &[],
         };
-        let filled = entries.iter().filter(|(_, node)| !is_empty(node));
-        filled.map(|(key, _)| key.text.as_str())
+        let non_empty = entries.iter().filter(|(_, node)| !is_empty(node));
+        non_empty.map(|(key, _)| key.text.as_str())
     }
 
     /// Returns a blocking warning for each field that is not in the space-separated list `known`.
@@ -77,7 +77,7 @@ impl Entity {
         let unknown = self.fields().filter(|field| !is_known(field));
         unknown
             .map(|field| {
-                self.blocking_warning(field, format!("`{field}` of {owner} has no translation"))
+                self.blocking_warning(field, format!("`{field}` of {owner} cannot be translated"))
             })
             .collect()
     }
@@ -128,7 +128,7 @@ impl Entity {
         let Some(node) = self.get(field) else {
             return Ok(None);
         };
-        number_of(node)
+        parse_number(node)
             .map(Some)
             .ok_or_else(|| self.error(field, "must be a number, and cannot be a variable"))
     }
@@ -137,7 +137,7 @@ impl Entity {
         let items = self.items(field)?.iter();
         items
             .map(|item| {
-                number_of(item).ok_or_else(|| self.error(field, "must be a list of numbers"))
+                parse_number(item).ok_or_else(|| self.error(field, "must be a list of numbers"))
             })
             .collect()
     }
@@ -223,7 +223,7 @@ pub(super) fn has_word(words: &str, word: &str) -> bool {
     words.split_whitespace().any(|listed| listed == word)
 }
 
-fn number_of(node: &Node) -> Option<i64> {
+fn parse_number(node: &Node) -> Option<i64> {
     match &node.value {
         Value::Int(number) => Some(*number),
         Value::Float(number) => Some(number.ceil() as i64),
@@ -250,8 +250,11 @@ fn fill(node: &mut Node, defaults: &Node) {
         return;
     };
     for (key, default) in defaults {
-        match entries.iter_mut().find(|(own, _)| own.text == key.text) {
-            Some((_, own)) => fill(own, default),
+        match entries
+            .iter_mut()
+            .find(|(existing, _)| existing.text == key.text)
+        {
+            Some((_, existing)) => fill(existing, default),
             None => entries.push((key.clone(), default.clone())),
         }
     }

@@ -63,7 +63,7 @@ pub(super) fn read(
     if !is_complete {
         warnings.push(route.blocking_warning(
             "expression",
-            "a part of `expression` has no translation, so the route matches more requests",
+            "a part of `expression` cannot be translated, so the route matches more requests",
         ));
     }
     Ok(rules)

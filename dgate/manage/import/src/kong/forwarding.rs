@@ -106,7 +106,7 @@ pub(super) fn branches(path: &PathRule, handling: &PathHandling) -> Vec<Branch> 
         return vec![Branch::new(path, Action::Replace(replacement.to_owned()))];
     }
     if handling.is_v1 && !base.ends_with('/') {
-        return vec![without_slash(path, handling)];
+        return vec![v1_branch(path, handling)];
     }
     if *path == PathRule::any() {
         let mut branches = vec![Branch::new(path, Action::Keep)];
@@ -136,18 +136,18 @@ fn strip(text: &str) -> Action {
 }
 
 fn stripped_prefix(text: &str) -> Vec<Branch> {
-    let below = Branch {
+    let subpaths = Branch {
         patterns: vec![format!("{text}/**")],
         start: text.to_owned(),
         extent: MatchExtent::Segments,
         action: strip(text),
     };
     let regex = format!("{}(?<{REST}>[^/].*)", regex::escape(text));
-    let longer = Branch {
+    let partial_segment = Branch {
         extent: MatchExtent::LongerSegment,
         ..Branch::from_regex(&regex, Action::Append(format!("/{{{REST}}}")))
     };
-    vec![below, longer]
+    vec![subpaths, partial_segment]
 }
 
 fn stripped_regex(regex: &str, base: &str) -> Vec<Branch> {
@@ -169,14 +169,14 @@ fn stripped_regex(regex: &str, base: &str) -> Vec<Branch> {
         return vec![general];
     }
     // If nothing follows the match, the base gets no slash.
-    let whole = Branch::from_regex(
+    let segment_aligned = Branch::from_regex(
         &format!("{regex}(?<{rest}>/.*)?$"),
         Action::Replace(format!("{base}{{{rest}}}")),
     );
-    vec![whole, general]
+    vec![segment_aligned, general]
 }
 
-fn without_slash(path: &PathRule, handling: &PathHandling) -> Branch {
+fn v1_branch(path: &PathRule, handling: &PathHandling) -> Branch {
     let regex = path.to_regex();
     let rest = unused_name(&regex);
     let action = Action::Replace(format!("{}{{{rest}}}", handling.base));

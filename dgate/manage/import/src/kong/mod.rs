@@ -49,19 +49,19 @@ pub(super) fn translate(file: &Path, bytes: &[u8]) -> Result<Draft, String> {
         &mut draft.warnings,
     );
     let tree = config::parse_file(file, text.as_bytes()).map_err(|error| error.to_string())?;
-    let declared = KongConfig::read(&Entity::root(&name, tree)?, &mut draft.warnings)?;
+    let kong_config = KongConfig::read(&Entity::root(&name, tree)?, &mut draft.warnings)?;
 
     // Use Kong's default port. Kong is built on nginx, so it rejects the same malformed requests.
     let proxy = json!({"listen": ":8000", "strict_requests": true});
     draft.settings.insert("proxy".into(), proxy);
-    let mut consumers = Consumers::read(&declared, &mut draft)?;
-    let mut services = Services::read(&declared, &mut draft)?;
-    let certified_names = certificates::translate(&declared, &mut draft)?;
-    let chains = Chains::read(&declared, &consumers, &services)?;
+    let mut consumers = Consumers::read(&kong_config, &mut draft)?;
+    let mut services = Services::read(&kong_config, &mut draft)?;
+    let certified_names = certificates::translate(&kong_config, &mut draft)?;
+    let chains = Chains::read(&kong_config, &consumers, &services)?;
     chains.distribute_notes(&mut draft, &mut services, &mut consumers);
-    streams::translate(&declared, &services, &certified_names, &mut draft)?;
+    streams::translate(&kong_config, &services, &certified_names, &mut draft)?;
     routes::translate(
-        &declared,
+        &kong_config,
         &chains,
         &mut services,
         &mut consumers,

@@ -23,13 +23,13 @@ pub(super) struct PluginLists {
 
 pub(super) fn assign_plugins(mut routes: Vec<RouteSteps>) -> PluginLists {
     // As in Kong, `cors` always runs first, and only the most specific instance applies.
-    let mut cors_of_routes = Vec::new();
+    let mut route_cors = Vec::new();
     for route in &mut routes {
         let position = route
             .steps
             .iter()
             .position(|step| step.plugin["name"] == "cors");
-        cors_of_routes.push(position.map(|position| route.steps.remove(position)));
+        route_cors.push(position.map(|position| route.steps.remove(position)));
     }
     let global = take_shared(Vec::from_iter(&mut routes), Level::Global);
     let mut by_service = BTreeMap::<String, Vec<&mut RouteSteps>>::new();
@@ -49,7 +49,7 @@ pub(super) fn assign_plugins(mut routes: Vec<RouteSteps>) -> PluginLists {
         services,
         routes: routes.iter().map(plugins_of).collect(),
     };
-    for (position, cors) in cors_of_routes.into_iter().enumerate() {
+    for (position, cors) in route_cors.into_iter().enumerate() {
         let Some(cors) = cors else {
             continue;
         };
@@ -99,9 +99,9 @@ fn take_shared(mut routes: Vec<&mut RouteSteps>, level: Level) -> Vec<Value> {
         .and_then(|route| route.steps.first())
         .cloned()
     {
-        let begins_with_it =
+        let starts_with_step =
             |route: &&mut RouteSteps| !route.fails_closed && route.steps.first() == Some(&step);
-        if step.level > level || step.responds() || !routes.iter().all(begins_with_it) {
+        if step.level > level || step.responds() || !routes.iter().all(starts_with_step) {
             break;
         }
         for route in &mut routes {
@@ -122,11 +122,11 @@ impl PluginLists {
     /// Removes `zone` from rate limits that appear in only one list.
     fn remove_needless_zones(&mut self) {
         let mut counts = BTreeMap::<String, usize>::new();
-        let limits = |plugin: &&mut Value| plugin["name"] == "rate-limit";
-        for plugin in self.all().flatten().filter(limits) {
+        let is_rate_limit = |plugin: &&mut Value| plugin["name"] == "rate-limit";
+        for plugin in self.all().flatten().filter(is_rate_limit) {
             *counts.entry(plugin.to_string()).or_default() += 1;
         }
-        for plugin in self.all().flatten().filter(limits) {
+        for plugin in self.all().flatten().filter(is_rate_limit) {
             if counts.get(&plugin.to_string()) == Some(&1)
                 && let Some(config) = plugin["config"].as_object_mut()
             {

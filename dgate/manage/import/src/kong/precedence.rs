@@ -83,7 +83,7 @@ fn exact_hosts(entry: &Entry) -> Option<&[String]> {
 pub(super) fn remove_partial_segment_matches(
     entries: &mut Vec<Entry>,
 ) -> Result<Option<usize>, TooManyOverlaps> {
-    let mut kept = Vec::<Entry>::new();
+    let mut retained_entries = Vec::<Entry>::new();
     let mut index = OverlapIndex::default();
     let mut route_of_removed = None;
     for entry in entries.drain(..).rev() {
@@ -91,15 +91,15 @@ pub(super) fn remove_partial_segment_matches(
             && !index
                 .candidates(&entry)?
                 .iter()
-                .any(|lower| may_overlap(&entry, &kept[*lower]))
+                .any(|lower| may_overlap(&entry, &retained_entries[*lower]))
         {
             route_of_removed = Some(entry.route);
             continue;
         }
-        index.insert(&entry, kept.len());
-        kept.push(entry);
+        index.insert(&entry, retained_entries.len());
+        retained_entries.push(entry);
     }
-    entries.extend(kept.into_iter().rev());
+    entries.extend(retained_entries.into_iter().rev());
     Ok(route_of_removed)
 }
 
@@ -114,16 +114,17 @@ pub(super) fn set_priorities(entries: &mut [Entry]) -> Result<(), TooManyOverlap
             .iter()
             .map(|lower| &entries[*lower])
             .filter(|lower| may_overlap(entry, lower) && !is_interchangeable(entry, lower));
-        let needed =
+        let required_priorities =
             competing.map(|lower| lower.priority + usize::from(!wins_by_default(entry, lower)));
-        entries[position].priority = needed.max().unwrap_or(0);
+        entries[position].priority = required_priorities.max().unwrap_or(0);
     }
     Ok(())
 }
 
 fn is_interchangeable(first: &Entry, other: &Entry) -> bool {
-    let both_keep = first.branch.action == Action::Keep && other.branch.action == Action::Keep;
-    both_keep && first.route == other.route && first.conditions == other.conditions
+    let both_preserve_path =
+        first.branch.action == Action::Keep && other.branch.action == Action::Keep;
+    both_preserve_path && first.route == other.route && first.conditions == other.conditions
 }
 
 /// Returns whether two entries can match the same request, or `true` if that cannot be decided.
@@ -142,10 +143,10 @@ fn may_share_path(first: &Branch, other: &Branch) -> bool {
     if first.start.len() > other.start.len() {
         return may_share_path(other, first);
     }
-    let Some(more) = other.start.strip_prefix(&first.start) else {
+    let Some(suffix) = other.start.strip_prefix(&first.start) else {
         return false;
     };
-    if more.is_empty() {
+    if suffix.is_empty() {
         let ends_segment =
             |branch: &Branch| matches!(branch.extent, MatchExtent::Exact | MatchExtent::Segments);
         let continues_segment = |branch: &Branch| branch.extent == MatchExtent::LongerSegment;
@@ -154,8 +155,8 @@ fn may_share_path(first: &Branch, other: &Branch) -> bool {
     }
     match first.extent {
         MatchExtent::Exact => false,
-        MatchExtent::Segments => more.starts_with('/'),
-        MatchExtent::LongerSegment => !more.starts_with('/'),
+        MatchExtent::Segments => suffix.starts_with('/'),
+        MatchExtent::LongerSegment => !suffix.starts_with('/'),
         MatchExtent::Any => true,
     }
 }
@@ -187,8 +188,8 @@ fn wins_by_default(entry: &Entry, lower: &Entry) -> bool {
     let hosts = &entry.conditions.hosts;
     let lower_hosts = &lower.conditions.hosts;
     let are_exact = |hosts: &[String]| !hosts.is_empty() && hosts.iter().all(|host| is_exact(host));
-    let rank_alike = hosts == lower_hosts || are_exact(hosts) && are_exact(lower_hosts);
-    if !rank_alike {
+    let has_same_host_rank = hosts == lower_hosts || are_exact(hosts) && are_exact(lower_hosts);
+    if !has_same_host_rank {
         let are_wildcards = lower_hosts.iter().all(|host| host.contains('*'));
         return lower_hosts.is_empty() || are_exact(hosts) && are_wildcards;
     }
@@ -197,7 +198,7 @@ fn wins_by_default(entry: &Entry, lower: &Entry) -> bool {
         .patterns
         .iter()
         .zip(&lower.branch.patterns)
-        .all(|(own, other)| own == other);
+        .all(|(own_pattern, other)| own_pattern == other);
     if has_same_paths {
         return weight(&entry.conditions) > weight(&lower.conditions);
     }

@@ -45,7 +45,7 @@ struct OutputRoute {
 }
 
 pub(super) fn translate(
-    declared: &KongConfig,
+    kong_config: &KongConfig,
     chains: &Chains,
     services: &mut Services,
     consumers: &mut Consumers,
@@ -53,7 +53,7 @@ pub(super) fn translate(
 ) -> Result<(), String> {
     let mut sources = BTreeMap::new();
     let mut entries = Vec::new();
-    for (position, route) in declared.routes.iter().enumerate() {
+    for (position, route) in kong_config.routes.iter().enumerate() {
         let service = route.service.map(|service| &services.all[service]);
         if service.is_some_and(|service| !service.is_enabled) || streams::is_stream(&route.entity)?
         {
@@ -69,10 +69,10 @@ pub(super) fn translate(
         source
             .chain
             .warnings
-            .extend(declared.unknown.iter().cloned());
+            .extend(kong_config.unknown.iter().cloned());
         entries.extend(read_entries(
             position,
-            declared,
+            kong_config,
             service,
             &mut source.chain,
         )?);
@@ -85,7 +85,7 @@ pub(super) fn translate(
         sources.insert(position, source);
     }
     if sources.is_empty() {
-        draft.warnings.extend(declared.unknown.iter().cloned());
+        draft.warnings.extend(kong_config.unknown.iter().cloned());
     }
     // Kong does not define the order of equally ranked routes. Prefer routes with more plugins,
     // which may restrict access.
@@ -94,7 +94,7 @@ pub(super) fn translate(
         Reverse((entry.rank, chain.fails_closed(), chain.steps.len()))
     });
     let too_many_overlaps = |TooManyOverlaps { route }| {
-        declared.routes[route].entity.error(
+        kong_config.routes[route].entity.error(
             "paths",
             "overlap with too many other routes: split the file",
         )
@@ -102,10 +102,10 @@ pub(super) fn translate(
     if let Some(route) =
         precedence::remove_partial_segment_matches(&mut entries).map_err(too_many_overlaps)?
     {
-        let text = "with `strip_path`, a path such as `/a` no longer matches `/ab`, unless another route would get that request";
+        let text = "with `strip_path`, a path such as `/a` no longer matches `/ab`, unless that request would otherwise fall through to another route";
         draft
             .warnings
-            .push(declared.routes[route].entity.note("paths", text));
+            .push(kong_config.routes[route].entity.note("paths", text));
     }
     let mut entries = with_protocol_checks(entries, &sources);
     precedence::set_priorities(&mut entries).map_err(too_many_overlaps)?;
@@ -300,8 +300,9 @@ impl ProtocolCheck {
                 .any(|protocol| names.contains(&protocol.as_str()))
         };
         if !protocols.is_empty() && !has(&["http", "https", "grpc", "grpcs"]) {
-            warnings
-                .push(route.blocking_warning("protocols", "these `protocols` have no translation"));
+            warnings.push(
+                route.blocking_warning("protocols", "these `protocols` cannot be translated"),
+            );
         }
         let mut headers = BTreeMap::new();
         let mut rejection = None;
@@ -346,42 +347,44 @@ fn is_grpc(route: &Entity) -> Result<bool, String> {
 
 fn read_entries(
     position: usize,
-    declared: &KongConfig,
+    kong_config: &KongConfig,
     service: Option<&Service>,
     chain: &mut Chain,
 ) -> Result<Vec<Entry>, String> {
-    let route = &declared.routes[position].entity;
+    let route = &kong_config.routes[position].entity;
     let forwards = !chain.responds();
     let strips_path = route.flag("strip_path", !is_grpc(route)?)? && forwards;
     let rules = if route.has("expression") {
         expression::read(route, strips_path, &mut chain.warnings)?
     } else {
-        rules::read(route, declared.is_before_3, &mut chain.warnings)?
+        rules::read(route, kong_config.is_before_v3, &mut chain.warnings)?
     };
     let base = service
         .filter(|_| forwards)
         .map_or("/", |service| &service.path);
-    let asks_for_v1 = route.string("path_handling")? == Some("v1");
-    if asks_for_v1 && !declared.is_before_3 && !base.ends_with('/') {
+    let requests_v1 = route.string("path_handling")? == Some("v1");
+    if requests_v1 && !kong_config.is_before_v3 && !base.ends_with('/') {
         chain.warnings.push(route.note(
             "path_handling",
-            "`path_handling: v1` is left out, as by the default router of Kong 3",
+            "`path_handling: v1` is ignored, as it is by Kong 3's default router",
         ));
     }
     let handling = PathHandling {
         strips_path,
         base,
-        is_v1: asks_for_v1 && declared.is_before_3,
+        is_v1: requests_v1 && kong_config.is_before_v3,
         replacement: chain.upstream_path.as_deref().filter(|_| forwards),
     };
-    let names_groups = chain.uses_numbered_groups();
+    let needs_named_groups = chain.uses_numbered_groups();
     let mut entries = Vec::<Entry>::new();
     for rule in rules {
         if entries.len() > MAX_ENTRIES_PER_ROUTE {
-            return Err(route.error("paths", "are too many for one route: split it"));
+            return Err(route.error("paths", "exceed the limit for one route: split the route"));
         }
         let path = match rule.path {
-            PathRule::Regex(text) if names_groups => PathRule::Regex(regex::name_groups(&text)),
+            PathRule::Regex(text) if needs_named_groups => {
+                PathRule::Regex(regex::name_groups(&text))
+            }
             path => path,
         };
         for branch in forwarding::branches(&path, &handling) {
@@ -399,10 +402,10 @@ fn read_entries(
 
 /// Restricts each entry to its protocols and follows it with an entry that rejects all others.
 fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRoute>) -> Vec<Entry> {
-    let mut all = Vec::new();
+    let mut guarded_entries = Vec::new();
     for mut entry in entries {
         let Some(protocol_check) = &sources[&entry.route].protocol_check else {
-            all.push(entry);
+            guarded_entries.push(entry);
             continue;
         };
         let action = Action::Reject(protocol_check.rejection.clone());
@@ -418,7 +421,7 @@ fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRou
                 .conditions
                 .headers
                 .keys()
-                .any(|own| own.eq_ignore_ascii_case(name))
+                .any(|existing_name| existing_name.eq_ignore_ascii_case(name))
             {
                 entry
                     .conditions
@@ -426,10 +429,10 @@ fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRou
                     .insert(name.clone(), pattern.clone());
             }
         }
-        all.push(entry);
-        all.push(rejection);
+        guarded_entries.push(entry);
+        guarded_entries.push(rejection);
     }
-    all
+    guarded_entries
 }
 
 /// Returns whether a catch-all 404 route is needed. Without one, DGate would respond to unmatched
@@ -460,12 +463,12 @@ fn merge(entries: Vec<Entry>) -> BTreeMap<usize, Vec<Entry>> {
                 .patterns
                 .retain(|pattern| !earlier.branch.patterns.contains(pattern));
         }
-        let is_alike = |part: &&mut Entry| {
+        let can_merge = |part: &&mut Entry| {
             part.conditions == entry.conditions
                 && part.priority == entry.priority
                 && part.branch.action == entry.branch.action
         };
-        match parts.iter_mut().find(is_alike) {
+        match parts.iter_mut().find(can_merge) {
             Some(part) => part.branch.patterns.append(&mut entry.branch.patterns),
             None if entry.branch.patterns.is_empty() => {}
             None => parts.push(entry),

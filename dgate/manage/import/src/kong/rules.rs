@@ -64,7 +64,7 @@ impl PathRule {
 
     pub(super) fn prefix(text: &str) -> Self {
         let text = normalize(text);
-        if is_plain(&text) {
+        if is_literal_path(&text) {
             return Self::Prefix(text.into_owned());
         }
         Self::Regex(literal_regex(&text))
@@ -72,7 +72,7 @@ impl PathRule {
 
     pub(super) fn exact(text: &str) -> Self {
         let text = normalize(text);
-        if is_plain(&text) {
+        if is_literal_path(&text) {
             return Self::Exact(text.into_owned());
         }
         Self::Regex(literal_regex(&text) + "$")
@@ -88,8 +88,8 @@ impl PathRule {
             return Err(Self::covering(&literal));
         }
         Ok(match rest {
-            "" if is_plain(&literal) => Self::Prefix(literal),
-            "$" if is_plain(&literal) => Self::Exact(literal),
+            "" if is_literal_path(&literal) => Self::Prefix(literal),
+            "$" if is_literal_path(&literal) => Self::Exact(literal),
             _ => Self::Regex(text),
         })
     }
@@ -111,27 +111,27 @@ impl PathRule {
     }
 }
 
-/// Returns whether `path` can be used literally as a DGate pattern.
-fn is_plain(path: &str) -> bool {
+/// Returns whether `path` can be used literally as a DGate pattern. Paths with special characters, or with 200 or more segments, are matched with a regex instead.
+fn is_literal_path(path: &str) -> bool {
     let is_safe = |ch: char| ch.is_ascii_alphanumeric() || "/-._~@,=+!$&'()".contains(ch);
-    let has_odd_segment =
+    let has_empty_or_dot_segment =
         path.contains("//") || path.split('/').any(|segment| matches!(segment, "." | ".."));
     path.starts_with('/')
         && path.chars().all(is_safe)
-        && !has_odd_segment
+        && !has_empty_or_dot_segment
         && path.matches('/').count() < 200
 }
 
 /// Builds a regex for a literal path. Regexes match the decoded path, except for `%2F` and `%25`.
 fn literal_regex(path: &str) -> String {
-    let kept = path.replace("%25", "%2525").replace("%2F", "%252F");
-    regex::escape(&decode(&kept))
+    let double_encoded = path.replace("%25", "%2525").replace("%2F", "%252F");
+    regex::escape(&decode(&double_encoded))
 }
 
 /// Reads the rules of a route that has no `expression`.
 pub(super) fn read(
     route: &Entity,
-    is_before_3: bool,
+    is_before_v3: bool,
     warnings: &mut Vec<ImportWarning>,
 ) -> Result<Vec<Rule>, String> {
     let kinds = [
@@ -159,7 +159,7 @@ pub(super) fn read(
     };
     let mut paths = Vec::new();
     for text in route.strings("paths")? {
-        paths.push(read_path(route, &text, is_before_3, rank, warnings)?);
+        paths.push(read_path(route, &text, is_before_v3, rank, warnings)?);
     }
     if paths.is_empty() {
         paths.push((PathRule::any(), rank));
@@ -181,7 +181,7 @@ pub(super) fn read(
 fn read_path(
     route: &Entity,
     text: &str,
-    is_before_3: bool,
+    is_before_v3: bool,
     mut rank: Rank,
     warnings: &mut Vec<ImportWarning>,
 ) -> Result<(PathRule, Rank), String> {
@@ -191,16 +191,19 @@ fn read_path(
             "must each begin with `/`, or with `~` for a regular expression",
         ));
     }
-    let is_ordinary = |ch: char| ch.is_ascii_alphanumeric() || ".-_~/%".contains(ch);
+    let is_literal_char = |ch: char| ch.is_ascii_alphanumeric() || ".-_~/%".contains(ch);
+    // Kong 3 marks a regex with `~`. Earlier versions treat any path with special characters as a regex.
     let regex = match text.strip_prefix('~') {
-        None if is_before_3 && !has_variable(text) && !text.chars().all(is_ordinary) => Some(text),
-        marked => marked,
+        None if is_before_v3 && !has_variable(text) && !text.chars().all(is_literal_char) => {
+            Some(text)
+        }
+        explicit_regex => explicit_regex,
     };
     if let Some(regex) = regex {
         rank.regex_priority = Some(route.number("regex_priority")?.unwrap_or(0));
         let path = PathRule::regex(regex).unwrap_or_else(|prefix| {
             let text = format!(
-                "the regular expression `{regex}` has no translation, so the route has a wider path"
+                "the regular expression `{regex}` cannot be translated, so the route matches a broader path prefix"
             );
             warnings.push(route.blocking_warning("paths", text));
             prefix
@@ -211,13 +214,13 @@ fn read_path(
     if has_variable(text) {
         warnings.push(route.blocking_warning(
             "paths",
-            "a variable in `paths` hides the order of routes, so the route has a wider path",
+            "route precedence cannot be determined with a variable in `paths`, so the route matches a broader path prefix",
         ));
         return Ok((PathRule::covering(text), rank));
     }
     if text.contains(['*', '(', '[', '{', '$']) || text.contains("/:") {
         let text = format!(
-            "the path `{text}` is plain text, as in Kong: a regular expression begins with `~`"
+            "the path `{text}` is matched literally, as in Kong: a regular expression must start with `~`"
         );
         warnings.push(route.note("paths", text));
     }
@@ -242,7 +245,7 @@ fn read_conditions(
     if route.has("destinations") || sources.iter().any(|source| source.has("port")) {
         warnings.push(route.blocking_warning(
             "sources",
-            "`destinations` and the ports of `sources` have no translation",
+            "`destinations` and the ports of `sources` cannot be translated",
         ));
     } else {
         for source in &sources {
@@ -255,7 +258,7 @@ fn read_conditions(
     if hosts_by_port.is_empty() {
         return Ok(vec![shared]);
     }
-    let conditions_of = |(port, hosts)| {
+    let conditions_for_port = |(port, hosts)| {
         let mut conditions = Conditions {
             hosts,
             ..shared.clone()
@@ -263,7 +266,7 @@ fn read_conditions(
         conditions.headers.extend(Option::map(port, port_condition));
         conditions
     };
-    Ok(hosts_by_port.into_iter().map(conditions_of).collect())
+    Ok(hosts_by_port.into_iter().map(conditions_for_port).collect())
 }
 
 /// Reads the hosts of a route, grouped by port. Hosts without a port have the key `None`.
@@ -273,10 +276,10 @@ fn read_hosts(
 ) -> Result<BTreeMap<Option<u16>, Vec<String>>, String> {
     let mut hosts = route.strings("hosts")?;
     if route.has("snis") && hosts.is_empty() {
-        warnings.push(route.note("snis", "`snis` have become `hosts`"));
+        warnings.push(route.note("snis", "`snis` was converted to `hosts`"));
         hosts = route.strings("snis")?;
     } else if route.has("snis") {
-        warnings.push(route.note("snis", "`snis` are left out: only `hosts` is matched"));
+        warnings.push(route.note("snis", "`snis` are omitted: only `hosts` is matched"));
     }
     let mut hosts_by_port = BTreeMap::<_, Vec<String>>::new();
     for text in &hosts {
@@ -309,6 +312,7 @@ fn read_hosts(
 /// none.
 pub(super) fn port_condition(port: u16) -> (String, String) {
     let pattern = match port {
+        // The standard HTTP ports and Kong's default proxy ports.
         80 | 443 | 8000 | 8443 => format!("/^[^:]+(:0*{port})?$/"),
         _ => format!("/:0*{port}$/"),
     };
@@ -344,7 +348,7 @@ fn read_headers(
         {
             warnings.push(headers.blocking_warning(
                 name,
-                format!("the condition for the header `{name}` has no translation"),
+                format!("the condition for the header `{name}` cannot be translated"),
             ));
             continue;
         }

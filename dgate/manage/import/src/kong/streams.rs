@@ -38,32 +38,32 @@ fn is_for_streams(protocol: &str) -> bool {
 }
 
 pub(super) fn translate(
-    declared: &KongConfig,
+    kong_config: &KongConfig,
     services: &Services,
-    certified_names: &[String],
+    names_with_certificates: &[String],
     draft: &mut Draft,
 ) -> Result<(), String> {
     let mut streams = Vec::new();
-    for (position, route) in declared.routes.iter().enumerate() {
+    for (position, route) in kong_config.routes.iter().enumerate() {
         let is_enabled = route
             .service
             .is_none_or(|service| services.all[service].is_enabled);
         if is_enabled && is_stream(&route.entity)? {
-            let mut stream = Stream::read(route, services, certified_names)?;
-            stream.blockers.extend(declared.unknown.iter().cloned());
-            stream.apply_plugins(declared, position)?;
+            let mut stream = Stream::read(route, services, names_with_certificates)?;
+            stream.blockers.extend(kong_config.unknown.iter().cloned());
+            stream.apply_plugins(kong_config, position)?;
             streams.push(stream);
         }
     }
-    let left_out = streams.iter().filter(|stream| !stream.blockers.is_empty());
-    let omitted_ports = Vec::from_iter(left_out.map(|stream| stream.ports.clone()));
+    let omitted_streams = streams.iter().filter(|stream| !stream.blockers.is_empty());
+    let omitted_ports = Vec::from_iter(omitted_streams.map(|stream| stream.ports.clone()));
     let mut ports = BTreeSet::new();
     for mut stream in streams {
-        let shares_port = |lost: &Vec<i64>| {
-            lost.is_empty() || lost.iter().any(|port| stream.ports.contains(port))
+        let shares_port = |blocked_ports: &Vec<i64>| {
+            blocked_ports.is_empty() || blocked_ports.iter().any(|port| stream.ports.contains(port))
         };
         if !stream.blockers.is_empty() || omitted_ports.iter().any(shares_port) {
-            let text = "this stream route is left out: it, or another route on its port, has no full translation";
+            let text = "this stream route is omitted because it, or another route on the same port, cannot be fully translated";
             draft
                 .warnings
                 .push(stream.route.blocking_warning("protocols", text));
@@ -90,7 +90,7 @@ impl<'a> Stream<'a> {
     fn read(
         route: &'a Route,
         services: &Services,
-        certified_names: &[String],
+        names_with_certificates: &[String],
     ) -> Result<Self, String> {
         let entity = &route.entity;
         let mut stream = Self {
@@ -121,10 +121,14 @@ impl<'a> Stream<'a> {
             );
         } else if has("tls") && (!has("tcp") || !names.is_empty()) {
             stream.fields["tls"] = json!("terminate");
-            if names.is_empty() || !names.iter().all(|name| certified_names.contains(name)) {
+            if names.is_empty()
+                || !names
+                    .iter()
+                    .all(|name| names_with_certificates.contains(name))
+            {
                 stream.omit(
                     "snis",
-                    "a stream that ends TLS needs `snis`, each with a certificate",
+                    "TLS termination requires `snis` and a certificate for each name",
                 );
             }
         }
@@ -156,25 +160,28 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    fn apply_plugins(&mut self, declared: &KongConfig, position: usize) -> Result<(), String> {
-        let service = declared.routes[position].service;
-        for plugin in &declared.plugins {
+    fn apply_plugins(&mut self, kong_config: &KongConfig, position: usize) -> Result<(), String> {
+        let service = kong_config.routes[position].service;
+        for plugin in &kong_config.plugins {
             if !plugin.scope.covers(position, service) || is_harmless(plugin) {
                 continue;
             }
             let protocols = plugin.entity.strings("protocols")?;
             let is_global = plugin.scope.route.is_none() && plugin.scope.service.is_none();
-            let has_default_for_http =
+            let defaults_to_http_only =
                 protocols.is_empty() && is_global && plugin.name != "ip-restriction";
-            if has_default_for_http || !protocols.is_empty() && !is_stream(&plugin.entity)? {
+            if defaults_to_http_only || !protocols.is_empty() && !is_stream(&plugin.entity)? {
                 continue;
             }
-            let only_allows = plugin.config.fields().eq(["allow"]);
-            if plugin.name == "ip-restriction" && only_allows && self.fields["clients"].is_null() {
+            let is_allowlist_only = plugin.config.fields().eq(["allow"]);
+            if plugin.name == "ip-restriction"
+                && is_allowlist_only
+                && self.fields["clients"].is_null()
+            {
                 self.fields["clients"] = json!(plugin.config.strings("allow")?);
                 continue;
             }
-            let text = format!("a stream cannot have the plugin `{}`", plugin.name);
+            let text = format!("the plugin `{}` is not supported on streams", plugin.name);
             self.blockers
                 .push(plugin.entity.blocking_warning("name", text));
         }

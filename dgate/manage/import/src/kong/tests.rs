@@ -134,7 +134,11 @@ fn before_format_3_a_regular_expression_has_no_tilde() {
 #[test]
 fn a_regular_expression_without_its_tilde_gets_a_note_in_format_3() {
     let output = Output::from_routes("3.0", "{name: r, paths: ['/api/[0-9]*/((v0)|(v1))']}");
-    assert!(output.text.contains("is plain text"), "{}", output.text);
+    assert!(
+        output.text.contains("is matched literally"),
+        "{}",
+        output.text
+    );
 }
 
 #[test]
@@ -230,7 +234,7 @@ consumers:
     keyauth_credentials: [{key: hunter2, ttl: 60}, {key: '{vault://aws/hunter2}'}]",
     );
     assert_eq!(output.resource("consumers", "ann"), &json!({"name": "ann"}));
-    assert_eq!(output.text.matches("gets 401").count(), 4);
+    assert_eq!(output.text.matches("use it get 401").count(), 4);
     assert!(!output.text.contains("hunter2"));
 }
 

@@ -29,8 +29,7 @@ pub(super) fn mark(file: &str, text: &str, warnings: &mut Vec<ImportWarning>) ->
     }
     if let Some(line) = first_shell_line {
         let file = file.to_owned();
-        let text =
-            "`$NAME` and `${NAME}` have become variables, although Kong itself reads them as text";
+        let text = "`$NAME` and `${NAME}` were converted to variables, although Kong treats them as literal text";
         warnings.push(ImportWarning::note(&SourcePos { file, line }, text));
     }
     out

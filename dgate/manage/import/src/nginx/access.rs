@@ -7,9 +7,9 @@ use super::client_address;
 use super::networks::{self, AddressRules};
 use super::scope::Scope;
 use super::symbolic_request::SymbolicRequest;
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::Template;
-use super::zones::{burst_of, enforced_limits};
+use super::zones::{burst_size, enforced_limits};
 use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 
@@ -63,8 +63,8 @@ pub(super) fn add_checks(
     request: &SymbolicRequest<'_>,
     action: &mut Action,
 ) -> Result<(), ImportWarning> {
-    for scope in request.passed_scopes.iter().chain([&request.scope]) {
-        let earlier = action.plugins.clone();
+    for scope in request.checked_scopes.iter().chain([&request.scope]) {
+        let existing_plugins = action.plugins.clone();
         add_rate_limits(request, scope, action)?;
         add_connection_limits(request, scope, action)?;
         if !uses_satisfy_any(scope) {
@@ -73,10 +73,12 @@ pub(super) fn add_checks(
         } else if !is_trusted_in(request, scope)? {
             add_authentication(request, scope, action)?;
         }
-        let added = action.plugins.split_off(earlier.len());
-        action
-            .plugins
-            .extend(added.into_iter().filter(|plugin| !earlier.contains(plugin)));
+        let added_plugins = action.plugins.split_off(existing_plugins.len());
+        action.plugins.extend(
+            added_plugins
+                .into_iter()
+                .filter(|plugin| !existing_plugins.contains(plugin)),
+        );
     }
     Ok(())
 }
@@ -108,8 +110,8 @@ fn add_address_check(
     }
     action.add_plugin("ip-restriction", config);
     let admitted_proxies = rules.passing_within(&request.http.real_ip.proxies);
-    let checked = client_address::check_rule(request, scope, &admitted_proxies);
-    action.warnings.extend(checked.err());
+    let check_result = client_address::check_rule(request, scope, &admitted_proxies);
+    action.warnings.extend(check_result.err());
     Ok(())
 }
 
@@ -172,23 +174,21 @@ fn add_rate_limits(
             continue;
         }
         let mut config = rate(zone).ok_or_else(|| {
-            ImportWarning::blocking(
-                &zone.source_pos,
-                "the `rate` of `limit_req_zone` cannot be read",
-            )
+            ImportWarning::blocking(&zone.source_pos, "invalid `rate` in `limit_req_zone`")
         })?;
-        let own = burst_of(limit);
-        let shared = *request.http.largest_bursts.get(name).unwrap_or(&own);
-        config["burst"] = json!(u64::from(shared) + 1);
+        let burst = burst_size(limit);
+        let zone_burst = *request.http.largest_bursts.get(name).unwrap_or(&burst);
+        // Routes that share a zone are all configured with its largest burst, plus one for the request that the rate itself permits. A route with a smaller burst must leave the difference unused, which `reserve` expresses.
+        config["burst"] = json!(u64::from(zone_burst) + 1);
         config["zone"] = json!(name);
-        if own < shared {
-            config["reserve"] = json!(shared - own);
+        if burst < zone_burst {
+            config["reserve"] = json!(zone_burst - burst);
         }
         let key = key(request, scope, zone, action);
         if key != "client_ip" {
             config["by"] = json!(key);
         }
-        if own > 0 && !limit.has_arg("nodelay") {
+        if burst > 0 && !limit.has_arg("nodelay") {
             let text = "`limit_req` delays a burst, and `rate-limit` forwards it immediately";
             action
                 .warnings
@@ -208,7 +208,10 @@ fn add_connection_limits(
         let zone = zone(request, limit, "limit_conn_zone", limit.arg(0))?;
         let maximum = limit.arg(1).parse::<u32>();
         let maximum = maximum.map_err(|_| {
-            ImportWarning::blocking(&limit.source_pos, "`limit_conn` has no number")
+            ImportWarning::blocking(
+                &limit.source_pos,
+                "invalid connection count in `limit_conn`",
+            )
         })?;
         let config = json!({"max_inflight": maximum, "by": key(request, scope, zone, action)});
         action.add_plugin("concurrency-limit", config);
@@ -225,7 +228,7 @@ fn zone<'a>(
     let has_name = |zone: &&Directive| {
         zone.option("zone").and_then(|text| text.split(':').next()) == Some(name)
     };
-    named(request.http.directives, kind)
+    directives_named(request.http.directives, kind)
         .find(has_name)
         .ok_or_else(|| {
             let text = format!(
@@ -262,14 +265,14 @@ fn key(
     }
     if request.expand(zone, key).ok() != Some(Template::placeholder("client.ip")) {
         let text = format!(
-            "the key of `{}` has no translation, so the limit applies per IP address",
+            "the key of `{}` cannot be translated, so the limit applies per IP address",
             zone.name
         );
         action
             .warnings
             .push(ImportWarning::note(&zone.source_pos, text));
     }
-    let checked = client_address::check_limit(request, scope);
-    action.warnings.extend(checked.err());
+    let check_result = client_address::check_limit(request, scope);
+    action.warnings.extend(check_result.err());
     "client_ip".to_owned()
 }

@@ -98,7 +98,7 @@ impl Action {
     }
 
     /// Returns whether this action may serve a request that `other` rejects or does not forward.
-    pub(super) fn admits_more_than(&self, other: &Self) -> bool {
+    pub(super) fn is_more_permissive_than(&self, other: &Self) -> bool {
         if has_blocking_warning(&self.warnings)
             || self.is_redirect()
             || self.plugins.iter().any(is_error)
@@ -190,7 +190,7 @@ impl Action {
                 }
                 if let Some(base) = start.strip_suffix('/')
                     && prefix.ends_with('/')
-                    && is_plain(prefix)
+                    && is_literal_path(prefix)
                 {
                     self.fields.insert("strip_path".to_owned(), json!(true));
                     return Some(base.to_owned());
@@ -239,8 +239,11 @@ fn may_reject(plugin: &Value) -> bool {
 }
 
 /// Returns whether `path` can be used literally as a path pattern.
-pub(super) fn is_plain(path: &str) -> bool {
-    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "/-._~".contains(ch);
+pub(super) fn is_literal_path(path: &str) -> bool {
+    let is_literal_char = |ch: char| ch.is_ascii_alphanumeric() || "/-._~".contains(ch);
     let has_dot_segment = path.split('/').any(|segment| matches!(segment, "." | ".."));
-    path.starts_with('/') && path.chars().all(is_plain) && !path.contains("//") && !has_dot_segment
+    path.starts_with('/')
+        && path.chars().all(is_literal_char)
+        && !path.contains("//")
+        && !has_dot_segment
 }

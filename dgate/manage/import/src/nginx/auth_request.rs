@@ -9,7 +9,7 @@ use super::header_values;
 use super::locations::{LocationEntry, LocationKind};
 use super::scope::Scope;
 use super::symbolic_request::{SymbolicRequest, variable_name, variables_in};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::{Piece, Template};
 use super::upstreams::Target;
 use crate::draft::ImportWarning;
@@ -74,7 +74,7 @@ pub(super) fn add(
         .into_iter()
         .find(|page| page.has_arg("401"))
     {
-        let url = sign_in(&after_check(request, scope), page, action);
+        let url = sign_in(&after_auth_failure(request, scope), page, action);
         let url = url.map(|url| forwarded::ignoring_forwarded_headers(request, &url));
         let url = url.and_then(|url| action.render_url(&url, &request.selection.paths));
         match url.filter(|url| has_valid_headers(url)) {
@@ -85,7 +85,7 @@ pub(super) fn add(
                 }
             }
             None => {
-                let text = "`error_page 401` is left out: set `sign_in` of `forward-auth`";
+                let text = "`error_page 401` is omitted: set `sign_in` in `forward-auth`";
                 action
                     .warnings
                     .push(ImportWarning::note(&page.source_pos, text));
@@ -97,9 +97,13 @@ pub(super) fn add(
 }
 
 /// Returns whether the client receives the service's `Set-Cookie`, which nginx drops unless a
-/// directive copies it. `scope` contains the `auth_request`, and `sender` produces the response.
-fn passes_cookies(scope: &Scope<'_>, sender: &Scope<'_>) -> bool {
-    let headers = [sender.all("add_header"), sender.all("more_set_headers")].concat();
+/// directive copies it. `scope` contains the `auth_request`, and `response_scope` produces the response.
+fn passes_cookies(scope: &Scope<'_>, response_scope: &Scope<'_>) -> bool {
+    let headers = [
+        response_scope.all("add_header"),
+        response_scope.all("more_set_headers"),
+    ]
+    .concat();
     let args = headers.iter().flat_map(|header| &header.args);
     args.flat_map(|arg| variables_in(arg))
         .filter_map(|name| copied_header(scope, &format!("${name}")))
@@ -123,15 +127,17 @@ fn sends_cookies_to_login(
 
 /// Returns the request state inside a location, after running its `set` directives.
 fn enter<'a>(request: &SymbolicRequest<'a>, blocks: &[&'a Directive]) -> SymbolicRequest<'a> {
-    let mut inner = request.clone();
-    inner.scope = request.server.scope.enter_all(blocks);
-    inner.location = blocks.last().copied();
-    inner.branch = None;
-    for set in named(inner.block().children(), "set") {
-        let value = inner.expand(set, set.arg(1)).ok();
-        inner.variables.insert(variable_name(set.arg(0)), value);
+    let mut location_request = request.clone();
+    location_request.scope = request.server.scope.enter_all(blocks);
+    location_request.location = blocks.last().copied();
+    location_request.branch = None;
+    for set in directives_named(location_request.block().children(), "set") {
+        let value = location_request.expand(set, set.arg(1)).ok();
+        location_request
+            .variables
+            .insert(variable_name(set.arg(0)), value);
     }
-    inner
+    location_request
 }
 
 fn entry_for<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<&'a LocationEntry<'a>> {
@@ -163,7 +169,7 @@ fn add_service(
     let untranslatable = |reason: &str| {
         ImportWarning::blocking(
             &directive.source_pos,
-            format!("`auth_request` has no translation: {reason}"),
+            format!("`auth_request` cannot be translated: {reason}"),
         )
     };
     let uri = request.constant(directive, directive.arg(0))?;
@@ -171,36 +177,36 @@ fn add_service(
         return Err(untranslatable("nginx does not support a query in its URI"));
     }
     let entry =
-        entry_for(request, &uri).ok_or_else(|| untranslatable("its location is not known"))?;
-    let mut inner = enter(request, &entry.blocks);
-    let mut children = Vec::from_iter(inner.block().children());
-    if let Some(location) = next_location(&inner) {
+        entry_for(request, &uri).ok_or_else(|| untranslatable("no matching location was found"))?;
+    let mut location_request = enter(request, &entry.blocks);
+    let mut children = Vec::from_iter(location_request.block().children());
+    if let Some(location) = next_location(&location_request) {
         children.retain(|child| child.name != "try_files");
         children.extend(location.children());
-        inner = enter(&inner, &[location]);
+        location_request = enter(&location_request, &[location]);
     }
-    inner.path = uri.as_str().into();
-    inner.query = Template::default();
-    inner.is_rewritten_in_place = false;
-    let pass = inner
+    location_request.path = uri.as_str().into();
+    location_request.query = Template::default();
+    location_request.is_rewritten_in_place = false;
+    let pass = location_request
         .pass_directive()
         .ok_or_else(|| untranslatable("its location has no `proxy_pass`"))?;
     if let Some(child) = children.into_iter().find(|child| may_affect_access(child)) {
         return Err(untranslatable(&format!(
-            "its location has `{}`",
+            "its location uses `{}`",
             child.name
         )));
     }
-    if inner
+    if location_request
         .scope
         .value("proxy_method")
         .is_some_and(|method| method != "GET")
     {
-        return Err(untranslatable("its location has `proxy_method`"));
+        return Err(untranslatable("its location uses `proxy_method`"));
     }
-    let target = Target::new(&inner, pass)?;
+    let target = Target::new(&location_request, pass)?;
     set_headers(
-        &header_values::for_upstream(&inner, &target),
+        &header_values::for_upstream(&location_request, &target),
         action,
         config,
     )?;
@@ -217,8 +223,8 @@ fn add_service(
         .first()
         .filter(|endpoint| endpoint.url.starts_with("http"));
     let endpoint = endpoint.ok_or_else(|| untranslatable("its service needs a host and a port"))?;
-    let mark = if query.is_empty() { "" } else { "?" };
-    config["address"] = json!(format!("{}{path}{mark}{query}", endpoint.url));
+    let separator = if query.is_empty() { "" } else { "?" };
+    config["address"] = json!(format!("{}{path}{separator}{query}", endpoint.url));
     Ok(())
 }
 
@@ -234,8 +240,8 @@ fn may_affect_access(directive: &Directive) -> bool {
 /// Returns whether a `proxy_set_header` is redundant with `forward-auth`.
 fn is_automatic(set: &Directive) -> bool {
     let name = set.arg(0).to_ascii_lowercase();
-    let clients_own = format!("$http_{}", name.replace('-', "_"));
-    let is_unchanged = set.arg(1) == clients_own && name != "host";
+    let passthrough_variable = format!("$http_{}", name.replace('-', "_"));
+    let is_unchanged = set.arg(1) == passthrough_variable && name != "host";
     is_unchanged
         || is_connection_header(&name)
         || AUTOMATIC_HEADERS.contains(&(name.as_str(), set.arg(1)))
@@ -243,30 +249,31 @@ fn is_automatic(set: &Directive) -> bool {
 
 /// Translates the subrequest's `proxy_set_header` directives into `set_headers`.
 fn set_headers(
-    inner: &SymbolicRequest<'_>,
+    location_request: &SymbolicRequest<'_>,
     action: &mut Action,
     config: &mut Value,
 ) -> Result<(), ImportWarning> {
-    for set in inner.scope.all("proxy_set_header") {
+    for set in location_request.scope.all("proxy_set_header") {
         if is_automatic(set) {
             continue;
         }
         let name = set.arg(0);
         // Placeholders for these variables would refer to the client's request, not the subrequest.
         let is_subrequest_variable = |name: &String| name.starts_with("arg_") || name == "is_args";
-        let value = header_values::render(inner, set, action, &mut json!({}));
+        let value = header_values::render(location_request, set, action, &mut json!({}));
         let value = value.filter(|_| !variables_in(set.arg(1)).iter().any(is_subrequest_variable));
         if let Some(value) = value {
             config["set_headers"][name] = json!(value);
         } else if forwarded::is_set_by_the_gateway(name) {
-            let text =
-                format!("the value of {name} has no translation, so `forward-auth` sends its own");
+            let text = format!(
+                "the value of {name} cannot be translated, so `forward-auth` sends its default value"
+            );
             action
                 .warnings
                 .push(ImportWarning::note(&set.source_pos, text));
         } else {
             let text = format!(
-                "`auth_request` has no translation: the service would not get the header {name}"
+                "`auth_request` cannot be translated: the authentication service would not receive the header {name}"
             );
             return Err(ImportWarning::blocking(&set.source_pos, text));
         }
@@ -295,29 +302,29 @@ fn login_url(
     action: &mut Action,
 ) -> Option<Template> {
     let (base_url, query) = url.split_once('?').unwrap_or((url, ""));
-    let mut known = request.clone();
+    let mut resolved_request = request.clone();
     for set in find_descendants(request.server.block, "auth_request_set") {
         let name = variable_name(set.arg(0));
         let is_only_in_query =
             variables_in(query).contains(&name) && !variables_in(base_url).contains(&name);
-        if is_only_in_query && known.variable(&name).is_none() {
-            known
+        if is_only_in_query && resolved_request.variable(&name).is_none() {
+            resolved_request
                 .variables
                 .insert(name.clone(), Some(Template::default()));
             let text = format!(
-                "`${name}` is empty in `sign_in`, which can have only headers from the response of the service"
+                "`${name}` is empty in `sign_in`, which can only reference the authentication service's response headers"
             );
             action
                 .warnings
                 .push(ImportWarning::note(&directive.source_pos, text));
         }
     }
-    known.expand(directive, url).ok()
+    resolved_request.expand(directive, url).ok()
 }
 
 /// Returns the request state with the values that `auth_request_set` assigns after the service
 /// responds with 401.
-fn after_check<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> SymbolicRequest<'a> {
+fn after_auth_failure<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> SymbolicRequest<'a> {
     let mut after = with_unset_variables(request);
     after
         .variables
@@ -336,8 +343,8 @@ fn after_check<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> Symbolic
 /// URL or in the query.
 fn has_valid_headers(url: &str) -> bool {
     let (base_url, _query) = url.split_once('?').unwrap_or((url, ""));
-    let is_whole = url.starts_with('{') && url.find('}') == Some(url.len() - 1);
-    is_whole || !base_url.contains(RESPONSE_HEADER)
+    let is_single_placeholder = url.starts_with('{') && url.find('}') == Some(url.len() - 1);
+    is_single_placeholder || !base_url.contains(RESPONSE_HEADER)
 }
 
 /// Returns the URL to which `error_page 401` redirects, directly or through a location.
@@ -354,8 +361,8 @@ fn sign_in(
         Some(location) => vec![location],
         None => entry_for(request, target)?.blocks.clone(),
     };
-    let inner = enter(request, &blocks);
-    let Some(redirect) = inner.block().child("return") else {
+    let location_request = enter(request, &blocks);
+    let Some(redirect) = location_request.block().child("return") else {
         // nginx serves the sign-in page at the original URL. A redirect must pass that URL
         // explicitly.
         let page = Template::from(format!("{target}?rd=").as_str());
@@ -368,7 +375,7 @@ fn sign_in(
         [url] if url.contains("://") => url,
         _ => return None,
     };
-    login_url(&inner, redirect, url, action)
+    login_url(&location_request, redirect, url, action)
 }
 
 /// Returns whether the current location is the target of an `auth_request` in this server.

@@ -19,10 +19,10 @@ pub(super) fn copied_header(scope: &Scope<'_>, value: &str) -> Option<String> {
 }
 
 /// Returns the current and previous scopes in which `auth_request` is enabled.
-fn checking_scopes<'v, 'a>(
+fn auth_request_scopes<'v, 'a>(
     request: &'v SymbolicRequest<'a>,
 ) -> impl Iterator<Item = &'v Scope<'a>> {
-    let scopes = request.passed_scopes.iter().chain([&request.scope]);
+    let scopes = request.checked_scopes.iter().chain([&request.scope]);
     scopes.filter(|scope| scope.active("auth_request").is_some())
 }
 
@@ -31,22 +31,22 @@ pub(super) fn copied_header_in_any_scope(
     request: &SymbolicRequest<'_>,
     value: &str,
 ) -> Option<String> {
-    checking_scopes(request).find_map(|scope| copied_header(scope, value))
+    auth_request_scopes(request).find_map(|scope| copied_header(scope, value))
 }
 
 /// Returns a copy of the request in which variables are empty if their `auth_request_set` did not
 /// run. This includes directives in the subrequest's location, which nginx never runs.
 pub(super) fn with_unset_variables<'a>(request: &SymbolicRequest<'a>) -> SymbolicRequest<'a> {
     let mut unset = request.http.assigned.by_auth_request.clone();
-    for set in checking_scopes(request).flat_map(|scope| scope.all("auth_request_set")) {
+    for set in auth_request_scopes(request).flat_map(|scope| scope.all("auth_request_set")) {
         unset.remove(&variable_name(set.arg(0)));
     }
-    let mut known = request.clone();
+    let mut resolved_request = request.clone();
     for name in unset {
-        known
+        resolved_request
             .variables
             .entry(name)
             .or_insert_with(|| Some(Template::default()));
     }
-    known
+    resolved_request
 }

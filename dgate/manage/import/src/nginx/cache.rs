@@ -3,7 +3,7 @@
 use super::action::Action;
 use super::scope::Scope;
 use super::symbolic_request::{SymbolicRequest, single_variable, variables_in};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::units;
 use crate::draft::ImportWarning;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ pub(super) fn add(request: &SymbolicRequest<'_>, action: &mut Action) {
     }
     let Some(mut config) = config(&request.scope, &variables) else {
         let text =
-            "`proxy_cache` is left out, because its key or its exceptions have no translation";
+            "`proxy_cache` is omitted, because its key or its exceptions cannot be translated";
         action
             .warnings
             .push(ImportWarning::note(&cache.source_pos, text));
@@ -131,7 +131,7 @@ fn set_stale_times(request: &SymbolicRequest<'_>, cache: &Directive, config: &mu
         let zone = path.option("keys_zone").unwrap_or_default();
         zone.split(':').next() == Some(cache.arg(0))
     };
-    let zone = named(request.http.directives, "proxy_cache_path").find(is_zone);
+    let zone = directives_named(request.http.directives, "proxy_cache_path").find(is_zone);
     let inactive = zone.and_then(|zone| units::milliseconds(zone.option("inactive")?));
     let time = json!(units::duration(inactive.unwrap_or(DEFAULT_INACTIVE_MS)));
     if cases.has_arg("updating") && request.scope.is_on("proxy_cache_background_update") {
@@ -158,7 +158,7 @@ fn differences(scope: &Scope<'_>) -> Vec<ImportWarning> {
     note(
         "proxy_cache_methods",
         |methods| methods.has_arg("POST"),
-        "`cache` stores no response to POST",
+        "`cache` does not store responses to POST requests",
     );
     note(
         "proxy_cache_valid",
@@ -169,7 +169,7 @@ fn differences(scope: &Scope<'_>) -> Vec<ImportWarning> {
     note(
         "proxy_ignore_headers",
         |ignored| ignored.has_arg("Set-Cookie") || ignored.has_arg("Vary"),
-        "`cache` follows `Vary`, and stores no response with `Set-Cookie`",
+        "`cache` honors `Vary` and does not store responses with `Set-Cookie`",
     );
     notes
 }

@@ -5,7 +5,7 @@
 //! rewrites the path to `/$1`, and `/media` is appended to the plugin's root and `/files` to the
 //! service URL.
 
-use super::action::{Action, is_plain};
+use super::action::{Action, is_literal_path};
 use super::paths::Paths;
 use super::pcre_scanner::top_level_chars;
 use super::static_files;
@@ -37,7 +37,7 @@ impl CapturedFiles {
         let try_files = lookup.block().child("try_files")?;
         let roots = static_files::tried_files(lookup)?
             .iter()
-            .map(|file| root_of(lookup, try_files, file, &group))
+            .map(|file| file_root(lookup, try_files, file, &group))
             .collect::<Option<_>>()?;
         let rest = Template::from("/").followed_by(&group.into());
         Some(Self { start, rest, roots })
@@ -57,9 +57,9 @@ impl CapturedFiles {
         let [Piece::Text(start), Piece::PathAfter(_)] = upstream_path.pieces() else {
             return None;
         };
-        let mut own = Action::default();
-        static_files::config(lookup, paths, &mut own).ok()??;
-        own.fields.get("strip_path")?;
+        let mut files_action = Action::default();
+        static_files::config(lookup, paths, &mut files_action).ok()??;
+        files_action.fields.get("strip_path")?;
         Some(Self {
             start: start.strip_suffix('/')?.to_owned(),
             rest: Template::from("/").followed_by(&Piece::PathAfter(prefix.len()).into()),
@@ -82,14 +82,18 @@ fn text_before_group(source: &str) -> Option<&str> {
         .strip_prefix('^')?
         .strip_suffix(")$")?
         .split_once('(')?;
-    let ends_earlier = top_level_chars(group).iter().any(|(_, ch)| *ch == ')');
-    if ends_earlier || group.starts_with('?') || !is_plain(start) || start.contains('.') {
+    let group_closes_early = top_level_chars(group).iter().any(|(_, ch)| *ch == ')');
+    if group_closes_early
+        || group.starts_with('?')
+        || !is_literal_path(start)
+        || start.contains('.')
+    {
         return None;
     }
     start.strip_suffix('/')
 }
 
-fn root_of(
+fn file_root(
     lookup: &SymbolicRequest<'_>,
     try_files: &Directive,
     file: &str,

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 /// `real_ip_recursive`, nginx uses the last address, whereas DGate uses the last untrusted one.
 pub(super) fn skips_more_proxies(request: &SymbolicRequest<'_>) -> bool {
     let scopes = [&request.server.scope, &request.scope];
-    let mut scopes = scopes.into_iter().chain(&request.passed_scopes);
+    let mut scopes = scopes.into_iter().chain(&request.checked_scopes);
     request.http.real_ip.reads_list() && !scopes.all(|scope| scope.is_on("real_ip_recursive"))
 }
 
@@ -41,7 +41,7 @@ pub(super) fn check_rule(
     let rejects_a_proxy = !networks::subtract(&real_ip.proxies, admitted).is_empty();
     if rejects_a_proxy && skips_more_proxies(request) {
         return problem(
-            "DGate acts as with `real_ip_recursive on`: a client in `set_real_ip_from` could claim any address",
+            "DGate always behaves like `real_ip_recursive on`, so a client in `set_real_ip_from` could spoof its IP address",
         );
     }
     Ok(())
@@ -58,7 +58,7 @@ pub(super) fn override_warning(
         return None;
     }
     let text = format!(
-        "`{}` is left out here: set `proxy.trusted_proxies` and `proxy.client_ip_headers`, which apply to all routes",
+        "`{}` is omitted here: set `proxy.trusted_proxies` and `proxy.client_ip_headers`, which apply to all routes",
         directive.name
     );
     Some(ImportWarning::note(&directive.source_pos, text))

@@ -3,7 +3,7 @@
 //! Routes cannot negate a condition, so negation is expressed by ordering: the matching requests
 //! come first, followed by a catch-all case.
 
-use super::action::is_plain;
+use super::action::is_literal_path;
 use super::address_patterns;
 use super::case::Case;
 use super::client_address;
@@ -18,7 +18,7 @@ use super::pcre;
 use super::predicate::Predicate;
 use super::referers;
 use super::symbolic_request::SymbolicRequest;
-use super::template::{Piece, Template, captures_in_new_path, captures_in_paths};
+use super::template::{Piece, Template, captures_in_paths, captures_in_rewritten_path};
 
 /// A pseudo-variable for `$request_uri` without the query. The space prevents a collision with
 /// nginx variables.
@@ -32,36 +32,38 @@ pub(super) const DECODED: &str = "decoded ";
 pub(super) fn split<'a>(
     request: &SymbolicRequest<'a>,
     variable: &str,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     let mut cases = match variable {
-        "scheme" | "https" | "server_port" => by_port(request, variable, test),
-        "ssl_protocol" if !matches!(test, Predicate::Matches(_)) => {
-            let asks_for_version = matches!(test, Predicate::Equals(text) if !text.is_empty());
-            if asks_for_version {
+        "scheme" | "https" | "server_port" => by_port(request, variable, predicate),
+        "ssl_protocol" if !matches!(predicate, Predicate::Matches(_)) => {
+            let compares_version = matches!(predicate, Predicate::Equals(text) if !text.is_empty());
+            if compares_version {
                 return None;
             }
-            by_port(request, "https", test)
+            by_port(request, "https", predicate)
         }
-        "is_args" if request.query.pieces() == [Piece::Query] => by_question_mark(request, test)?,
-        "invalid_referer" => referers::split(request, test)?,
+        "is_args" if request.query.pieces() == [Piece::Query] => {
+            by_question_mark(request, predicate)?
+        }
+        "invalid_referer" => referers::split(request, predicate)?,
         // `SymbolicRequest::variable` only approximates these variables.
         "is_args" | "binary_remote_addr" | "proxy_add_x_forwarded_for" | "proxy_protocol_addr" => {
             return None;
         }
         _ if variable.starts_with(DECODED) => {
-            by_decoded_parameter(request, variable.split_once('_')?.1, test)?
+            by_decoded_parameter(request, variable.split_once('_')?.1, predicate)?
         }
-        RAW_PATH => by_path(request, test)?,
-        "request_uri" if ignores_query(test) => by_path(request, test)?,
-        "request_uri" => by_rest_of_uri(request, test)
-            .or_else(|| by_path_and_query(request, test))
-            .or_else(|| by_words_in_uri(request, test))
-            .or_else(|| by_path_before_query(request, test))
-            .or_else(|| by_value(request, &request.variable(variable)?, test))?,
-        _ => by_value(request, &request.variable(variable)?, test)?,
+        RAW_PATH => by_path(request, predicate)?,
+        "request_uri" if ignores_query(predicate) => by_path(request, predicate)?,
+        "request_uri" => by_rest_of_uri(request, predicate)
+            .or_else(|| by_path_and_query(request, predicate))
+            .or_else(|| by_words_in_uri(request, predicate))
+            .or_else(|| by_path_before_query(request, predicate))
+            .or_else(|| by_value(request, &request.variable(variable)?, predicate))?,
+        _ => by_value(request, &request.variable(variable)?, predicate)?,
     };
-    if variable == "request_uri" && depends_on_normalization(test) {
+    if variable == "request_uri" && depends_on_normalization(predicate) {
         if request.has_noncanonical_path {
             cases.clear();
         }
@@ -69,8 +71,8 @@ pub(super) fn split<'a>(
             case.request.needs_canonical_path = true;
         }
     }
-    let has_all = |case: &Case| case.request.selection.covers(&request.selection);
-    match cases.iter().position(has_all) {
+    let covers_all_requests = |case: &Case| case.request.selection.covers(&request.selection);
+    match cases.iter().position(covers_all_requests) {
         Some(last) => cases.truncate(last + 1),
         None => cases.push(Case {
             request: request.clone(),
@@ -82,61 +84,64 @@ pub(super) fn split<'a>(
 
 /// Returns whether the result can differ between equivalent paths. `$request_uri` is not
 /// normalized, so `/%61pi` and `//api` do not match the prefix `/api`.
-fn depends_on_normalization(test: &Predicate) -> bool {
-    !test.accepts("/%61") || !test.accepts("//")
+fn depends_on_normalization(predicate: &Predicate) -> bool {
+    !predicate.accepts("/%61") || !predicate.accepts("//")
 }
 
 fn by_value<'a>(
     request: &SymbolicRequest<'a>,
     value: &Template,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     if let Some(text) = value.constant() {
-        return Some(vec![test.case(request.clone(), text)]);
+        return Some(vec![predicate.case(request.clone(), text)]);
     }
     match value.pieces() {
-        [Piece::PathAfter(0)] => by_path(request, test),
-        [Piece::Query] => by_args(request, test),
+        [Piece::PathAfter(0)] => by_path(request, predicate),
+        [Piece::Query] => by_args(request, predicate),
         [Piece::Placeholder(name)] => match name.as_str() {
-            "request.host" => by_host(request, test),
-            "request.method" => by_method(request, test),
-            "client.ip" => by_client(request, test),
-            _ => by_placeholder(request, name, test),
+            "request.host" => by_host(request, predicate),
+            "request.method" => by_method(request, predicate),
+            "client.ip" => by_client(request, predicate),
+            _ => by_placeholder(request, name, predicate),
         },
         _ => {
-            if let Predicate::Matches(regex) = test
-                && let Some(captures) = captures_in_new_path(regex, value)
+            if let Predicate::Matches(regex) = predicate
+                && let Some(captures) = captures_in_rewritten_path(regex, value)
             {
-                return Some(vec![test.matching_case(
+                return Some(vec![predicate.matching_case(
                     request,
                     request.selection.clone(),
                     captures,
                 )]);
             }
-            let possible = Paths::Prefix(value.start().to_owned());
-            let is_never_met =
-                value.start().starts_with('/') && !possible.overlaps(&paths_of(test)?);
-            is_never_met.then(Vec::new)
+            let possible_paths = Paths::Prefix(value.start().to_owned());
+            let never_matches = value.start().starts_with('/')
+                && !possible_paths.overlaps(&accepted_paths(predicate)?);
+            never_matches.then(Vec::new)
         }
     }
 }
 
 /// Whether a test of `$request_uri` looks only at the start of the path.
-fn ignores_query(test: &Predicate) -> bool {
-    let Predicate::Matches(regex) = test else {
+fn ignores_query(predicate: &Predicate) -> bool {
+    let Predicate::Matches(regex) = predicate else {
         return false;
     };
     let source = regex.source().trim_start_matches("(?i)").replace("\\.", "");
-    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "/_-(|)".contains(ch);
+    let is_allowed_char = |ch: char| ch.is_ascii_alphanumeric() || "/_-(|)".contains(ch);
     let is_anchored = !source.split('(').next().unwrap_or_default().contains('|');
     let rest = source.trim_end_matches(".*").strip_prefix('^');
-    is_anchored && rest.is_some_and(|rest| rest.chars().all(is_plain))
+    is_anchored && rest.is_some_and(|rest| rest.chars().all(is_allowed_char))
 }
 
 /// Splits requests by a `$request_uri` regex such as `/api/(.*)`, whose group captures the rest of
 /// the encoded path and the query.
-fn by_rest_of_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
-    let Predicate::Matches(regex) = test else {
+fn by_rest_of_uri<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
+    let Predicate::Matches(regex) = predicate else {
         return None;
     };
     let source = regex.source().trim_start_matches("(?i)");
@@ -146,52 +151,58 @@ fn by_rest_of_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option
         ("/.*", "" | "$" | "\\n?$") => format!("{head}/"),
         _ => return None,
     };
-    if !is_plain(&start) || start.contains('.') {
+    if !is_literal_path(&start) || start.contains('.') {
         return None;
     }
     let current = &request.selection.paths;
-    let below = Paths::Prefix(start);
+    let prefix_paths = Paths::Prefix(start);
     // An unanchored or case-insensitive regex also matches outside the prefix.
-    if !regex.source().starts_with('^') && !below.covers(current) {
+    if !regex.source().starts_with('^') && !prefix_paths.covers(current) {
         return None;
     }
     let mut parts = Vec::new();
-    for part in below.intersection(current)? {
+    for part in prefix_paths.intersection(current)? {
         match part {
             Paths::Regex(_) => parts.extend(part.literal_parts()?),
             _ => parts.push(part),
         }
     }
-    let mark = Piece::Text("?".to_owned());
-    let rest = Template::from_iter([Piece::PathAfter(head.len()), mark, Piece::Query]);
+    let question_mark = Piece::Text("?".to_owned());
+    let rest = Template::from_iter([Piece::PathAfter(head.len()), question_mark, Piece::Query]);
     let case = |paths: Paths| {
         let mut selection = request.selection.clone();
         selection.paths = paths;
-        test.matching_case(request, selection, vec![None, Some(rest.clone())])
+        predicate.matching_case(request, selection, vec![None, Some(rest.clone())])
     };
     Some(parts.into_iter().map(case).collect())
 }
 
 /// Splits requests by `$is_args`, which is `?` if the query is not empty.
-fn by_question_mark<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
+fn by_question_mark<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let cases = by_query(request, &Predicate::Equals(String::new()))?;
     Some(
         cases
             .into_iter()
-            .map(|case| test.case(case.request, if case.is_match { "" } else { "?" }))
+            .map(|case| predicate.case(case.request, if case.is_match { "" } else { "?" }))
             .collect(),
     )
 }
 
 /// Splits requests by a `$request_uri` predicate that combines one literal path with a condition on
 /// the query.
-fn by_path_and_query<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
-    let (path_test, query_test) = tests_of_path_and_query(test)?;
+fn by_path_and_query<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
+    let (path_test, query_test) = split_uri_predicate(predicate)?;
     let mut cases = Vec::new();
     for with_path in by_path(request, &path_test)? {
         for case in by_query(&with_path.request, &query_test)? {
             if case.is_match {
-                cases.push(test.matching_case(request, case.request.selection, Vec::new()));
+                cases.push(predicate.matching_case(request, case.request.selection, Vec::new()));
             } else {
                 cases.push(case);
             }
@@ -201,11 +212,11 @@ fn by_path_and_query<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Opt
 }
 
 /// Separates predicates such as `= /a`, `= /a?b=c` and `~ ^/a\?b=` into their path and query parts.
-fn tests_of_path_and_query(test: &Predicate) -> Option<(Predicate, Predicate)> {
-    match test {
+fn split_uri_predicate(predicate: &Predicate) -> Option<(Predicate, Predicate)> {
+    match predicate {
         Predicate::Equals(uri) if !uri.ends_with('?') => {
             let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
-            is_plain(path).then(|| {
+            is_literal_path(path).then(|| {
                 (
                     Predicate::Equals(path.to_owned()),
                     Predicate::Equals(query.to_owned()),
@@ -217,7 +228,10 @@ fn tests_of_path_and_query(test: &Predicate) -> Option<(Predicate, Predicate)> {
             let flag = regex.source().strip_suffix(source)?;
             let (path, query) = source.strip_prefix('^')?.split_once(r"\?")?;
             let chars = path.replace(r"\.", "_").replace(r"\/", "/");
-            if !is_plain(&chars) || chars.contains('.') || query.starts_with(['?', '*', '+', '{']) {
+            if !is_literal_path(&chars)
+                || chars.contains('.')
+                || query.starts_with(['?', '*', '+', '{'])
+            {
                 return None;
             }
             let query_test = Expression::from_source(&format!("{flag}^{query}"))?;
@@ -237,8 +251,11 @@ fn tests_of_path_and_query(test: &Predicate) -> Option<(Predicate, Predicate)> {
 
 /// Splits requests by a regex such as `wp-admin|\.env`, which looks for words anywhere in
 /// `$request_uri`.
-fn by_words_in_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
-    let Predicate::Matches(regex) = test else {
+fn by_words_in_uri<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
+    let Predicate::Matches(regex) = predicate else {
         return None;
     };
     let source = regex
@@ -251,12 +268,15 @@ fn by_words_in_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Optio
         return None;
     }
     // Routes match normalized paths, which contain no repeated slashes or dot segments.
-    let plain = source.replace(['\\', '(', ')'], "");
-    if ["//", "..", "./"].iter().any(|text| plain.contains(text)) {
+    let unescaped_source = source.replace(['\\', '(', ')'], "");
+    if ["//", "..", "./"]
+        .iter()
+        .any(|text| unescaped_source.contains(text))
+    {
         return None;
     }
-    let mut cases = by_path(request, test)?;
-    cases.extend(by_query(request, test)?);
+    let mut cases = by_path(request, predicate)?;
+    cases.extend(by_query(request, predicate)?);
     Some(cases)
 }
 
@@ -264,9 +284,9 @@ fn by_words_in_uri<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Optio
 /// Its `$` matches only if there is no query.
 fn by_path_before_query<'a>(
     request: &SymbolicRequest<'a>,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    let Predicate::Matches(regex) = test else {
+    let Predicate::Matches(regex) = predicate else {
         return None;
     };
     let source = regex.source();
@@ -276,7 +296,7 @@ fn by_path_before_query<'a>(
     // `$.` never matches, so only the alternatives without `$` remain.
     let with_any_query = regex.narrowed_to(&source.replace('$', "$."))?;
     let mut cases = by_path(request, &Predicate::Matches(with_any_query))?;
-    for with_path in by_path(request, test)? {
+    for with_path in by_path(request, predicate)? {
         for mut case in by_query(&with_path.request, &Predicate::Equals(String::new()))? {
             if !case.is_match {
                 case.request.captures.clone_from(&request.captures);
@@ -297,38 +317,45 @@ fn stays_in_path(source: &str) -> bool {
         && !source.contains("[$")
         && after_dollars.all(|rest| rest.is_empty() || rest.starts_with(['|', ')']));
     // Routes match normalized paths, which contain no repeated slashes or dot segments.
-    let plain = source.replace('\\', "");
-    if !is_anchored || !has_only_anchors || plain.contains("//") || plain.contains("..") {
+    let unescaped_source = source.replace('\\', "");
+    if !is_anchored
+        || !has_only_anchors
+        || unescaped_source.contains("//")
+        || unescaped_source.contains("..")
+    {
         return false;
     }
-    let Some(matched) = Expression::from_source(&format!("(?:{})$", source.replace('$', "")))
+    let Some(full_match) = Expression::from_source(&format!("(?:{})$", source.replace('$', "")))
     else {
         return false;
     };
-    let marks = Expression::from_source("[?%]");
-    marks.is_some_and(|marks| !any_string_matches("/", &[&matched, &marks], &[]))
+    let query_or_escape = Expression::from_source("[?%]");
+    query_or_escape.is_some_and(|query_or_escape| {
+        !any_string_matches("/", &[&full_match, &query_or_escape], &[])
+    })
 }
 
-fn paths_of(test: &Predicate) -> Option<Paths> {
-    match test {
+fn accepted_paths(predicate: &Predicate) -> Option<Paths> {
+    match predicate {
         Predicate::Equals(path) => Some(Paths::Exact(path.clone())),
         Predicate::Matches(regex) => Some(Paths::Regex(regex.clone())),
         Predicate::IsSet | Predicate::IsIn(_) => None,
     }
 }
 
-fn by_path<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
+fn by_path<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
     let current = &request.selection.paths;
-    let wanted = paths_of(test)?;
-    let captures = |paths: &Paths| match test {
+    let matching_paths = accepted_paths(predicate)?;
+    let captures = |paths: &Paths| match predicate {
         Predicate::Matches(regex) => captures_in_paths(regex, paths),
         _ => Vec::new(),
     };
-    let has_all_groups =
-        |paths: &Paths| wanted.covers(paths) && captures(paths).iter().skip(1).all(Option::is_some);
+    let has_all_groups = |paths: &Paths| {
+        matching_paths.covers(paths) && captures(paths).iter().skip(1).all(Option::is_some)
+    };
     let mut parts = vec![current.clone()];
     if !has_all_groups(current) {
-        parts = current.intersection(&wanted)?;
+        parts = current.intersection(&matching_paths)?;
     }
     if !parts.iter().all(has_all_groups)
         && let Some(literal_parts) = current.literal_parts()
@@ -340,12 +367,16 @@ fn by_path<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Ca
         let captures = captures(&paths);
         let mut selection = request.selection.clone();
         selection.paths = paths;
-        test.matching_case(request, selection, captures)
+        predicate.matching_case(request, selection, captures)
     };
     Some(parts.into_iter().map(case).collect())
 }
 
-fn by_port<'a>(request: &SymbolicRequest<'a>, variable: &str, test: &Predicate) -> Vec<Case<'a>> {
+fn by_port<'a>(
+    request: &SymbolicRequest<'a>,
+    variable: &str,
+    predicate: &Predicate,
+) -> Vec<Case<'a>> {
     let value = |port: &u16| match (variable, request.http.tls_ports.contains(port)) {
         ("scheme", true) => "https".to_owned(),
         ("scheme", false) => "http".to_owned(),
@@ -356,13 +387,13 @@ fn by_port<'a>(request: &SymbolicRequest<'a>, variable: &str, test: &Predicate) 
     let case = |is_match: bool| {
         let mut request = request.clone();
         let ports = &mut request.selection.ports;
-        ports.retain(|port| test.accepts(&value(port)) == is_match);
+        ports.retain(|port| predicate.accepts(&value(port)) == is_match);
         (!ports.is_empty()).then_some(Case { request, is_match })
     };
     [true, false].into_iter().filter_map(case).collect()
 }
 
-fn by_host<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
+fn by_host<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
     let with_host = |host: Host| {
         let mut selection = request.selection.clone();
         selection.hosts = vec![host];
@@ -371,7 +402,7 @@ fn by_host<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Ca
     let has_any_host = request.selection.hosts.contains(&Host::Any);
     let mut cases = Vec::new();
     for host in &request.selection.hosts {
-        let name = match (host, test) {
+        let name = match (host, predicate) {
             (Host::Exact(name), _) => name,
             (_, Predicate::Equals(name)) => name,
             // The case for `Host::Any` already covers this host.
@@ -379,12 +410,12 @@ fn by_host<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Ca
             (_, Predicate::Matches(regex)) => {
                 for part in host.intersection(regex)? {
                     let captures = match &part {
-                        Host::Regex(own) if own.origin() == regex.origin() => {
+                        Host::Regex(host_regex) if host_regex.origin() == regex.origin() => {
                             host_groups::captures(regex)
                         }
                         _ => Vec::new(),
                     };
-                    cases.push(test.matching_case(request, with_host(part), captures));
+                    cases.push(predicate.matching_case(request, with_host(part), captures));
                 }
                 continue;
             }
@@ -392,8 +423,8 @@ fn by_host<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Ca
         };
         let exact = Host::Exact(name.clone());
         let is_valid = Host::from_server_name(name)?.contains(&exact);
-        if is_valid && host.contains(name) && test.accepts(name) {
-            cases.push(test.case(request.with_selection(with_host(exact)), name));
+        if is_valid && host.contains(name) && predicate.accepts(name) {
+            cases.push(predicate.case(request.with_selection(with_host(exact)), name));
         }
     }
     cases.dedup_by(|left, right| left.request.selection == right.request.selection);
@@ -401,19 +432,19 @@ fn by_host<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Ca
 }
 
 /// Splits requests by method. Unknown methods never match; see [`methods::restrict_to_known`].
-fn by_method<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
-    let methods = methods::accepted_by(request, test)?;
+fn by_method<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
+    let methods = methods::accepted_by(request, predicate)?;
     let selection = request.selection.with_methods(methods);
     Some(Vec::from_iter(selection.map(|selection| {
-        test.matching_case(request, selection, Vec::new())
+        predicate.matching_case(request, selection, Vec::new())
     })))
 }
 
-fn by_client<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
+fn by_client<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
     if client_address::skips_more_proxies(request) {
         return None;
     }
-    let networks = match test {
+    let networks = match predicate {
         Predicate::Equals(address) if !address.contains('/') => vec![networks::parse(address)?],
         Predicate::IsIn(network) => vec![*network],
         Predicate::Matches(regex) => address_patterns::networks(regex)?,
@@ -421,6 +452,6 @@ fn by_client<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<
     };
     let selection = request.selection.with_clients(networks);
     Some(Vec::from_iter(selection.map(|selection| {
-        test.matching_case(request, selection, Vec::new())
+        predicate.matching_case(request, selection, Vec::new())
     })))
 }

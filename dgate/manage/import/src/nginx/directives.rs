@@ -37,13 +37,13 @@ fn warning(directive: &Directive) -> Option<ImportWarning> {
         return None;
     }
     if name == "ssi" {
-        let text = "`ssi` is left out, so pages lose their includes (`<!--# include … -->`): put the included text into the files, or keep nginx as the upstream for these pages";
+        let text = "`ssi` is omitted, so pages lose their includes (`<!--# include … -->`): put the included text into the files, or keep nginx as the upstream for these pages";
         return Some(ImportWarning::note(source_pos, text));
     }
     if is_listed(HARMLESS, name) {
         return Some(ImportWarning::note(
             source_pos,
-            format!("`{name}` is left out"),
+            format!("`{name}` is omitted"),
         ));
     }
     let text = match name {
@@ -53,9 +53,9 @@ fn warning(directive: &Directive) -> Option<ImportWarning> {
         ),
         "include" => format!("`include {}` cannot be read", directive.arg(0)),
         "fastcgi_pass" | "uwsgi_pass" | "scgi_pass" => {
-            format!("`{name}` has no translation: let the application speak HTTP")
+            format!("`{name}` cannot be translated: configure the application to serve HTTP")
         }
-        _ => format!("`{name}` has no translation, and may restrict access"),
+        _ => format!("`{name}` cannot be translated, and may restrict access"),
     };
     Some(ImportWarning::blocking(source_pos, text))
 }

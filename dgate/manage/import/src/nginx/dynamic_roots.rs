@@ -3,14 +3,14 @@
 
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, variables_in};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::{Piece, Template};
 use crate::draft::ImportWarning;
 
 /// Limits the hosts discovered on disk, because each one needs separate routes.
 const MAX_HOSTS_ON_DISK: usize = 100;
 
-pub(super) const UNKNOWN_HOSTS: &str = "files below `$host` are served only for the names in `server_name`, and for hosts whose folder exists now: add further sites to `server_name`, and import again";
+pub(super) const UNKNOWN_HOSTS: &str = "file paths containing `$host` are translated only for names in `server_name` and hosts with an existing directory: add other sites to `server_name` and import again";
 
 /// Returns whether a `root` or `try_files` directive uses `$host`.
 pub(super) fn uses_host(directive: &Directive) -> bool {
@@ -39,12 +39,12 @@ fn hosts_on_disk(request: &SymbolicRequest<'_>) -> Option<Vec<Host>> {
         .child("try_files")
         .map_or("", |files| files.arg(0));
     let path = format!("{}{first_file}", request.scope.value("root")?).replace("${host}", "$host");
-    let (parent, below) = path.split_once("/$host")?;
-    let below = below.split('$').next()?.trim_matches('/');
+    let (parent, subdirectory) = path.split_once("/$host")?;
+    let subdirectory = subdirectory.split('$').next()?.trim_matches('/');
     let entries = std::fs::read_dir(request.http.dir.join(parent))
         .ok()?
         .flatten();
-    let sites = entries.filter(|entry| entry.path().join(below).is_dir());
+    let sites = entries.filter(|entry| entry.path().join(subdirectory).is_dir());
     let mut names = Vec::from_iter(sites.filter_map(|entry| entry.file_name().into_string().ok()));
     names.retain(|name| Host::from_server_name(name) == Some(vec![Host::Exact(name.clone())]));
     names.sort();
@@ -65,19 +65,20 @@ pub(super) fn split_by_host<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<Sym
     if request.is_split_by_host || !directives.into_iter().any(uses_host) {
         return None;
     }
-    let selected = &request.selection.hosts;
-    let names = named(request.server.block.children(), "server_name").flat_map(|names| &names.args);
-    let own_hosts = names
+    let selected_hosts = &request.selection.hosts;
+    let names = directives_named(request.server.block.children(), "server_name")
+        .flat_map(|names| &names.args);
+    let server_hosts = names
         .filter_map(|name| Host::from_server_name(name))
         .flatten();
     let is_exact = |host: &Host| matches!(host, Host::Exact(_));
     let mut groups = Vec::new();
-    for host in own_hosts
-        .chain(selected.clone())
+    for host in server_hosts
+        .chain(selected_hosts.clone())
         .chain(hosts_on_disk(request).unwrap_or_default())
         .filter(is_exact)
     {
-        let is_selected = selected.iter().any(|hosts| hosts.covers(&host));
+        let is_selected = selected_hosts.iter().any(|hosts| hosts.covers(&host));
         let group = vec![host];
         if is_selected && !groups.contains(&group) {
             groups.push(group);
@@ -86,7 +87,7 @@ pub(super) fn split_by_host<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<Sym
     if groups.is_empty() {
         return None;
     }
-    let mut others = selected.clone();
+    let mut others = selected_hosts.clone();
     others.retain(|host| !is_exact(host));
     if !others.is_empty() {
         groups.push(others);
@@ -120,11 +121,13 @@ pub(super) fn constant(
 }
 
 fn with_known_host<'a>(request: &SymbolicRequest<'a>) -> SymbolicRequest<'a> {
-    let mut known = request.clone();
+    let mut resolved_request = request.clone();
     if let Some(host) = only_host(request) {
-        known.variables.insert("host".to_owned(), Some(host.into()));
+        resolved_request
+            .variables
+            .insert("host".to_owned(), Some(host.into()));
     }
-    known
+    resolved_request
 }
 
 /// A `try_files` whose entries share a prefix with capture groups, as in
@@ -139,12 +142,14 @@ pub(super) fn captured_path(request: &SymbolicRequest<'_>) -> Option<CapturedPat
     let directive = request.block().child("try_files")?;
     let (_, tried) = directive.args.split_last()?;
     let variable_entries = tried.iter().filter(|file| file.contains('$'));
-    let shared = variable_entries.min_by_key(|file| file.len())?;
-    let reads_uri = variables_in(shared).iter().any(|name| name == "uri");
-    if reads_uri || shared.ends_with('/') || request.scope.get("alias").is_some() {
+    let common_prefix = variable_entries.min_by_key(|file| file.len())?;
+    let reads_uri = variables_in(common_prefix).iter().any(|name| name == "uri");
+    if reads_uri || common_prefix.ends_with('/') || request.scope.get("alias").is_some() {
         return None;
     }
-    let path = with_known_host(request).expand(directive, shared).ok()?;
+    let path = with_known_host(request)
+        .expand(directive, common_prefix)
+        .ok()?;
     let is_path_piece = |piece: &Piece| {
         matches!(
             piece,
@@ -156,7 +161,7 @@ pub(super) fn captured_path(request: &SymbolicRequest<'_>) -> Option<CapturedPat
     }
     let mut files = Vec::new();
     for file in tried {
-        match file.strip_prefix(shared.as_str()) {
+        match file.strip_prefix(common_prefix.as_str()) {
             Some(suffix) if suffix.is_empty() || suffix.starts_with(['.', '/']) => {
                 files.push(format!("$uri{suffix}"))
             }
@@ -176,7 +181,8 @@ pub(super) struct TriedFiles {
 
 impl TriedFiles {
     pub(super) fn new(request: &SymbolicRequest<'_>, tried: &[String]) -> Self {
-        let resolve = |file: &String| resolved(request, file).unwrap_or_else(|| file.clone());
+        let resolve =
+            |file: &String| substitute_constants(request, file).unwrap_or_else(|| file.clone());
         let mut files = Vec::from_iter(tried.iter().map(resolve));
         let dir = shared_dir(request, &files).unwrap_or_default();
         for file in files.iter_mut().filter(|file| file.contains("$uri")) {
@@ -186,7 +192,7 @@ impl TriedFiles {
     }
 }
 
-fn resolved(request: &SymbolicRequest<'_>, file: &str) -> Option<String> {
+fn substitute_constants(request: &SymbolicRequest<'_>, file: &str) -> Option<String> {
     let directive = request.block().child("try_files")?;
     let file = file.replace("${uri}", "$uri");
     let (before, after) = file.split_once("$uri")?;

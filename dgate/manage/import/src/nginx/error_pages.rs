@@ -17,7 +17,7 @@ use crate::literals::literal;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
-const CHECKS: [&str; 3] = ["deny", "auth_basic", "auth_request"];
+const ACCESS_DIRECTIVES: [&str; 3] = ["deny", "auth_basic", "auth_request"];
 
 /// Adds error pages to a route that serves files or proxies.
 pub(super) fn add(request: &SymbolicRequest<'_>, action: &mut Action) {
@@ -41,8 +41,8 @@ pub(super) fn add_for_status(request: &SymbolicRequest<'_>, status: u16, action:
 /// Removes the plugin added by [`add_for_status`] and returns its page.
 pub(super) fn take_page(action: &mut Action, status: u64) -> Option<Value> {
     let mut plugins = action.plugins.iter();
-    let at = plugins.position(|plugin| plugin["name"] == "error-pages")?;
-    let plugin = action.plugins.remove(at);
+    let position = plugins.position(|plugin| plugin["name"] == "error-pages")?;
+    let plugin = action.plugins.remove(position);
     plugin["config"]["pages"].get(status.to_string()).cloned()
 }
 
@@ -65,11 +65,11 @@ fn config(
         let statuses = Vec::from_iter(
             statuses.filter(|status| only_status.is_none_or(|only| only == *status)),
         );
-        if is_sign_in || statuses.is_empty() || leads_here(request, directive) {
+        if is_sign_in || statuses.is_empty() || targets_current_location(request, directive) {
             continue;
         }
         if directive.has_arg("497") {
-            let text = "`error_page 497` is left out: plain HTTP on a port with TLS gets 400";
+            let text = "`error_page 497` is omitted: plain HTTP requests to a TLS port are rejected with 400";
             action
                 .warnings
                 .push(ImportWarning::note(&directive.source_pos, text));
@@ -80,13 +80,13 @@ fn config(
         let Some(page) = page(request, directive, action) else {
             let page_request = enter_page_location(request, directive);
             let text = if statuses.iter().all(|status| *status < 400) {
-                "`error_page` is left out, so clients get the redirects of the upstream, and must be able to follow them"
+                "`error_page` is omitted, so upstream redirects are passed to clients, which must be able to follow them"
             } else if page_request
                 .is_some_and(|page_request| page_request.pass_directive().is_some())
             {
-                "`error_page` is left out, because its page comes from an upstream that needs the request or has checks: add a second upstream to `urls` with `backup: true`, or a saved page to `error-pages`"
+                "`error_page` is omitted because its upstream requires the original request or access checks: add a second upstream to `urls` with `backup: true`, or a static page to `error-pages`"
             } else {
-                "`error_page` is left out: its target is not a file or a fixed response"
+                "`error_page` is omitted: its target is not a file or a fixed response"
             };
             action
                 .warnings
@@ -108,7 +108,7 @@ fn config(
 
 /// Returns whether the request is already in the proxying named location that an inherited
 /// `error_page` targets.
-fn leads_here(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
+fn targets_current_location(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
     let name = request.location.map(|location| location.arg(0));
     request.pass_directive().is_some()
         && name == directive.args.last().map(String::as_str)
@@ -152,14 +152,14 @@ fn page(
     };
     let is_error = status.is_none_or(|status| status >= 400);
     match status {
-        Some(200..=203) if has_checks(&page_request) => return None,
+        Some(200..=203) if has_access_checks(&page_request) => return None,
         Some(200..=203 | 400..600) => page["status"] = json!(status),
         Some(_) => return None,
         None => {}
     }
-    let wanted = responses::appended_headers(&page_request, is_error);
-    let sent = responses::appended_headers(request, true);
-    let additional = responses::additional_headers(&wanted, &sent);
+    let page_headers = responses::appended_headers(&page_request, is_error);
+    let route_headers = responses::appended_headers(request, true);
+    let additional = responses::additional_headers(&page_headers, &route_headers);
     if !additional.is_empty() {
         page["headers"] = json!(additional);
     }
@@ -233,7 +233,7 @@ fn upstream_page(
     pass: &Directive,
     action: &mut Action,
 ) -> Option<Value> {
-    if has_checks(page_request) || !always_proxies(page_request) {
+    if has_access_checks(page_request) || !always_proxies(page_request) {
         return None;
     }
     let mut request = page_request.clone();
@@ -267,8 +267,8 @@ fn upstream_page(
     Some(page)
 }
 
-fn has_checks(page_request: &SymbolicRequest<'_>) -> bool {
-    let mut checks = CHECKS.iter();
+fn has_access_checks(page_request: &SymbolicRequest<'_>) -> bool {
+    let mut checks = ACCESS_DIRECTIVES.iter();
     checks.any(|name| page_request.scope.active(name).is_some())
 }
 
@@ -292,13 +292,13 @@ fn enter_page_location<'a>(
         Some(path) => Paths::Exact(path.to_owned()),
         None => page_request.selection.paths.clone(),
     };
-    let matched = Paths::Regex(Expression::from_pcre(rewrite.arg(0), false)?);
-    if !matched.overlaps(&paths) {
+    let rewritten_paths = Paths::Regex(Expression::from_pcre(rewrite.arg(0), false)?);
+    if !rewritten_paths.overlaps(&paths) {
         return Some(page_request);
     }
     let path = rewrite.arg(1);
     let is_fixed = path.starts_with('/') && !path.contains(['$', '?']);
-    if !is_fixed || !matched.covers(&paths) {
+    if !is_fixed || !rewritten_paths.covers(&paths) {
         return None;
     }
     match rewrite.arg(2) {
@@ -336,14 +336,19 @@ fn file_page(page_request: &SymbolicRequest<'_>) -> Option<Value> {
     }
     let on_disk = |path: &str| {
         let path = format!("/{}", path.strip_prefix('/')?.trim_start_matches('/'));
-        let (dir, below) =
+        let (dir, relative_path) =
             static_files::resolve_file_path(page_request, &path.as_str().into()).ok()??;
-        Some(PathBuf::from(format!("{dir}{}", below.constant()?)))
+        Some(PathBuf::from(format!("{dir}{}", relative_path.constant()?)))
     };
     let first_tried = static_files::tried_files(page_request).and_then(<[String]>::first);
     let has_root = static_files::root_or_alias(page_request)?.name == "root";
-    let fixed = first_tried.filter(|file| has_root && file.starts_with('/') && !file.contains('$'));
-    let mut file = on_disk(fixed.map(String::as_str).or(page_request.path.constant())?)?;
+    let fixed_file =
+        first_tried.filter(|file| has_root && file.starts_with('/') && !file.contains('$'));
+    let mut file = on_disk(
+        fixed_file
+            .map(String::as_str)
+            .or(page_request.path.constant())?,
+    )?;
     // If the page does not exist at import time, use the location's `try_files` fallback.
     let try_files = page_request.block().child("try_files");
     let fallback = try_files.and_then(|entries| on_disk(entries.args.last()?));

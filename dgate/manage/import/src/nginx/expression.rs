@@ -264,8 +264,8 @@ fn literal_prefix(source: &str) -> &str {
     let Some(rest) = source.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
         return "";
     };
-    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "/-_".contains(ch);
-    let after = rest.trim_start_matches(is_plain);
+    let is_literal_char = |ch: char| ch.is_ascii_alphanumeric() || "/-_".contains(ch);
+    let after = rest.trim_start_matches(is_literal_char);
     let is_last_char_optional = after.starts_with(['?', '*', '{']);
     let length = rest.len() - after.len();
     &rest[..length.saturating_sub(usize::from(is_last_char_optional))]
@@ -335,11 +335,11 @@ fn search(prefix: &str, expressions: &[&Expression], required: usize) -> Option<
     bytes.dedup();
     while let Some(states) = pending.pop() {
         work_budget::spend(bytes.len() * expressions.len());
-        let mut is_wanted = true;
+        let mut is_solution = true;
         for (index, (expression, state)) in expressions.iter().zip(&states).enumerate() {
-            is_wanted &= expression.accepts(*state)? == (index < required);
+            is_solution &= expression.accepts(*state)? == (index < required);
         }
-        if is_wanted {
+        if is_solution {
             return Some(true);
         }
         for byte in &bytes {
@@ -347,9 +347,9 @@ fn search(prefix: &str, expressions: &[&Expression], required: usize) -> Option<
             for (expression, state) in expressions.iter().zip(&states) {
                 next.push(expression.next(*state, *byte)?);
             }
-            let (wanted, unwanted) = next.split_at(required);
-            let is_dead_end = wanted.iter().any(LazyStateID::is_dead)
-                || unwanted.iter().any(LazyStateID::is_match);
+            let (required_states, excluded_states) = next.split_at(required);
+            let is_dead_end = required_states.iter().any(LazyStateID::is_dead)
+                || excluded_states.iter().any(LazyStateID::is_match);
             if !is_dead_end && pending.last() != Some(&next) && !visited.contains(&next) {
                 visited.insert(next.clone());
                 pending.push(next.clone());

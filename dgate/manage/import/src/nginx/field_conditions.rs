@@ -36,20 +36,20 @@ impl Field<'_> {
         else {
             return Some(vec![narrowed]);
         };
-        let earlier = expression_of(&earlier)?;
-        let later = expression_of(condition)?;
+        let earlier = condition_regex(&earlier)?;
+        let later = condition_regex(condition)?;
         if !any_string_matches("", &[&earlier, &later], &[]) {
             return Some(Vec::new());
         }
         if !any_string_matches("", &[&earlier], &[&later]) {
             return Some(vec![selection.clone()]);
         }
-        let is_within = !any_string_matches("", &[&later], &[&earlier]);
-        is_within.then(|| vec![narrowed])
+        let is_subset = !any_string_matches("", &[&later], &[&earlier]);
+        is_subset.then(|| vec![narrowed])
     }
 }
 
-fn expression_of(condition: &str) -> Option<Expression> {
+fn condition_regex(condition: &str) -> Option<Expression> {
     match condition
         .strip_prefix('/')
         .and_then(|rest| rest.strip_suffix('/'))
@@ -63,22 +63,22 @@ fn expression_of(condition: &str) -> Option<Expression> {
 pub(super) fn by_placeholder<'a>(
     request: &SymbolicRequest<'a>,
     placeholder: &str,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     match placeholder.strip_prefix("request.")?.split_once('.')? {
         ("header", name) if routes_see_header(request, name) => {
-            by_field(request, Field::Header(name), test)
+            by_field(request, Field::Header(name), predicate)
         }
-        ("cookie", name) => by_item(request, List::Cookies, name, test),
+        ("cookie", name) => by_list_item(request, List::Cookies, name, predicate),
         ("query", _) if request.query.pieces().is_empty() => {
-            Some(vec![test.case(request.clone(), "")])
+            Some(vec![predicate.case(request.clone(), "")])
         }
         // After a `rewrite`, nginx reads the new query.
         ("query", name)
-            if request.query.pieces() == [Piece::Query] && !depends_on_encoding(test) =>
+            if request.query.pieces() == [Piece::Query] && !depends_on_encoding(predicate) =>
         {
-            by_item(request, List::Query, name, test)
-                .or_else(|| by_decoded_parameter(request, name, test))
+            by_list_item(request, List::Query, name, predicate)
+                .or_else(|| by_decoded_parameter(request, name, predicate))
         }
         _ => None,
     }
@@ -87,33 +87,33 @@ pub(super) fn by_placeholder<'a>(
 /// Splits requests by the original query string.
 pub(super) fn by_query<'a>(
     request: &SymbolicRequest<'a>,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    if depends_on_encoding(test) {
+    if depends_on_encoding(predicate) {
         return None;
     }
-    by_field(request, Field::Query(WHOLE_QUERY), test)
+    by_field(request, Field::Query(WHOLE_QUERY), predicate)
 }
 
 /// Like [`by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining
 /// requests are known to have none.
 pub(super) fn by_args<'a>(
     request: &SymbolicRequest<'a>,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    let mut cases = by_query(request, test)?;
+    let mut cases = by_query(request, predicate)?;
     let accepts_any_text =
-        matches!(test, Predicate::Matches(regex) if matches!(regex.source(), "." | ".+"));
+        matches!(predicate, Predicate::Matches(regex) if matches!(regex.source(), "." | ".+"));
     if accepts_any_text && request.query.pieces() == [Piece::Query] {
         let mut without_query = request.clone();
         without_query.query = Template::default();
-        cases.push(test.case(without_query, ""));
+        cases.push(predicate.case(without_query, ""));
     }
     Some(cases)
 }
 
-fn text_of(test: &Predicate) -> &str {
-    match test {
+fn predicate_source(predicate: &Predicate) -> &str {
+    match predicate {
         Predicate::Equals(text) => text,
         Predicate::Matches(regex) => regex.source(),
         Predicate::IsSet | Predicate::IsIn(_) => "",
@@ -122,8 +122,8 @@ fn text_of(test: &Predicate) -> &str {
 
 /// Returns whether a predicate mentions a character that the gateway percent-encodes before
 /// routing, without also accepting the encoded form.
-fn depends_on_encoding(test: &Predicate) -> bool {
-    let mut text = text_of(test).replace('\\', "");
+fn depends_on_encoding(predicate: &Predicate) -> bool {
+    let mut text = predicate_source(predicate).replace('\\', "");
     for both_forms in ["(<|%3C)", "(>|%3E)", "(\"|%22)"] {
         text = text.replace(both_forms, "");
     }
@@ -135,46 +135,46 @@ fn depends_on_encoding(test: &Predicate) -> bool {
 pub(super) fn by_decoded_parameter<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    if text_of(test).contains('%') {
+    if predicate_source(predicate).contains('%') {
         return None;
     }
-    by_field(request, Field::Query(name), test)
+    by_field(request, Field::Query(name), predicate)
 }
 
-fn is_test_for_empty(test: &Predicate) -> bool {
-    matches!(test, Predicate::Equals(text) if text.is_empty())
+fn is_test_for_empty(predicate: &Predicate) -> bool {
+    matches!(predicate, Predicate::Equals(text) if text.is_empty())
 }
 
 fn by_field<'a>(
     request: &SymbolicRequest<'a>,
     field: Field<'_>,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    let condition = match test {
+    let condition = match predicate {
         Predicate::Equals(text) if text.starts_with('/') => format!("/^{}$/", escape(text)),
         Predicate::Equals(text) => text.clone(),
         Predicate::Matches(regex) => format!("/{}/", regex.source()),
         Predicate::IsSet => "/[^0]|../".to_owned(),
         Predicate::IsIn(_) => return None,
     };
-    cases(request, field, test, &condition, NOT_EMPTY)
+    cases(request, field, predicate, &condition, NOT_EMPTY)
 }
 
-fn by_item<'a>(
+fn by_list_item<'a>(
     request: &SymbolicRequest<'a>,
     list: List,
     name: &str,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     let field = match list {
         List::Cookies => Field::Header("cookie"),
         List::Query => Field::Query(WHOLE_QUERY),
     };
-    let condition = list.condition(name, &list.passing_values(test)?)?;
+    let condition = list.condition(name, &list.passing_values(predicate)?)?;
     let not_empty = list.condition(name, &list.any_value())?;
-    cases(request, field, test, &condition, &not_empty)
+    cases(request, field, predicate, &condition, &not_empty)
 }
 
 /// Builds the cases for a field. `condition` matches the accepted values, and `not_empty` matches
@@ -182,24 +182,24 @@ fn by_item<'a>(
 fn cases<'a>(
     request: &SymbolicRequest<'a>,
     field: Field<'_>,
-    test: &Predicate,
+    predicate: &Predicate,
     condition: &str,
     not_empty: &str,
 ) -> Option<Vec<Case<'a>>> {
     let mut cases = Vec::new();
-    if !is_test_for_empty(test) {
+    if !is_test_for_empty(predicate) {
         for selection in field.narrow(&request.selection, condition)? {
-            cases.push(test.matching_case(request, selection, Vec::new()));
+            cases.push(predicate.matching_case(request, selection, Vec::new()));
         }
     }
-    if test.accepts("") {
+    if predicate.accepts("") {
         for selection in field.narrow(&request.selection, not_empty)? {
             cases.push(Case {
                 request: request.with_selection(selection),
                 is_match: false,
             });
         }
-        cases.push(test.case(request.clone(), ""));
+        cases.push(predicate.case(request.clone(), ""));
     }
     Some(cases)
 }

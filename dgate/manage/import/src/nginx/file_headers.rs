@@ -1,8 +1,8 @@
 //! Translates nginx response headers for static files.
 //!
-//! One route can combine the files of one location with the fallback or upstream of another.
-//! Headers common to both locations stay in `response-transform`, and file-specific headers go to
-//! the `files` plugin.
+//! With `try_files $uri @app`, nginx takes the headers from the first location if the file exists, and from `@app` otherwise. DGate handles both cases in one route. Headers common to both locations stay in `response-transform`, and file-specific headers go to the `files` plugin.
+//!
+//! In this module, `lookup` is the request's state in the location that looks for the file.
 
 use super::action::Action;
 use super::responses::{self, Headers};
@@ -26,33 +26,34 @@ pub(super) fn add_for_tried_files(
     is_error: bool,
     action: &mut Action,
 ) {
-    let wanted = responses::appended_headers(lookup, false);
-    let mut sent = responses::appended_headers(upstream, is_error);
+    let file_headers = responses::appended_headers(lookup, false);
+    let mut route_headers = responses::appended_headers(upstream, is_error);
     // An extra security header on a file is harmless.
-    sent.retain(|name, _| !responses::is_security_header(name) || wanted.contains_key(name));
-    let additional = responses::additional_headers(&wanted, &sent);
-    sent.extend(additional.clone());
-    if sent != wanted && can_separate_transforms(action) {
+    route_headers
+        .retain(|name, _| !responses::is_security_header(name) || file_headers.contains_key(name));
+    let additional = responses::additional_headers(&file_headers, &route_headers);
+    route_headers.extend(additional.clone());
+    if route_headers != file_headers && can_separate_transforms(action) {
         separate_transforms(lookup, action);
-        sent.clone_from(&wanted);
+        route_headers.clone_from(&file_headers);
     } else {
         for plugin in action
             .plugins
             .iter_mut()
-            .filter(|plugin| is_tried_first(plugin))
+            .filter(|plugin| is_try_files_plugin(plugin))
         {
             set_headers(&mut plugin["config"], &additional);
         }
     }
-    if sent != wanted {
-        let text = "the files of this block get the `add_header` and `expires` of the location that follows";
+    if route_headers != file_headers {
+        let text = "static files served by this block use the fallback location's `add_header` and `expires` settings";
         action
             .warnings
             .push(ImportWarning::note(&lookup.block().source_pos, text));
     }
 }
 
-fn is_tried_first(plugin: &Value) -> bool {
+fn is_try_files_plugin(plugin: &Value) -> bool {
     plugin["name"] == "files" && plugin["config"].get("accel_redirect").is_none()
 }
 
@@ -66,7 +67,7 @@ fn can_separate_transforms(action: &Action) -> bool {
     };
     let has_module = action.cookie_module.is_some();
     let plugins = &action.plugins;
-    !has_module && plugins.iter().any(is_tried_first) && !plugins.iter().any(conflicts)
+    !has_module && plugins.iter().any(is_try_files_plugin) && !plugins.iter().any(conflicts)
 }
 
 /// Excludes files from the route's `response-transform` plugins and adds separate plugins for them.
@@ -83,20 +84,25 @@ fn separate_transforms(lookup: &SymbolicRequest<'_>, action: &mut Action) {
             config["from_files"] = json!(false);
         }
     }
-    let mut own = Action::default();
-    responses::add_headers(lookup, false, &mut own);
-    for plugin in own.plugins.iter_mut().filter(is_transform) {
+    let mut files_action = Action::default();
+    responses::add_headers(lookup, false, &mut files_action);
+    for plugin in files_action.plugins.iter_mut().filter(is_transform) {
         plugin["config"]["from_files"] = json!(true);
     }
-    own.plugins
+    files_action
+        .plugins
         .retain(|plugin| plugin["name"] == "response-transform");
-    let first_files = action.plugins.iter().position(is_tried_first);
-    let at = first_files.unwrap_or_default();
-    action.plugins.splice(at..at, own.plugins);
-    action.uses_rest |= own.uses_rest;
-    action.used_groups.extend(own.used_groups);
-    action.used_host_groups.extend(own.used_host_groups);
-    action.warnings.extend(own.warnings);
+    let first_files = action.plugins.iter().position(is_try_files_plugin);
+    let position = first_files.unwrap_or_default();
+    action
+        .plugins
+        .splice(position..position, files_action.plugins);
+    action.uses_rest |= files_action.uses_rest;
+    action.used_groups.extend(files_action.used_groups);
+    action
+        .used_host_groups
+        .extend(files_action.used_host_groups);
+    action.warnings.extend(files_action.warnings);
 }
 
 pub(super) fn set_headers(config: &mut Value, headers: &Headers) {
@@ -128,8 +134,11 @@ pub(super) fn add_fallback_headers(
     page: &SymbolicRequest<'_>,
     config: &mut Value,
 ) {
-    let mut wanted = responses::appended_headers(page, false);
-    wanted.retain(|name, _| responses::is_security_header(name));
-    let sent = responses::appended_headers(lookup, false);
-    set_headers(config, &responses::additional_headers(&wanted, &sent));
+    let mut file_headers = responses::appended_headers(page, false);
+    file_headers.retain(|name, _| responses::is_security_header(name));
+    let route_headers = responses::appended_headers(lookup, false);
+    set_headers(
+        config,
+        &responses::additional_headers(&file_headers, &route_headers),
+    );
 }

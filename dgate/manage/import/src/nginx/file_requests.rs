@@ -3,7 +3,7 @@
 
 use super::expression::Expression;
 use super::handlers;
-use super::index_files::{configured_names, is_current, is_guarded};
+use super::index_files::{configured_names, is_current_location, is_guarded};
 use super::locations::modifier_and_path;
 use super::paths::Paths;
 use super::pcre;
@@ -52,16 +52,16 @@ pub(super) fn without_other_methods<'a>(request: &SymbolicRequest<'a>) -> Option
     if has_try_files || request.file_lookup.is_some() || pages.iter().any(redirects_internally) {
         return None;
     }
-    let reading = with_lookup_methods(request);
+    let lookup_request = with_lookup_methods(request);
     let count = |request: &SymbolicRequest<'_>| request.selection.methods.len();
-    if reading.as_ref().map(count) == Some(count(request)) {
+    if lookup_request.as_ref().map(count) == Some(count(request)) {
         return None;
     }
     let mut others = request.clone();
     others.label.push_str(" other methods");
-    others.passed_scopes.push(request.scope.clone());
+    others.checked_scopes.push(request.scope.clone());
     let rejected = handlers::status(&others, 405);
-    let mut outcomes = steps::continuing(Vec::from_iter(reading));
+    let mut outcomes = steps::continuing(Vec::from_iter(lookup_request));
     outcomes.push(Outcome::ended(others, rejected));
     Some(outcomes)
 }
@@ -70,16 +70,16 @@ pub(super) fn without_other_methods<'a>(request: &SymbolicRequest<'a>) -> Option
 fn for_dir<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<SymbolicRequest<'a>> {
     let tried = static_files::tried_files(request);
     let tries_folders = tried.is_none_or(|files| files.iter().any(|file| file == "$uri/"));
-    let is_plain_list = tried.is_none_or(|files| {
+    let only_uri_precedes_dir = tried.is_none_or(|files| {
         let mut earlier = files.iter().take_while(|file| *file != "$uri/");
         earlier.all(|file| file == "$uri")
     });
-    if !tries_folders || !is_plain_list || !request.selection.paths.contains(path) {
+    if !tries_folders || !only_uri_precedes_dir || !request.selection.paths.contains(path) {
         return None;
     }
     let mut dir = with_lookup_methods(request)?;
     dir.selection.paths = Paths::Exact(path.to_owned());
-    dir.passed_scopes.push(request.scope.clone());
+    dir.checked_scopes.push(request.scope.clone());
     Some(dir)
 }
 
@@ -102,16 +102,16 @@ fn to_index_script<'a>(request: &SymbolicRequest<'a>) -> Option<SymbolicRequest<
         return None;
     };
     let mut index = for_dir(request, path).filter(|_| path.ends_with('/'))?;
-    index.path = script_of(request, path)?.as_str().into();
+    index.path = index_script_path(request, path)?.as_str().into();
     index.needs_location = true;
     index.label.push_str(" index");
     Some(index)
 }
 
 /// Returns the path of a directory's index file if it is a script handled by another location.
-fn script_of(request: &SymbolicRequest<'_>, dir: &str) -> Option<String> {
-    let (root, below) = static_files::resolve_file_path(request, &dir.into()).ok()??;
-    let on_disk = PathBuf::from(format!("{root}{}", below.constant()?));
+fn index_script_path(request: &SymbolicRequest<'_>, dir: &str) -> Option<String> {
+    let (root, relative_path) = static_files::resolve_file_path(request, &dir.into()).ok()??;
+    let on_disk = PathBuf::from(format!("{root}{}", relative_path.constant()?));
     let exists_locally = on_disk.is_dir();
     let mut names = configured_names(request).into_iter();
     let name = names.find(|name| !exists_locally || on_disk.join(name).is_file())?;
@@ -121,17 +121,20 @@ fn script_of(request: &SymbolicRequest<'_>, dir: &str) -> Option<String> {
         .iter()
         .find(|entry| entry.paths.contains(&path))?;
     // If the directory is not on this machine, assume that a file with a dedicated location exists.
-    let is_named = matches!(&entry.paths, Paths::Exact(own) | Paths::Prefix(own) if *own == path);
+    let has_dedicated_location = matches!(&entry.paths, Paths::Exact(location_path) | Paths::Prefix(location_path) if *location_path == path);
     let is_script = name.ends_with(".php") && !name.contains(['$', '/']);
     let has_handler = is_guarded(entry) || entry.blocks.last()?.child("try_files").is_some();
-    (is_script && has_handler && (exists_locally || is_named) && !is_current(request, entry))
-        .then_some(path)
+    (is_script
+        && has_handler
+        && (exists_locally || has_dedicated_location)
+        && !is_current_location(request, entry))
+    .then_some(path)
 }
 
 /// Returns the effective `alias` directory and the path prefix that it replaces.
 fn alias_and_prefix<'a>(request: &SymbolicRequest<'a>) -> Option<(&'a str, &'a str)> {
     let alias = static_files::root_or_alias(request).filter(|found| found.name == "alias")?;
-    let (modifier, prefix) = modifier_and_path(static_files::owner_of(request, alias)?);
+    let (modifier, prefix) = modifier_and_path(static_files::alias_location(request, alias)?);
     (!modifier.starts_with('~')).then(|| (alias.arg(0), prefix))
 }
 
@@ -156,22 +159,22 @@ pub(super) fn with_group_below_alias<'a>(
         regex.source().replacen("(?:/", "/(?:", 1),
         regex.source().replacen("(?i:/", "/(?i:", 1),
     ];
-    let rests = sources
+    let suffixes = sources
         .iter()
         .filter(|source| pcre::has_no_top_level_alternation(source));
-    let rests = rests.filter_map(|source| Some(source.strip_prefix(&head)?.to_owned()));
-    let rests = rests.chain(paths.rest_after(prefix));
+    let suffixes = suffixes.filter_map(|source| Some(source.strip_prefix(&head)?.to_owned()));
+    let suffixes = suffixes.chain(paths.rest_after(prefix));
     let mut candidates =
-        rests.filter_map(|rest| Expression::from_source(&format!("{head}({rest}.*)")));
-    let grouped = candidates.find(|candidate| {
+        suffixes.filter_map(|rest| Expression::from_source(&format!("{head}({rest}.*)")));
+    let capturing_regex = candidates.find(|candidate| {
         let candidate = Paths::Regex(candidate.clone());
         candidate.covers(paths) && paths.covers(&candidate)
     })?;
-    let mut named = request.clone();
-    let group = Piece::Group(grouped.origin().to_owned(), 1);
-    named.path = Template::from(prefix).followed_by(&group.into());
-    named.selection.paths = Paths::Regex(grouped);
-    Some(named)
+    let mut capturing_request = request.clone();
+    let group = Piece::Group(capturing_regex.origin().to_owned(), 1);
+    capturing_request.path = Template::from(prefix).followed_by(&group.into());
+    capturing_request.selection.paths = Paths::Regex(capturing_regex);
+    Some(capturing_request)
 }
 
 /// Strips the location prefix from a `try_files` fallback with variables, such as
@@ -181,12 +184,12 @@ pub(super) fn without_alias_prefix(
     directive: &Directive,
 ) -> Option<Directive> {
     let (_, prefix) = alias_and_prefix(request)?;
-    let mut changed = directive.clone();
-    let last = changed.args.last_mut()?;
+    let mut new_directive = directive.clone();
+    let last = new_directive.args.last_mut()?;
     let target = last.strip_prefix(prefix)?.to_owned();
     if directive.name != "try_files" || !target.starts_with('/') || !target.contains('$') {
         return None;
     }
     *last = target;
-    Some(changed)
+    Some(new_directive)
 }

@@ -45,7 +45,7 @@ pub(super) fn standard_value(
 ) -> Option<StandardValue> {
     let trusts_proxies = trusts_proxies(request);
     let name = set.arg(0).to_ascii_lowercase();
-    let own_value = match (name.as_str(), set.arg(1)) {
+    let direct_value = match (name.as_str(), set.arg(1)) {
         ("x-forwarded-host", "$host") => Some("{request.direct.host}".to_owned()),
         // nginx appends the resolved client IP address, whereas the gateway appends the proxy's
         // address.
@@ -76,7 +76,7 @@ pub(super) fn standard_value(
         _ => return None,
     };
     // A trusted proxy may relay client-supplied headers, which must not determine these values.
-    let replacement = own_value.filter(|_| trusts_proxies);
+    let replacement = direct_value.filter(|_| trusts_proxies);
     Some(replacement.map_or(StandardValue::Automatic, StandardValue::Replaced))
 }
 
@@ -184,7 +184,7 @@ fn passes_known_schemes(map: &Directive) -> bool {
 
 /// Returns a warning if the value depends, directly or through a `map`, on a header that only
 /// trusted proxies may send.
-pub(super) fn note_about_trust(
+pub(super) fn trusted_proxy_warning(
     request: &SymbolicRequest<'_>,
     set: &Directive,
 ) -> Option<ImportWarning> {
@@ -192,7 +192,7 @@ pub(super) fn note_about_trust(
     let advice = if request.http.is_behind_tls_proxy {
         ", which now includes all private networks: list only your proxy, and then remove `proxy.client_ip_headers`"
     } else {
-        ": list the proxy in front there"
+        ": add any proxy in front of DGate to that list"
     };
     let text = format!("`{header}` is accepted only from `proxy.trusted_proxies`{advice}");
     Some(ImportWarning::note(&set.source_pos, text))
@@ -208,7 +208,7 @@ fn find_proxy_header(request: &SymbolicRequest<'_>, text: &str) -> Option<String
                 return Some(header);
             }
         }
-        if let Some(map) = request.http.map_of(&variable)
+        if let Some(map) = request.http.find_map_block(&variable)
             && appended_element(map).is_none()
             && seen.insert(variable)
         {
@@ -222,22 +222,22 @@ fn find_proxy_header(request: &SymbolicRequest<'_>, text: &str) -> Option<String
 /// Returns whether the configuration relays `X-Forwarded-Proto` and trusting a proxy's other
 /// headers is also safe.
 pub(super) fn is_behind_tls_proxy(directives: &[Directive]) -> bool {
-    has_any(directives, passes_scheme_on) && !has_any(directives, forbids_trust)
+    has_any(directives, relays_scheme) && !has_any(directives, forbids_trust)
 }
 
-fn has_any(directives: &[Directive], test: fn(&Directive) -> bool) -> bool {
+fn has_any(directives: &[Directive], predicate: fn(&Directive) -> bool) -> bool {
     let mut directives = directives.iter();
-    directives.any(|directive| test(directive) || has_any(directive.children(), test))
+    directives.any(|directive| predicate(directive) || has_any(directive.children(), predicate))
 }
 
-fn reads(directive: &Directive, variable: &str) -> bool {
+fn uses_variable(directive: &Directive, variable: &str) -> bool {
     let mut names = directive.args.iter().flat_map(|arg| variables_in(arg));
     names.any(|name| name == variable)
 }
 
-fn passes_scheme_on(directive: &Directive) -> bool {
+fn relays_scheme(directive: &Directive) -> bool {
     matches!(directive.name.as_str(), "proxy_set_header" | "map")
-        && reads(directive, "http_x_forwarded_proto")
+        && uses_variable(directive, "http_x_forwarded_proto")
 }
 
 /// Whether this directive rules out trusting private networks: the config lists its own proxies, or
@@ -249,16 +249,16 @@ fn forbids_trust(directive: &Directive) -> bool {
             let name = directive.arg(0).to_ascii_lowercase();
             let is_standard =
                 matches!(name.as_str(), "host" | "x-forwarded-host") && directive.arg(1) == "$host";
-            reads(directive, "host") && !is_standard
+            uses_variable(directive, "host") && !is_standard
         }
-        "rewrite" => reads(directive, "host") && !directive.arg(1).contains("://"),
-        "set" | "proxy_pass" | "try_files" | "alias" => reads(directive, "host"),
+        "rewrite" => uses_variable(directive, "host") && !directive.arg(1).contains("://"),
+        "set" | "proxy_pass" | "try_files" | "alias" => uses_variable(directive, "host"),
         "map" => {
-            let gives_host = directive
+            let maps_to_host = directive
                 .children()
                 .iter()
-                .any(|entry| reads(entry, "host"));
-            gives_host && !reads(directive, "http_x_forwarded_host")
+                .any(|entry| uses_variable(entry, "host"));
+            maps_to_host && !uses_variable(directive, "http_x_forwarded_host")
         }
         _ => false,
     }

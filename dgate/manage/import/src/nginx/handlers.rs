@@ -26,9 +26,9 @@ fn base_action(request: &SymbolicRequest<'_>) -> Action {
         .warnings
         .extend(client_address::override_warning(request, &request.scope));
     if !request.selection.clients.is_empty() {
-        let checked =
+        let check_result =
             client_address::check_rule(request, &request.scope, &request.selection.clients);
-        action.warnings.extend(checked.err());
+        action.warnings.extend(check_result.err());
     }
     action
 }
@@ -62,10 +62,10 @@ fn fixed_response_action(
 ) -> Result<Action, ImportWarning> {
     let mut action = base_action(request);
     responses::add_headers(request, status >= 400, &mut action);
-    let mut earlier = request.clone();
-    if let Some(scope) = earlier.passed_scopes.pop() {
-        earlier.scope = scope;
-        access::add_checks(&earlier, &mut action)?;
+    let mut previous_request = request.clone();
+    if let Some(scope) = previous_request.checked_scopes.pop() {
+        previous_request.scope = scope;
+        access::add_checks(&previous_request, &mut action)?;
     }
     Ok(action)
 }
@@ -92,7 +92,7 @@ pub(super) fn built_in_page(
     }
     action.add_plugin("mock", json!({"status": 501}));
     let text =
-        "`stub_status` is left out, so its route returns 501: use `/metrics` on the Admin API";
+        "`stub_status` is omitted, so its route returns 501: use `/metrics` on the Admin API";
     action
         .warnings
         .push(ImportWarning::note(&directive.source_pos, text));
@@ -104,7 +104,7 @@ pub(super) fn text(
     directive: &Directive,
     status: u16,
 ) -> Result<Action, ImportWarning> {
-    let has_page = directive.args.len() < 2;
+    let uses_error_page = directive.args.len() < 2;
     let mut action = fixed_response_action(request, status)?;
     let mut config = json!({});
     if status != 200 {
@@ -120,7 +120,7 @@ pub(super) fn text(
     if has_body && media_type != "text/plain" {
         config["headers"] = json!({"Content-Type": literal(&media_type)});
     }
-    if has_page {
+    if uses_error_page {
         error_pages::add_for_status(request, status, &mut action);
     }
     action.add_plugin("mock", config);
@@ -207,17 +207,17 @@ pub(super) fn upstream(
     pass: &Directive,
 ) -> Result<Action, ImportWarning> {
     let mut action = content_action(request, request)?;
-    let mut passed = request.clone();
+    let mut proxied_request = request.clone();
     // After `try_files $uri /real$uri`, the next location's prefix `/real/` includes the leading
     // slash of `$uri`.
     if request.file_lookup.is_some() && !request.path.start().is_empty() {
-        passed.path = request.path.for_paths(&request.selection.paths);
+        proxied_request.path = request.path.for_paths(&request.selection.paths);
     }
     let path_of_file = super::missing_files::path_before_doubled_slash(request, pass);
     if let Some(path) = path_of_file {
-        passed.path = path.clone();
+        proxied_request.path = path.clone();
     }
-    proxy::add(&passed, pass, &mut action)?;
+    proxy::add(&proxied_request, pass, &mut action)?;
     if let Some(lookup) = &request.file_lookup {
         add_files_before_upstream(lookup, request, &mut action);
     }
@@ -238,25 +238,26 @@ fn add_files_before_upstream(
     if action.has_files() {
         return;
     }
-    let mut own = Action::default();
-    let config = static_files::config(lookup, &request.selection.paths, &mut own);
+    let mut files_action = Action::default();
+    let config = static_files::config(lookup, &request.selection.paths, &mut files_action);
     // The path only matters if it selects the file, which it does not for a fixed page.
-    let has_right_path = own.changes_path_like(action) || !static_files::looks_for_file(lookup);
+    let has_compatible_path =
+        files_action.changes_path_like(action) || !static_files::looks_for_file(lookup);
     match config {
-        Ok(Some(config)) if has_right_path => {
+        Ok(Some(config)) if has_compatible_path => {
             action.add_plugin("files", config);
-            action.warnings.extend(own.warnings);
+            action.warnings.extend(files_action.warnings);
         }
         Ok(None) => {}
         Ok(Some(config))
-            if own.fields.is_empty() && super::missing_files::has_fixed_path(action) =>
+            if files_action.fields.is_empty() && super::missing_files::has_fixed_path(action) =>
         {
             super::missing_files::move_path_to_handler(action);
             action.add_plugin("files", config);
-            action.warnings.extend(own.warnings);
+            action.warnings.extend(files_action.warnings);
         }
         Ok(Some(_)) => {
-            let text = "the files of this block have no translation: they need a different path from the upstream";
+            let text = "cannot translate this block's static files: the file lookup and the upstream require different paths";
             action
                 .warnings
                 .push(ImportWarning::blocking(&lookup.block().source_pos, text));
@@ -265,26 +266,29 @@ fn add_files_before_upstream(
     }
 }
 
-/// Builds an action that serves files, or responds with status `missing` if neither `root` nor
+/// Builds an action that serves files, or responds with status `missing_status` if neither `root` nor
 /// `alias` is set.
-pub(super) fn files(request: &SymbolicRequest<'_>, missing: u16) -> Result<Action, ImportWarning> {
+pub(super) fn files(
+    request: &SymbolicRequest<'_>,
+    missing_status: u16,
+) -> Result<Action, ImportWarning> {
     let lookup = request.file_lookup.as_deref().unwrap_or(request);
     let mut action = content_action(request, lookup)?;
     let Some(mut config) = static_files::config(lookup, &request.selection.paths, &mut action)?
     else {
         // Error responses get only the headers marked `always`.
         let mut action = base_action(request);
-        responses::add_headers(lookup, missing >= 400, &mut action);
-        error_pages::add_for_status(lookup, missing, &mut action);
+        responses::add_headers(lookup, missing_status >= 400, &mut action);
+        error_pages::add_for_status(lookup, missing_status, &mut action);
         access::add_checks(request, &mut action)?;
-        action.add_plugin("mock", json!({"status": missing}));
+        action.add_plugin("mock", json!({"status": missing_status}));
         return Ok(action);
     };
     if request.file_lookup.is_some() {
         match fallback(request, config["root"].as_str().unwrap_or_default()) {
             Some(file) => config["fallback"] = json!(file),
             None => {
-                let text = "the last entry of `try_files` is left out: it does not refer to a file under the same root";
+                let text = "the last entry of `try_files` is omitted: it does not refer to a file under the same root";
                 action
                     .warnings
                     .push(ImportWarning::note(&lookup.block().source_pos, text));
@@ -306,13 +310,13 @@ pub(super) fn files(request: &SymbolicRequest<'_>, missing: u16) -> Result<Actio
 fn fallback(request: &SymbolicRequest<'_>, root: &str) -> Option<String> {
     let (dir, path) = static_files::resolve_file_path(request, &request.path).ok()??;
     let file = format!("{dir}{}", path.constant()?);
-    let below = file
+    let relative_path = file
         .strip_prefix(root)
-        .filter(|below| below.starts_with('/'))?;
-    let index = if below.ends_with('/') {
+        .filter(|relative_path| relative_path.starts_with('/'))?;
+    let index = if relative_path.ends_with('/') {
         "index.html"
     } else {
         ""
     };
-    Some(format!("{below}{index}"))
+    Some(format!("{relative_path}{index}"))
 }

@@ -41,7 +41,7 @@ pub(super) fn for_upstream<'a>(
     request: &SymbolicRequest<'a>,
     target: &Target<'_>,
 ) -> SymbolicRequest<'a> {
-    let mut known = with_unset_variables(request);
+    let mut proxied_request = with_unset_variables(request);
     let default_port = if target.has_tls { "443" } else { "80" };
     let address = target.address.as_str();
     let address = if address.starts_with("unix:") {
@@ -56,11 +56,11 @@ pub(super) fn for_upstream<'a>(
     let host = address
         .strip_suffix(&format!(":{default_port}"))
         .unwrap_or(address);
-    known
+    proxied_request
         .variables
         .insert("proxy_host".to_owned(), Some(host.into()));
-    known
+    proxied_request
         .variables
         .insert("proxy_port".to_owned(), Some(port.into()));
-    known
+    proxied_request
 }

@@ -26,13 +26,13 @@ pub(super) fn split(mut request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>
         if regex.group_count() < 2 || !reads_groups(request.server.block, regex, true) {
             continue;
         }
-        let mut own = request.clone();
-        own.selection.hosts = vec![host.clone()];
-        own.set_captures(regex, captures(regex));
-        requests.push(own);
+        let mut host_request = request.clone();
+        host_request.selection.hosts = vec![host.clone()];
+        host_request.set_captures(regex, captures(regex));
+        requests.push(host_request);
         let matches_all = !any_string_matches("", &[], &[regex]);
-        let is_left = |other: &Host| *other != host && !(matches_all && *other == Host::Any);
-        request.selection.hosts.retain(is_left);
+        let is_remaining = |other: &Host| *other != host && !(matches_all && *other == Host::Any);
+        request.selection.hosts.retain(is_remaining);
     }
     if !request.selection.hosts.is_empty() {
         requests.push(request);
@@ -40,24 +40,24 @@ pub(super) fn split(mut request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>
     requests
 }
 
-/// Returns whether a directive or its children use the regex's groups. `keeps_numbers` is true
+/// Returns whether a directive or its children use the regex's groups. `numbered_groups_apply` is true
 /// while `$1` still refers to the host regex.
-fn reads_groups(directive: &Directive, regex: &Expression, keeps_numbers: bool) -> bool {
-    let is_test = |arg: &String| arg.starts_with('~');
-    let has_expression = directive.name == "rewrite" || directive.args.iter().any(is_test);
-    let keeps_numbers = keeps_numbers && !has_expression;
+fn reads_groups(directive: &Directive, regex: &Expression, numbered_groups_apply: bool) -> bool {
+    let is_regex_arg = |arg: &String| arg.starts_with('~');
+    let has_expression = directive.name == "rewrite" || directive.args.iter().any(is_regex_arg);
+    let numbered_groups_apply = numbered_groups_apply && !has_expression;
     let is_group = |name: String| {
         let is_named = regex.names().iter().any(|(known, _)| *known == name);
-        is_named || (keeps_numbers && name.parse::<usize>().is_ok())
+        is_named || (numbered_groups_apply && name.parse::<usize>().is_ok())
     };
     let mut names = directive.args.iter().flat_map(|arg| variables_in(arg));
     let mut children = directive.children().iter();
-    names.any(is_group) || children.any(|child| reads_groups(child, regex, keeps_numbers))
+    names.any(is_group) || children.any(|child| reads_groups(child, regex, numbered_groups_apply))
 }
 
 /// Names the host capture groups that the action uses. Returns `None` if the hosts do not provide
 /// all of them.
-pub(super) fn named(hosts: &[Host], action: &Action) -> Option<Vec<Host>> {
+pub(super) fn with_named_groups(hosts: &[Host], action: &Action) -> Option<Vec<Host>> {
     let used = &action.used_host_groups;
     if used.is_empty() {
         return Some(hosts.to_vec());

@@ -26,8 +26,8 @@ impl Host {
         }
         let name = name.to_ascii_lowercase();
         let mut hosts = if name.starts_with('.') {
-            let bare = name.trim_start_matches('.').to_owned();
-            vec![Self::Exact(bare), Self::Suffix(name)]
+            let apex_domain = name.trim_start_matches('.').to_owned();
+            vec![Self::Exact(apex_domain), Self::Suffix(name)]
         } else if let Some(suffix) = name.strip_prefix('*') {
             vec![Self::Suffix(suffix.to_owned())]
         } else if let Some(prefix) = name.strip_suffix('*') {
@@ -87,26 +87,30 @@ impl Host {
             Self::Exact(name) => format!("^{}$", escape(name)),
             Self::Suffix(suffix) => format!("{}$", escape(suffix)),
             Self::Prefix(prefix) => format!("^{}", escape(prefix)),
-            Self::Regex(own) => own.source().to_owned(),
+            Self::Regex(self_regex) => self_regex.source().to_owned(),
             Self::Any => return Some(vec![Self::Regex(regex.clone())]),
         };
-        let own = Expression::from_source(&source)?;
+        let self_regex = Expression::from_source(&source)?;
         let lower_case = Expression::from_source("^[^A-Z]*$")?;
-        let is_within = |part: &Expression, whole: &Expression| {
+        let is_subset = |part: &Expression, whole: &Expression| {
             !any_string_matches("", &[&lower_case, part], &[whole])
         };
         let misses_hosts = |parts: &[Expression]| {
-            any_string_matches("", &[&lower_case, &own, regex], &Vec::from_iter(parts))
+            any_string_matches(
+                "",
+                &[&lower_case, &self_regex, regex],
+                &Vec::from_iter(parts),
+            )
         };
-        if is_within(regex, &own) {
+        if is_subset(regex, &self_regex) {
             return Some(vec![Self::Regex(regex.clone())]);
         }
-        if is_within(&own, regex) {
+        if is_subset(&self_regex, regex) {
             return Some(vec![self.clone()]);
         }
         let mut parts = Vec::new();
         for part in self.joined_with(regex) {
-            if misses_hosts(&parts) && is_within(&part, &own) && is_within(&part, regex) {
+            if misses_hosts(&parts) && is_subset(&part, &self_regex) && is_subset(&part, regex) {
                 parts.push(part);
             }
         }

@@ -220,12 +220,12 @@ impl Loader {
                 paths.iter_mut().for_each(|path| path.push(part));
                 continue;
             };
-            let is_wanted = |path: &PathBuf| {
+            let matches_glob = |path: &PathBuf| {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 !name.starts_with('.') && wildcard.matches(&name)
             };
             let entries = paths.iter().flat_map(|dir| self.entries(dir));
-            paths = entries.filter(is_wanted).take(MAX_FILES + 1).collect();
+            paths = entries.filter(matches_glob).take(MAX_FILES + 1).collect();
         }
         paths.retain(|path| self.dumped.contains_key(path) || path.is_file());
         paths.sort_by(|left, right| left.as_os_str().cmp(right.as_os_str()));

@@ -31,9 +31,9 @@ const GUARDS: [&str; 11] = [
 
 /// Returns the file names for the `index` setting of the `files` plugin.
 pub(super) fn names(request: &SymbolicRequest<'_>, action: &mut Action) -> Vec<String> {
-    let separate = request.separate_dirs.as_deref().unwrap_or_default();
+    let split_dirs = request.separate_dirs.as_deref().unwrap_or_default();
     let is_separate = |guard: &&LocationEntry| {
-        guarded_dir(request, guard).is_some_and(|dir| separate.contains(&dir))
+        guarded_dir(request, guard).is_some_and(|dir| split_dirs.contains(&dir))
     };
     let mut names = configured_names(request);
     names.retain(|name| {
@@ -44,7 +44,7 @@ pub(super) fn names(request: &SymbolicRequest<'_>, action: &mut Action) -> Vec<S
                 .get("index")
                 .unwrap_or(request.block())
                 .source_pos;
-            let text = format!("the `index` {name} is left out");
+            let text = format!("the `index` {name} is omitted");
             action.warnings.push(ImportWarning::note(source_pos, text));
         }
         is_served
@@ -121,8 +121,8 @@ fn is_static(name: &str) -> bool {
 
 /// Returns a subdirectory of the selected prefix that contains all paths of the guarding location.
 fn guarded_dir(request: &SymbolicRequest<'_>, guard: &LocationEntry<'_>) -> Option<Paths> {
-    let own = &request.selection.paths;
-    let Paths::Prefix(prefix) = own else {
+    let selected_paths = &request.selection.paths;
+    let Paths::Prefix(prefix) = selected_paths else {
         return None;
     };
     let start = match &guard.paths {
@@ -150,14 +150,14 @@ fn guarded_dir(request: &SymbolicRequest<'_>, guard: &LocationEntry<'_>) -> Opti
         }
         _ => Paths::Prefix(format!("{dir}/")),
     };
-    (paths.covers(&guard.paths) && own.covers(&paths)).then_some(paths)
+    (paths.covers(&guard.paths) && selected_paths.covers(&paths)).then_some(paths)
 }
 
 /// Finds the locations that guard the index file `name` in any selected directory.
 fn guards<'a>(request: &SymbolicRequest<'a>, name: &str) -> Vec<&'a LocationEntry<'a>> {
     let mut entries = locations_of_known_files(request, name);
     entries.extend(locations_in_subdirs(request, name));
-    entries.retain(|entry| !is_current(request, entry) && is_guarded(entry));
+    entries.retain(|entry| !is_current_location(request, entry) && is_guarded(entry));
     entries
 }
 
@@ -165,31 +165,33 @@ fn locations_of_known_files<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
 ) -> Vec<&'a LocationEntry<'a>> {
-    let own = &request.selection.paths;
-    let dir = match own {
+    let selected_paths = &request.selection.paths;
+    let dir = match selected_paths {
         Paths::Exact(path) | Paths::Prefix(path) => path.trim_end_matches('/'),
         Paths::Regex(_) => "",
     };
     let mut paths = vec![format!("{dir}/{name}")];
     for entry in request.locations {
         if let Paths::Exact(path) | Paths::Prefix(path) = &entry.paths
-            && path.strip_suffix(name).is_some_and(|dir| own.contains(dir))
+            && path
+                .strip_suffix(name)
+                .is_some_and(|dir| selected_paths.contains(dir))
         {
             paths.push(path.clone());
         }
     }
-    let chosen = |path: &String| {
+    let matching_location = |path: &String| {
         request
             .locations
             .iter()
             .find(|entry| entry.paths.contains(path))
     };
     let is_relevant = |entry: &&LocationEntry| {
-        !matches!(own, Paths::Regex(_)) || matches!(entry.paths, Paths::Regex(_))
+        !matches!(selected_paths, Paths::Regex(_)) || matches!(entry.paths, Paths::Regex(_))
     };
     paths
         .iter()
-        .filter_map(chosen)
+        .filter_map(matching_location)
         .filter(is_relevant)
         .collect()
 }
@@ -199,24 +201,33 @@ fn locations_in_subdirs<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
 ) -> Vec<&'a LocationEntry<'a>> {
-    let own = &request.selection.paths;
-    let takes_file = |entry: &&LocationEntry| match (&entry.paths, own) {
+    let selected_paths = &request.selection.paths;
+    let matches_only_index_file = |entry: &&LocationEntry| match (&entry.paths, selected_paths) {
         (Paths::Exact(_), _) | (_, Paths::Exact(_)) => false,
         (Paths::Prefix(path), _) => path.rsplit_once('/').is_some_and(|(dir, start)| {
-            !start.is_empty() && name.starts_with(start) && own.contains(&format!("{dir}/"))
+            !start.is_empty()
+                && name.starts_with(start)
+                && selected_paths.contains(&format!("{dir}/"))
         }),
         (Paths::Regex(regex), Paths::Prefix(prefix)) => regex.matches_only_the_file(prefix, name),
         (Paths::Regex(regex), Paths::Regex(_)) => regex.matches_only_the_file("/", name),
     };
     // A prefix location that covers the directories also covers their files, so nginx tries no
     // later location.
-    let has_all =
-        |entry: &LocationEntry| matches!(entry.paths, Paths::Prefix(_)) && entry.paths.covers(own);
-    let earlier = request.locations.iter().take_while(|entry| !has_all(entry));
-    earlier.filter(takes_file).collect()
+    let covers_selection = |entry: &LocationEntry| {
+        matches!(entry.paths, Paths::Prefix(_)) && entry.paths.covers(selected_paths)
+    };
+    let earlier = request
+        .locations
+        .iter()
+        .take_while(|entry| !covers_selection(entry));
+    earlier.filter(matches_only_index_file).collect()
 }
 
-pub(super) fn is_current(request: &SymbolicRequest<'_>, entry: &LocationEntry<'_>) -> bool {
+pub(super) fn is_current_location(
+    request: &SymbolicRequest<'_>,
+    entry: &LocationEntry<'_>,
+) -> bool {
     let location = entry.blocks.last();
     location.is_some_and(|location| std::ptr::eq(*location, request.block()))
 }

@@ -3,7 +3,7 @@
 //! nginx redirects internally to a directory's index file, so the headers come from the location
 //! that matches that file.
 
-use super::action::{Action, is_plain};
+use super::action::{Action, is_literal_path};
 use super::expression::Expression;
 use super::locations::LocationKind;
 use super::paths::Paths;
@@ -39,19 +39,20 @@ pub(super) fn outcomes<'a>(
         dirs.label.push_str(" index");
         dir_outcome(request, dirs, &format!("{dir}{name}"), action, step)
     };
-    let is_like = |outcome: &Outcome<'_>, other: &Action| matches!(outcome, Outcome::Ends(_, own) if **own == *other);
-    let general = subdirs(request).and_then(|(paths, example)| outcome(paths, &example));
-    let general = general.filter(|general| !is_like(general, action));
-    let default_action = match &general {
-        Some(Outcome::Ends(_, general)) => general.as_ref(),
+    let has_action = |outcome: &Outcome<'_>, other: &Action| matches!(outcome, Outcome::Ends(_, candidate) if **candidate == *other);
+    let subdirs_outcome = subdirs(request).and_then(|(paths, example)| outcome(paths, &example));
+    let subdirs_outcome =
+        subdirs_outcome.filter(|subdirs_outcome| !has_action(subdirs_outcome, action));
+    let default_action = match &subdirs_outcome {
+        Some(Outcome::Ends(_, subdirs_outcome)) => subdirs_outcome.as_ref(),
         _ => action,
     };
     let mut outcomes = Vec::new();
     for dir in mentioned_dirs(request, name) {
-        let own = outcome(Paths::Exact(dir.clone()), &dir);
-        outcomes.extend(own.filter(|own| !is_like(own, default_action)));
+        let candidate = outcome(Paths::Exact(dir.clone()), &dir);
+        outcomes.extend(candidate.filter(|candidate| !has_action(candidate, default_action)));
     }
-    outcomes.extend(general);
+    outcomes.extend(subdirs_outcome);
     outcomes
 }
 
@@ -68,8 +69,8 @@ fn dir_outcome<'a>(
     if !matches!(entry.role, LocationKind::Normal) {
         return None;
     }
-    let reached = match redirect(&dirs, file, step)? {
-        Outcome::Continues(reached) => reached,
+    let index_request = match redirect(&dirs, file, step)? {
+        Outcome::Continues(index_request) => index_request,
         Outcome::Ends(_, response) => {
             // A redirect may contain the path, which is only a sample when several directories are
             // selected.
@@ -77,13 +78,13 @@ fn dir_outcome<'a>(
             if !is_one_folder && response.is_redirect() {
                 return None;
             }
-            let reading = file_requests::with_lookup_methods(&dirs)?;
-            return Some(Outcome::Ends(reading, response));
+            let lookup_request = file_requests::with_lookup_methods(&dirs)?;
+            return Some(Outcome::Ends(lookup_request, response));
         }
     };
     let mut index = dirs;
-    index.scope = reached.scope;
-    index.variables = reached.variables;
+    index.scope = index_request.scope;
+    index.variables = index_request.variables;
     Some(with_headers(index, action))
 }
 
@@ -96,18 +97,18 @@ fn redirect<'a>(dirs: &SymbolicRequest<'a>, file: &str, step: Step) -> Option<Ou
         source_pos: dirs.block().source_pos.clone(),
     };
     let mut start = dirs.clone();
-    start.passed_scopes.push(dirs.scope.clone());
+    start.checked_scopes.push(dirs.scope.clone());
     let mut outcomes = steps::internal_redirect(start, &directive).ok()?;
     if let Some(Outcome::Continues(redirected)) = outcomes.first_mut() {
         redirected.query = dirs.query.clone();
     }
     // Conditions unrelated to the path were already applied by earlier splits.
-    let has_all = |outcome: &Outcome<'_>| {
+    let covers_all_dirs = |outcome: &Outcome<'_>| {
         let (Outcome::Continues(request) | Outcome::Ends(request, _)) = outcome;
         request.selection.covers(&dirs.selection)
     };
     loop {
-        let request = match outcomes.into_iter().find(has_all)? {
+        let request = match outcomes.into_iter().find(covers_all_dirs)? {
             Outcome::Continues(request) => request,
             ended => return Some(ended),
         };
@@ -124,19 +125,19 @@ fn redirect<'a>(dirs: &SymbolicRequest<'a>, file: &str, step: Step) -> Option<Ou
 
 /// Returns `action` with the response headers of the index file's location.
 fn with_headers<'a>(index: SymbolicRequest<'a>, action: &Action) -> Outcome<'a> {
-    let mut changed = action.clone();
-    changed.plugins.retain(|plugin| plugin == "compress");
-    responses::add_headers_to_content(&index, &mut changed);
+    let mut index_action = action.clone();
+    index_action.plugins.retain(|plugin| plugin == "compress");
+    responses::add_headers_to_content(&index, &mut index_action);
     let others = action
         .plugins
         .iter()
         .filter(|plugin| *plugin != "compress" && plugin["name"] != "response-transform");
-    changed.plugins.extend(others.cloned());
-    if let Some(files) = changed.plugins.last_mut() {
+    index_action.plugins.extend(others.cloned());
+    if let Some(files) = index_action.plugins.last_mut() {
         file_headers::set_cache_control(&index, &mut files["config"]);
     }
-    changed.warnings.clone_from(&action.warnings);
-    Outcome::ended(index, Ok(changed))
+    index_action.warnings.clone_from(&action.warnings);
+    Outcome::ended(index, Ok(index_action))
 }
 
 fn index_name(action: &Action) -> Option<&str> {
@@ -149,12 +150,12 @@ fn index_name(action: &Action) -> Option<&str> {
 }
 
 fn top_dir(request: &SymbolicRequest<'_>) -> Option<String> {
-    let own = &request.selection.paths;
-    let (Paths::Exact(start) | Paths::Prefix(start)) = own else {
+    let selected_paths = &request.selection.paths;
+    let (Paths::Exact(start) | Paths::Prefix(start)) = selected_paths else {
         return None;
     };
     let dir = format!("{}/", start.trim_end_matches('/'));
-    own.contains(&dir).then_some(dir)
+    selected_paths.contains(&dir).then_some(dir)
 }
 
 /// Returns a pattern for all directories, and a sample path that the configuration is unlikely to
@@ -173,7 +174,7 @@ fn subdirs(request: &SymbolicRequest<'_>) -> Option<(Paths, String)> {
 /// `map`.
 fn mentioned_dirs(request: &SymbolicRequest<'_>, name: &str) -> BTreeSet<String> {
     let mut words = Vec::new();
-    add_tested_words(request.server.block, &mut words);
+    collect_condition_args(request.server.block, &mut words);
     let directives = request.http.directives.iter();
     for map in directives.filter(|directive| directive.name == "map") {
         words.extend(map.children().iter().map(|entry| entry.name.as_str()));
@@ -183,7 +184,7 @@ fn mentioned_dirs(request: &SymbolicRequest<'_>, name: &str) -> BTreeSet<String>
         let path = word.replace(['~', '*', '^', '\\', '$', ')'], "");
         if let Some(dir) = path.strip_suffix(name)
             && dir.ends_with('/')
-            && is_plain(dir)
+            && is_literal_path(dir)
             && request.selection.paths.contains(dir)
         {
             dirs.insert(dir.to_owned());
@@ -192,11 +193,11 @@ fn mentioned_dirs(request: &SymbolicRequest<'_>, name: &str) -> BTreeSet<String>
     dirs
 }
 
-fn add_tested_words<'a>(block: &'a Directive, words: &mut Vec<&'a str>) {
+fn collect_condition_args<'a>(block: &'a Directive, words: &mut Vec<&'a str>) {
     for child in block.children() {
         if matches!(child.name.as_str(), "location" | "if") {
             words.extend(child.args.iter().map(String::as_str));
-            add_tested_words(child, words);
+            collect_condition_args(child, words);
         }
     }
 }

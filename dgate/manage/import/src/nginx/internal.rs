@@ -3,8 +3,8 @@
 //! An internal location that no directive targets is assumed to exist for this purpose. It becomes
 //! a `files` plugin on every proxying route.
 
-use super::action::{Action, is_plain};
-use super::locations::{LocationEntry, expression_of, modifier_and_path};
+use super::action::{Action, is_literal_path};
+use super::locations::{LocationEntry, location_regex, modifier_and_path};
 use super::paths::Paths;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
@@ -14,7 +14,7 @@ use crate::draft::ImportWarning;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const REDIRECTING: [&str; 6] = [
+const REDIRECT_DIRECTIVES: [&str; 6] = [
     "error_page",
     "try_files",
     "rewrite",
@@ -23,14 +23,14 @@ const REDIRECTING: [&str; 6] = [
     "index",
 ];
 /// Access control directives, in groups that are inherited together.
-const CHECKS: [&[&str]; 4] = [
+const ACCESS_DIRECTIVES: [&[&str]; 4] = [
     &["allow", "deny"],
     &["auth_basic"],
     &["auth_basic_user_file"],
     &["auth_request"],
 ];
 /// The supported suffixes after the directory in a regex location.
-const ANY_REST: [&str; 5] = ["", "(.*)", "(.*)$", "(.+)", "(.+)$"];
+const WILDCARD_SUFFIXES: [&str; 5] = ["", "(.*)", "(.*)$", "(.+)", "(.+)$"];
 /// A dummy file name. Resolving it to a path on disk shows which directory a location serves.
 const SAMPLE: &str = "/sample";
 
@@ -55,7 +55,7 @@ pub(super) fn add_downloads(request: &SymbolicRequest<'_>, action: &mut Action) 
         else {
             continue;
         };
-        if leads_to(request.http.directives, &entry.paths) {
+        if redirects_to(request.http.directives, &entry.paths) {
             continue;
         }
         let Some(config) = config(request, entry) else {
@@ -84,96 +84,106 @@ pub(super) fn add_downloads(request: &SymbolicRequest<'_>, action: &mut Action) 
     }
     // The `files` plugins go before `cache`, which would otherwise store the downloads.
     let is_cache = |plugin: &Value| plugin == "cache" || plugin["name"] == "cache";
-    let at = action.plugins.iter().position(is_cache);
-    let at = at.unwrap_or(action.plugins.len());
-    action.plugins.splice(at..at, by_prefix.into_values());
+    let position = action.plugins.iter().position(is_cache);
+    let position = position.unwrap_or(action.plugins.len());
+    action
+        .plugins
+        .splice(position..position, by_prefix.into_values());
 }
 
 /// Returns the `files` config for an internal location, or `None` if the location does more than
 /// serve a directory.
 fn config<'a>(upstream: &SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Option<Value> {
     let location = *entry.blocks.last()?;
-    let mut inside = upstream.clone();
-    inside.scope = upstream.server.scope.enter_all(&entry.blocks);
-    inside.location = Some(location);
-    inside.branch = None;
+    let mut internal_request = upstream.clone();
+    internal_request.scope = upstream.server.scope.enter_all(&entry.blocks);
+    internal_request.location = Some(location);
+    internal_request.branch = None;
     let has_logic = location
         .child("location")
         .or(location.child("set"))
         .is_some();
-    if has_logic || index_files::is_guarded(entry) || has_other_checks(&inside, upstream) {
+    if has_logic || index_files::is_guarded(entry) || has_other_checks(&internal_request, upstream)
+    {
         return None;
     }
-    let prefix = prefix_of(location)?;
+    let prefix = location_prefix(location)?;
     let sample = format!("{prefix}{SAMPLE}");
-    inside.path = sample.as_str().into();
-    if let Some(regex) = expression_of(location) {
-        inside.set_captures(&regex, captures_in_text(&regex, &sample));
+    internal_request.path = sample.as_str().into();
+    if let Some(regex) = location_regex(location) {
+        internal_request.set_captures(&regex, captures_in_text(&regex, &sample));
     }
-    let root = root_of(&inside)?;
+    let root = download_root(&internal_request)?;
     let mut config = json!({"root": root, "accel_redirect": format!("{prefix}/")});
-    file_headers::set_default_type(&inside, &mut config);
-    let wanted = responses::appended_headers(&inside, false);
-    let sent = responses::appended_headers(upstream, false);
-    let additional = responses::additional_headers(&wanted, &sent);
+    file_headers::set_default_type(&internal_request, &mut config);
+    let download_headers = responses::appended_headers(&internal_request, false);
+    let route_headers = responses::appended_headers(upstream, false);
+    let additional = responses::additional_headers(&download_headers, &route_headers);
     file_headers::set_headers(&mut config, &additional);
     Some(config)
 }
 
 /// Returns whether the internal location has access checks that the proxying location did not
 /// apply.
-fn has_other_checks(inside: &SymbolicRequest<'_>, upstream: &SymbolicRequest<'_>) -> bool {
-    let has_same_mode = inside.scope.value("satisfy") == upstream.scope.value("satisfy");
-    CHECKS.iter().any(|names| {
-        let own = inside.scope.all_of(names).first().copied();
-        let Some(own) = own.filter(|own| own.arg(0) != "off") else {
+fn has_other_checks(
+    internal_request: &SymbolicRequest<'_>,
+    upstream: &SymbolicRequest<'_>,
+) -> bool {
+    let has_same_mode = internal_request.scope.value("satisfy") == upstream.scope.value("satisfy");
+    ACCESS_DIRECTIVES.iter().any(|names| {
+        let required_check = internal_request.scope.all_of(names).first().copied();
+        let Some(required_check) =
+            required_check.filter(|required_check| required_check.arg(0) != "off")
+        else {
             return false;
         };
-        let passed = upstream.scope.all_of(names).first().copied();
-        !has_same_mode || !passed.is_some_and(|passed| std::ptr::eq(passed, own))
+        let applied_check = upstream.scope.all_of(names).first().copied();
+        !has_same_mode
+            || !applied_check
+                .is_some_and(|applied_check| std::ptr::eq(applied_check, required_check))
     })
 }
 
 /// Returns the directory that a location matches, without the trailing slash.
-fn prefix_of(location: &Directive) -> Option<&str> {
+fn location_prefix(location: &Directive) -> Option<&str> {
     let (modifier, path) = modifier_and_path(location);
     let dir = match modifier {
         "=" => return None,
         "~" | "~*" => {
             let (dir, rest) = path.strip_prefix('^')?.rsplit_once('/')?;
-            if !ANY_REST.contains(&rest) {
+            if !WILDCARD_SUFFIXES.contains(&rest) {
                 return None;
             }
             dir
         }
         _ => path.trim_end_matches('/'),
     };
-    is_plain(&format!("{dir}/")).then_some(dir)
+    is_literal_path(&format!("{dir}/")).then_some(dir)
 }
 
-fn root_of(inside: &SymbolicRequest<'_>) -> Option<String> {
-    let mut path = inside.path.clone();
-    if let Some(try_files) = inside.block().child("try_files") {
+fn download_root(internal_request: &SymbolicRequest<'_>) -> Option<String> {
+    let mut path = internal_request.path.clone();
+    if let Some(try_files) = internal_request.block().child("try_files") {
         if try_files.args.len() != 2 || try_files.arg(1) != "=404" {
             return None;
         }
-        let file = dynamic_roots::constant(inside, try_files, try_files.arg(0)).ok()?;
+        let file = dynamic_roots::constant(internal_request, try_files, try_files.arg(0)).ok()?;
         path = file.as_str().into();
     }
-    let (dir, below) = static_files::resolve_file_path(inside, &path).ok()??;
-    let file = format!("{dir}{}", below.constant()?);
+    let (dir, relative_path) = static_files::resolve_file_path(internal_request, &path).ok()??;
+    let file = format!("{dir}{}", relative_path.constant()?);
     let root = file.strip_suffix(SAMPLE)?.trim_end_matches('/');
     Some(if root.is_empty() { "/" } else { root }.to_owned())
 }
 
-fn leads_to(directives: &[Directive], paths: &Paths) -> bool {
+fn redirects_to(directives: &[Directive], paths: &Paths) -> bool {
     let is_target = |arg: &String| {
         let path = arg.split('?').next().unwrap_or_default();
         let path = &path.replace("$uri", "/");
         paths.contains(path) || paths.contains(&format!("/{path}"))
     };
     directives.iter().any(|directive| {
-        let redirects = REDIRECTING.contains(&directive.name.as_str());
+        let redirects = REDIRECT_DIRECTIVES.contains(&directive.name.as_str());
         // The other entries of `try_files` are files.
         let skipped = if directive.name == "try_files" {
             directive.args.len().saturating_sub(1)
@@ -181,6 +191,6 @@ fn leads_to(directives: &[Directive], paths: &Paths) -> bool {
             0
         };
         let mut targets = directive.args.iter().skip(skipped);
-        (redirects && targets.any(is_target)) || leads_to(directive.children(), paths)
+        (redirects && targets.any(is_target)) || redirects_to(directive.children(), paths)
     })
 }

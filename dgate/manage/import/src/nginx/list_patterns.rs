@@ -27,7 +27,7 @@ impl List {
     }
 
     /// Returns the characters that nginx skips before a value.
-    fn skipped(self) -> &'static str {
+    fn leading_padding(self) -> &'static str {
         match self {
             Self::Cookies => " ",
             Self::Query => "",
@@ -65,8 +65,12 @@ impl List {
         };
         let mut source = after_name.to_owned();
         for (index, ch) in chars.iter().enumerate().rev() {
-            let skipped = if index == 0 { self.skipped() } else { "" };
-            source = format!("[^{ch}{ends}{skipped}][^{ends}]*|[{ch}](?:{source})|");
+            let leading_padding = if index == 0 {
+                self.leading_padding()
+            } else {
+                ""
+            };
+            source = format!("[^{ch}{ends}{leading_padding}][^{ends}]*|[{ch}](?:{source})|");
         }
         source
     }
@@ -74,19 +78,19 @@ impl List {
     /// Returns a regex for any non-empty value.
     pub(super) fn any_value(self) -> String {
         let separator = self.separator();
-        format!("[^{separator}{}][^{separator}]*", self.skipped())
+        format!("[^{separator}{}][^{separator}]*", self.leading_padding())
     }
 
     /// Returns a regex for the values that satisfy a predicate, or `None` if a match could extend
     /// into the next item.
-    pub(super) fn passing_values(self, test: &Predicate) -> Option<String> {
+    pub(super) fn passing_values(self, predicate: &Predicate) -> Option<String> {
         let separator = self.separator();
-        let source = match test {
+        let source = match predicate {
             Predicate::Equals(text) => escape(text),
             Predicate::IsSet => {
-                let skipped = self.skipped();
+                let leading_padding = self.leading_padding();
                 return Some(format!(
-                    "[^0{separator}{skipped}][^{separator}]*|0[^{separator}]+"
+                    "[^0{separator}{leading_padding}][^{separator}]*|0[^{separator}]+"
                 ));
             }
             Predicate::Matches(regex) if matches!(regex.source(), "." | ".+" | "^.+$") => {
@@ -95,7 +99,7 @@ impl List {
             Predicate::Matches(regex) => return self.matching_values(regex),
             Predicate::IsIn(_) => return None,
         };
-        self.is_contained(&source).then_some(source)
+        self.stays_within_value(&source).then_some(source)
     }
 
     fn matching_values(self, regex: &Expression) -> Option<String> {
@@ -117,8 +121,8 @@ impl List {
             return None;
         }
         let value_char = format!("[^{}]", self.separator());
-        let body = format!("(?{flag}:{})", with_dots_as(&value_char, body));
-        if !self.is_contained(&body) {
+        let body = format!("(?{flag}:{})", replace_dots(&value_char, body));
+        if !self.stays_within_value(&body) {
             return None;
         }
         let any_text = format!("{value_char}*");
@@ -128,21 +132,21 @@ impl List {
     }
 
     /// Checks that no match contains a separator or starts with a space that nginx would skip.
-    fn is_contained(self, source: &str) -> bool {
-        let outside = match self {
+    fn stays_within_value(self, source: &str) -> bool {
+        let boundary = match self {
             Self::Cookies => "^ |;",
             Self::Query => "&",
         };
-        let Some(whole) = Expression::from_source(&format!("^(?:{source})$")) else {
+        let Some(anchored_regex) = Expression::from_source(&format!("^(?:{source})$")) else {
             return false;
         };
-        Expression::from_source(outside)
-            .is_some_and(|outside| !any_string_matches("", &[&whole, &outside], &[]))
+        Expression::from_source(boundary)
+            .is_some_and(|boundary| !any_string_matches("", &[&anchored_regex, &boundary], &[]))
     }
 }
 
 /// Replaces each `.` metacharacter with `class`.
-fn with_dots_as(class: &str, source: &str) -> String {
+fn replace_dots(class: &str, source: &str) -> String {
     let mut result = String::new();
     let mut open_classes = 0_usize;
     let mut chars = source.chars();

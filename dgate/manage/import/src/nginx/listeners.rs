@@ -5,7 +5,7 @@ use super::hosts::Host;
 use super::includes;
 use super::scope::Scope;
 use super::servers::{self, Server};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::units;
 use crate::draft::{Draft, ImportWarning, Kind};
 use serde_json::{Value, json};
@@ -25,10 +25,10 @@ pub(super) fn tls_ports(servers: &[Server<'_>]) -> BTreeSet<u16> {
 pub(super) fn settings(servers: &[Server<'_>], dir: &Path) -> Value {
     let tls_ports = tls_ports(servers);
     let listeners = servers.iter().flat_map(|server| &server.listeners);
-    let (secure, plain): (BTreeSet<_>, BTreeSet<_>) = listeners
+    let (secure, plaintext_addresses): (BTreeSet<_>, BTreeSet<_>) = listeners
         .map(|listener| listener.address)
         .partition(|address| tls_ports.contains(&address.port()));
-    let mut proxy = json!({"listen": servers::format_addresses(&plain)});
+    let mut proxy = json!({"listen": servers::format_addresses(&plaintext_addresses)});
     if let Some(limits) = head_limits(servers) {
         proxy["limits"] = limits;
     }
@@ -72,7 +72,7 @@ fn head_limits(servers: &[Server<'_>]) -> Option<Value> {
 
 fn has_listen_option(servers: &[Server<'_>], option: &str) -> bool {
     let blocks = servers.iter().map(|server| server.block.children());
-    let mut listens = blocks.flat_map(|block| named(block, "listen"));
+    let mut listens = blocks.flat_map(|block| directives_named(block, "listen"));
     listens.any(|listen| listen.has_arg(option))
 }
 
@@ -99,18 +99,18 @@ pub(super) fn add_domains(servers: &mut [Server<'_>], dir: &Path, draft: &mut Dr
     let mut secure = Vec::from_iter(servers.iter_mut());
     secure.retain(|server| !server.ports().is_disjoint(&tls_ports));
     secure.sort_by_key(|server| !server.requests_client_certificates());
-    let mut taken = BTreeSet::new();
+    let mut used_patterns = BTreeSet::new();
     let mut mtls_hosts: Vec<Host> = Vec::new();
     for server in secure {
-        let own = certificate(&server.scope, dir);
-        if own.is_none() && !server.scope.is_on("ssl_reject_handshake") {
+        let server_certificate = certificate(&server.scope, dir);
+        if server_certificate.is_none() && !server.scope.is_on("ssl_reject_handshake") {
             let text = "this `server` has no certificate file: set one, or `proxy.tls.acme`";
             server
                 .warnings
                 .push(ImportWarning::note(&server.block.source_pos, text));
         }
-        let mut domain = own
-            .filter(|own| Some(own) != default.as_ref())
+        let mut domain = server_certificate
+            .filter(|server_certificate| Some(server_certificate) != default.as_ref())
             .unwrap_or_default();
         let mut hosts = server.hosts.clone();
         if server.requests_client_certificates() {
@@ -129,17 +129,17 @@ pub(super) fn add_domains(servers: &mut [Server<'_>], dir: &Path, draft: &mut Dr
             continue;
         }
         let mut patterns = Vec::from_iter(hosts.iter().map(Host::pattern));
-        patterns.retain(|pattern| taken.insert(pattern.clone()));
+        patterns.retain(|pattern| used_patterns.insert(pattern.clone()));
         if !patterns.is_empty() {
             domain["name"] = json!(draft.reserve_name(Kind::Domain, &server.label()));
             domain["patterns"] = json!(patterns);
             draft.add(Kind::Domain, domain, Vec::new());
         }
     }
-    let has_open_server = servers
+    let has_server_without_mtls = servers
         .iter()
         .any(|server| !server.requests_client_certificates());
-    if has_open_server && !mtls_hosts.is_empty() && !mtls_hosts.contains(&Host::Any) {
+    if has_server_without_mtls && !mtls_hosts.is_empty() && !mtls_hosts.contains(&Host::Any) {
         add_domain_for_other_hosts(draft);
     }
 }
@@ -168,13 +168,12 @@ fn client_certificates(
         .get("ssl_verify_client")
         .unwrap_or(server.block);
     if overlap(hosts, mtls_hosts) {
-        let text = "another server has `ssl_verify_client` for the same host, and a domain has only one `mtls`";
+        let text = "another server uses `ssl_verify_client` for the same host, but a domain supports only one `mtls` setting";
         return Err(ImportWarning::blocking(&verify.source_pos, text));
     }
     let file = server.scope.value("ssl_client_certificate");
     let Some(authority) = file.and_then(|file| certificates_in(&dir.join(file))) else {
-        let text =
-            "the CA certificate for `ssl_verify_client` cannot be read: set `mtls` of a domain";
+        let text = "the CA certificate for `ssl_verify_client` cannot be read: configure the domain's `mtls` setting";
         return Err(ImportWarning::blocking(&verify.source_pos, text));
     };
     let mut mtls = json!({"ca_cert": authority});
@@ -208,10 +207,10 @@ fn has_tls(server: &Server<'_>) -> bool {
 fn only_tls_1_3<'a>(server: &Server<'a>) -> Option<&'a Directive> {
     let lists = server.scope.all("ssl_protocols");
     let versions = Vec::from_iter(lists.iter().flat_map(|list| &list.args));
-    let has = |wanted: &str| {
+    let has = |protocol: &str| {
         versions
             .iter()
-            .any(|version| version.eq_ignore_ascii_case(wanted))
+            .any(|version| version.eq_ignore_ascii_case(protocol))
     };
     if !has_tls(server) || has("TLSv1.2") || !has("TLSv1.3") {
         return None;
@@ -241,7 +240,7 @@ pub(super) fn check_proxy_protocol(servers: &[Server<'_>], proxy: &Value) -> Opt
 
 /// Warns about certificates managed by an ACME client such as Certbot. Renewal relies on nginx, so
 /// it stops after the migration.
-pub(super) fn note_about_renewal(scope: &Scope<'_>) -> Option<ImportWarning> {
+pub(super) fn renewal_warning(scope: &Scope<'_>) -> Option<ImportWarning> {
     let certificate = scope.get("ssl_certificate")?;
     let is_renewed = [
         "letsencrypt",
@@ -259,14 +258,11 @@ pub(super) fn note_about_renewal(scope: &Scope<'_>) -> Option<ImportWarning> {
 
 /// Warns that an nginx without TLS is often behind another proxy, whose headers nginx relays
 /// implicitly.
-pub(super) fn note_about_outer_proxy(
-    servers: &[Server<'_>],
-    proxy: &Value,
-) -> Option<ImportWarning> {
+pub(super) fn front_proxy_warning(servers: &[Server<'_>], proxy: &Value) -> Option<ImportWarning> {
     if proxy.get("tls").or(proxy.get("trusted_proxies")).is_some() {
         return None;
     }
-    let text = "if another proxy stands in front, list it in `proxy.trusted_proxies`, or the application loses `https` and the client's address";
+    let text = "if DGate runs behind another proxy, add that proxy to `proxy.trusted_proxies` to preserve the `https` scheme and the client IP address";
     Some(ImportWarning::note(
         &servers.first()?.block.source_pos,
         text,

@@ -8,7 +8,7 @@
 use super::expression::Expression;
 use super::paths::Paths;
 use super::pcre;
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use crate::draft::ImportWarning;
 use std::cmp::Reverse;
 
@@ -48,7 +48,7 @@ pub(super) fn modifier_and_path(location: &Directive) -> (&str, &str) {
 }
 
 /// Compiles the pattern of a regex location.
-pub(super) fn expression_of(location: &Directive) -> Option<Expression> {
+pub(super) fn location_regex(location: &Directive) -> Option<Expression> {
     let (modifier, path) = modifier_and_path(location);
     if !modifier.starts_with('~') {
         return None;
@@ -69,7 +69,7 @@ fn block_entries<'a>(
     let mut exact = Vec::new();
     let mut prefixes = Vec::new();
     let mut regexes = Vec::new();
-    for location in named(block.children(), "location") {
+    for location in directives_named(block.children(), "location") {
         let inner = [blocks, &[location]].concat();
         let (modifier, path) = modifier_and_path(location);
         // Inside a regex location, nginx considers only nested regex locations.
@@ -105,13 +105,13 @@ fn block_entries<'a>(
     for prefix in &prefixes {
         let is_inside =
             |other: &&Prefix| other.path != prefix.path && prefix.path.starts_with(other.path);
-        let mut shorter = prefixes.iter().filter(is_inside);
-        let early = if shorter.any(|other| other.early_entries() > 0) {
+        let mut enclosing_prefixes = prefixes.iter().filter(is_inside);
+        let early_count = if enclosing_prefixes.any(|other| other.early_entries() > 0) {
             prefix.entries.len()
         } else {
             prefix.early_entries()
         };
-        for entry in &prefix.entries[..early] {
+        for entry in &prefix.entries[..early_count] {
             if !entry.is_final && !prefix.stops_regexes {
                 entries.extend(regexes.iter().flat_map(|regex| regex.within(&entry.paths)));
             }
@@ -123,7 +123,7 @@ fn block_entries<'a>(
                 ));
             }
         }
-        after_regexes.extend_from_slice(&prefix.entries[early..]);
+        after_regexes.extend_from_slice(&prefix.entries[early_count..]);
     }
     entries.extend(regexes);
     entries.extend(after_regexes);
@@ -153,13 +153,14 @@ fn regex_entries<'a>(
     outer: &Paths,
     blocks: &[&'a Directive],
 ) -> Result<Vec<LocationEntry<'a>>, String> {
-    let entries = match expression_of(location) {
+    let entries = match location_regex(location) {
         Some(regex) => block_entries(location, Paths::Regex(regex), blocks)?,
         None => {
             let (_, text) = modifier_and_path(location);
-            let wider = Expression::from_source(&pcre::widened(text));
-            let mut entry = LocationEntry::new(wider.map_or(Paths::all(), Paths::Regex), blocks);
-            let text = "the regular expression of this `location` has no translation";
+            let superset_regex = Expression::from_source(&pcre::widened(text));
+            let mut entry =
+                LocationEntry::new(superset_regex.map_or(Paths::all(), Paths::Regex), blocks);
+            let text = "the regular expression of this `location` cannot be translated";
             entry.role =
                 LocationKind::Untranslatable(ImportWarning::blocking(&location.source_pos, text));
             vec![entry]
@@ -175,21 +176,21 @@ fn slash_redirect<'a>(
     blocks: &[&'a Directive],
 ) -> Option<LocationEntry<'a>> {
     let (modifier, path) = modifier_and_path(location);
-    let bare = path
+    let path_without_slash = path
         .strip_suffix('/')
-        .filter(|bare| bare.starts_with('/'))?;
-    let passes = location
+        .filter(|path_without_slash| path_without_slash.starts_with('/'))?;
+    let is_proxied = location
         .children()
         .iter()
         .any(|child| child.name.ends_with("_pass"));
-    let has_own_location = named(block.children(), "location").any(|other| {
+    let has_own_location = directives_named(block.children(), "location").any(|other| {
         let (modifier, path) = modifier_and_path(other);
-        !modifier.starts_with('~') && path == bare
+        !modifier.starts_with('~') && path == path_without_slash
     });
-    if modifier.starts_with('~') || !passes || has_own_location {
+    if modifier.starts_with('~') || !is_proxied || has_own_location {
         return None;
     }
-    let mut entry = LocationEntry::new(Paths::Exact(bare.to_owned()), blocks);
+    let mut entry = LocationEntry::new(Paths::Exact(path_without_slash.to_owned()), blocks);
     entry.role = LocationKind::SlashRedirect;
     Some(entry.into_final())
 }
@@ -220,7 +221,7 @@ impl<'a> LocationEntry<'a> {
         }
         let mut entry = with_paths(paths.clone());
         if let Some(location) = self.blocks.last() {
-            let text = "no pattern matches exactly the paths that this `location` shares with another location or a condition";
+            let text = "cannot translate the overlap between this `location` and another location or condition into a path pattern";
             entry.role =
                 LocationKind::Untranslatable(ImportWarning::blocking(&location.source_pos, text));
         }

@@ -1,5 +1,6 @@
-//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does
-//! not support lookahead.
+//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does not support lookahead. For example, `^/(?!ab)` becomes `^/(?:[^a]|a(?:[^b]|$)|$)`.
+//!
+//! A *word* is one alternative inside the lookahead. It consists of *atoms*, each of which matches one character.
 
 use super::pcre_scanner::top_level_chars;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
@@ -20,10 +21,10 @@ pub(super) struct Expanded {
 /// - before `.*` or `.+`, as in `^/(?!api/)(.*)$` or `^/(?!api/).+\.js$`
 /// - before a final repeated class, as in `^/(?!login$)([a-z]+)$`
 pub(super) fn expand(source: &str) -> Option<Expanded> {
-    before_end_or_text(source).or_else(|| before_last_class(source))
+    expand_before_end_or_wildcard(source).or_else(|| expand_before_final_class(source))
 }
 
-fn before_last_class(source: &str) -> Option<Expanded> {
+fn expand_before_final_class(source: &str) -> Option<Expanded> {
     let (before, inner) = source.split_once("(?!")?;
     let (words, after) = inner.split_once(')')?;
     if words.len() > MAX_LENGTH {
@@ -47,9 +48,9 @@ fn before_last_class(source: &str) -> Option<Expanded> {
     let words = Vec::from_iter(words.iter().map(Vec::as_slice));
     let opening = if in_group.is_some() { "(" } else { "(?:" };
     let empty_text = if repetition.ends_with('*') { "|" } else { "" };
-    let choices = complement_in_class(&words, class);
+    let alternatives = complement_in_class(&words, class);
     Some(Expanded {
-        source: format!("{before}{opening}{choices}{empty_text})$"),
+        source: format!("{before}{opening}{alternatives}{empty_text})$"),
         is_in_group: false,
     })
 }
@@ -61,8 +62,10 @@ fn word_in_class(word: &str, class: &str) -> Option<Vec<String>> {
     let mut builder = PikeVM::builder();
     builder.syntax(syntax::Config::new().unicode(false).utf8(false));
     let matcher = builder.build(&format!("^{class}+$")).ok()?;
-    let plain = text.replace(r"\.", ".").replace(r"\-", "-");
-    if plain.contains(['[', '\\']) || !matcher.is_match(&mut matcher.create_cache(), &plain) {
+    let unescaped_word = text.replace(r"\.", ".").replace(r"\-", "-");
+    if unescaped_word.contains(['[', '\\'])
+        || !matcher.is_match(&mut matcher.create_cache(), &unescaped_word)
+    {
         return None;
     }
     let mut atoms = split_atoms(text)?;
@@ -74,32 +77,32 @@ fn word_in_class(word: &str, class: &str) -> Option<Vec<String>> {
 
 /// Returns an alternation for the non-empty strings over `class` that match none of the words.
 fn complement_in_class(words: &[&[String]], class: &str) -> String {
-    let firsts = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
-    let atoms = String::from_iter(firsts.iter().map(|first| first.as_str()));
+    let first_atoms = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
+    let atoms = String::from_iter(first_atoms.iter().map(|first| first.as_str()));
     let mut source = match class {
         "." => format!("[^{atoms}].*"),
         _ => format!("[{class}--[{atoms}]]{class}*"),
     };
-    for first in firsts {
+    for first in first_atoms {
         let start = std::slice::from_ref(first);
-        let mut rests = Vec::from_iter(words.iter().filter_map(|word| word.strip_prefix(start)));
-        if rests.iter().any(|rest| rest.is_empty()) {
+        let mut suffixes = Vec::from_iter(words.iter().filter_map(|word| word.strip_prefix(start)));
+        if suffixes.iter().any(|rest| rest.is_empty()) {
             continue;
         }
         let is_end = |rest: &&[String]| matches!(rest, [last] if last == "$");
-        let may_stop = if rests.iter().any(is_end) { "" } else { "?" };
-        rests.retain(|rest| !is_end(rest));
-        if rests.is_empty() {
+        let quantifier = if suffixes.iter().any(is_end) { "" } else { "?" };
+        suffixes.retain(|rest| !is_end(rest));
+        if suffixes.is_empty() {
             source.push_str(&format!("|{first}{class}+"));
         } else {
-            let choices = complement_in_class(&rests, class);
-            source.push_str(&format!("|{first}(?:{choices}){may_stop}"));
+            let alternatives = complement_in_class(&suffixes, class);
+            source.push_str(&format!("|{first}(?:{alternatives}){quantifier}"));
         }
     }
     source
 }
 
-fn before_end_or_text(source: &str) -> Option<Expanded> {
+fn expand_before_end_or_wildcard(source: &str) -> Option<Expanded> {
     let (before, inner) = source.split_once("(?!")?;
     let (words, after) = inner
         .split_once(')')
@@ -118,7 +121,7 @@ fn before_end_or_text(source: &str) -> Option<Expanded> {
     let ends = tails.iter().find_map(|tail| after.strip_suffix(tail))?;
     if !only_ends_groups(ends) {
         return Some(Expanded {
-            source: format!("{before}{}", before_any_text(&words, after)?),
+            source: format!("{before}{}", expand_before_wildcard(&words, after)?),
             is_in_group: false,
         });
     }
@@ -130,7 +133,7 @@ fn before_end_or_text(source: &str) -> Option<Expanded> {
 }
 
 /// Expands the lookahead together with the `.*` or `.+` at the start of `after`.
-fn before_any_text(words: &[&[String]], after: &str) -> Option<String> {
+fn expand_before_wildcard(words: &[&[String]], after: &str) -> Option<String> {
     let group = if after.starts_with('(') { "(" } else { "" };
     let repetition = after.strip_prefix(group)?.strip_prefix('.')?;
     let tail = repetition.strip_prefix(['*', '+'])?;
@@ -152,26 +155,30 @@ fn before_any_text(words: &[&[String]], after: &str) -> Option<String> {
     if !group.is_empty() && !tail.starts_with(')') {
         return None;
     }
-    let mut choices = complement(words, ".*", stop);
+    let mut alternatives = complement(words, ".*", stop);
     if repetition.starts_with('*') {
-        choices.push_str(&format!("|{stop}"));
+        alternatives.push_str(&format!("|{stop}"));
     }
-    Some(format!("{group}(?:{choices}){tail}"))
+    Some(format!("{group}(?:{alternatives}){tail}"))
 }
 
 /// Returns an alternation for the non-empty strings that start with none of the words. `tail`
 /// follows the first character that differs from all words, and `stop` follows a partial word.
 fn complement(words: &[&[String]], tail: &str, stop: &str) -> String {
-    let firsts = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
-    let class = String::from_iter(firsts.iter().map(|first| first.trim_matches(['[', ']'])));
+    let first_atoms = BTreeSet::from_iter(words.iter().filter_map(|word| word.first()));
+    let class = String::from_iter(
+        first_atoms
+            .iter()
+            .map(|first| first.trim_matches(['[', ']'])),
+    );
     let mut source = format!("[^{class}]{tail}");
-    for first in firsts {
+    for first in first_atoms {
         let start = std::slice::from_ref(first);
-        let rests = Vec::from_iter(words.iter().filter_map(|word| word.strip_prefix(start)));
-        if !rests.iter().any(|rest| rest.is_empty()) {
+        let suffixes = Vec::from_iter(words.iter().filter_map(|word| word.strip_prefix(start)));
+        if !suffixes.iter().any(|rest| rest.is_empty()) {
             source.push_str(&format!(
                 "|{first}(?:{}|{stop})",
-                complement(&rests, tail, stop)
+                complement(&suffixes, tail, stop)
             ));
         }
     }
@@ -208,8 +215,8 @@ fn split_atoms(word: &str) -> Option<Vec<String>> {
             _ => return None,
         };
         let (atom, after) = rest.split_at(length);
-        let is_plain = |ch: char| ch.is_ascii_alphanumeric() || ch == '-';
-        if first == '[' && !atom[1..length - 1].chars().all(is_plain) {
+        let is_class_char = |ch: char| ch.is_ascii_alphanumeric() || ch == '-';
+        if first == '[' && !atom[1..length - 1].chars().all(is_class_char) {
             return None;
         }
         atoms.push(if atom == "-" { "\\-" } else { atom }.to_owned());

@@ -12,8 +12,8 @@ const SEPARATORS: [char; 7] = [':', '|', ',', ';', '=', '#', ' '];
 /// unambiguous.
 const WORD_VARIABLES: [&str; 5] = ["request_method", "scheme", "https", "server_port", "host"];
 
-pub(super) fn test(key: &str, variable: &str) -> Option<Predicate> {
-    if let Some((regex, ignores_case)) = regex_of(key) {
+pub(super) fn key_predicate(key: &str, variable: &str) -> Option<Predicate> {
+    if let Some((regex, ignores_case)) = parse_regex_key(key) {
         return Expression::from_pcre(regex, ignores_case).map(Predicate::Matches);
     }
     let key = key.strip_prefix('\\').unwrap_or(key);
@@ -24,7 +24,7 @@ pub(super) fn test(key: &str, variable: &str) -> Option<Predicate> {
     Expression::from_pcre(&format!("^{}$", escape(key)), true).map(Predicate::Matches)
 }
 
-fn regex_of(key: &str) -> Option<(&str, bool)> {
+fn parse_regex_key(key: &str) -> Option<(&str, bool)> {
     let regex = key.strip_prefix('~')?;
     Some((
         regex.strip_prefix('*').unwrap_or(regex),
@@ -66,7 +66,7 @@ impl JoinedSource {
     /// Returns the conditions that must all hold for `key` to match, or `None` if it cannot be
     /// split exactly.
     pub(super) fn conditions(&self, key: &str) -> Option<Vec<Condition>> {
-        if let Some((regex, ignores_case)) = regex_of(key) {
+        if let Some((regex, ignores_case)) = parse_regex_key(key) {
             return self.split_regex(regex, ignores_case);
         }
         let key = key.strip_prefix('\\').unwrap_or(key);
@@ -91,7 +91,8 @@ impl JoinedSource {
                 return Some(conditions);
             }
             let mut ends = rest.match_indices(&separator).map(|(index, _)| index);
-            let (words, after) = rest.split_at(ends.find(|end| are_words(&rest[..*end]))?);
+            let (words, after) =
+                rest.split_at(ends.find(|end| is_word_alternation(&rest[..*end]))?);
             conditions.push(condition(variable, format!("^{words}$"))?);
             rest = after.strip_prefix(&separator)?;
             if matches!(rest, "" | ".*" | ".*$") {
@@ -111,12 +112,12 @@ impl JoinedSource {
 fn excluded_words<'a>(regex: &'a str, separator: &str) -> Option<&'a str> {
     let regex = regex.strip_suffix(separator).unwrap_or(regex);
     let words = regex.strip_prefix("(?!")?.strip_suffix(").*")?;
-    are_words(words).then_some(words)
+    is_word_alternation(words).then_some(words)
 }
 
 /// Returns whether `regex` is a valid alternation of plain words, which cannot match a separator.
-fn are_words(regex: &str) -> bool {
-    let plain = regex.replace("(?:", "(").replace("\\.", "");
-    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "-_(|)".contains(ch);
-    plain.chars().all(is_plain) && Expression::from_source(regex).is_some()
+fn is_word_alternation(regex: &str) -> bool {
+    let simplified_regex = regex.replace("(?:", "(").replace("\\.", "");
+    let is_word_char = |ch: char| ch.is_ascii_alphanumeric() || "-_(|)".contains(ch);
+    simplified_regex.chars().all(is_word_char) && Expression::from_source(regex).is_some()
 }

@@ -1,4 +1,6 @@
 //! Resolves nginx `map` and `geo` variables by splitting the requests into one set per entry.
+//!
+//! A *redirect table* is a map keyed by path or host, as used in `if ($target) { return 301 $target; }`.
 
 use super::case::Case;
 use super::conditions;
@@ -42,46 +44,46 @@ pub(super) fn split<'a>(
     }
     let mut names = texts.iter().flat_map(|text| variables_in(text));
     let first = names.find_map(|name| unresolved_map(request, name))?;
-    let Some((name, map)) = innermost(request, first.clone()) else {
-        let mut unknown = request.clone();
-        unknown.variables.insert(first.0, None);
-        return Some(vec![unknown]);
+    let Some((name, map)) = deepest_dependency(request, first.clone()) else {
+        let mut unresolved_request = request.clone();
+        unresolved_request.variables.insert(first.0, None);
+        return Some(vec![unresolved_request]);
     };
     if let Some(value) = forwarded::value_of_map(map) {
-        let mut known = request.clone();
-        known.variables.insert(name, Some(value));
-        return Some(vec![known]);
+        let mut resolved_request = request.clone();
+        resolved_request.variables.insert(name, Some(value));
+        return Some(vec![resolved_request]);
     }
     if let Some(element) = forwarded::appended_element(map) {
-        let mut known = request.clone();
-        known
+        let mut resolved_request = request.clone();
+        resolved_request
             .variables
             .insert(name, request.expand(map, element).ok());
-        let text = "the `Forwarded` of the client is left out: the upstream gets only the element of this `map`";
-        known
+        let text = "the client's `Forwarded` header is dropped: the upstream receives only the element added by this `map`";
+        resolved_request
             .warnings
             .push(ImportWarning::note(&map.source_pos, text));
-        return Some(vec![known]);
+        return Some(vec![resolved_request]);
     }
-    let mut unknown = request.clone();
-    unknown.variables.insert(name.clone(), None);
+    let mut unresolved_request = request.clone();
+    unresolved_request.variables.insert(name.clone(), None);
     if is_too_long(request, map) {
         let limit = max_entries(request, map);
         let text = format!(
-            "this `{}` is left out, because it has more than {limit} entries: look them up in a module",
+            "this `{}` is omitted, because it has more than {limit} entries: look them up in a module",
             map.name
         );
-        unknown
+        unresolved_request
             .warnings
             .push(ImportWarning::note(&map.source_pos, text));
-        return Some(vec![unknown]);
+        return Some(vec![unresolved_request]);
     }
-    Some(split_by_map(&unknown, &name, map).unwrap_or_else(|| vec![unknown]))
+    Some(split_by_map(&unresolved_request, &name, map).unwrap_or_else(|| vec![unresolved_request]))
 }
 
 /// Whether a variable comes from a redirect table that is left out because of its size.
 pub(super) fn is_omitted_table(request: &SymbolicRequest<'_>, variable: &str) -> bool {
-    let Some(map) = request.http.map_of(variable) else {
+    let Some(map) = request.http.find_map_block(variable) else {
         return false;
     };
     default_value(map).is_empty()
@@ -132,7 +134,7 @@ pub(super) fn clear_uri_maps(request: &mut SymbolicRequest<'_>) {
     let http = request.http;
     let used = with_dependencies(http, used);
     request.variables.retain(|name, _| {
-        let Some(map) = http.map_of(name) else {
+        let Some(map) = http.find_map_block(name) else {
             return true;
         };
         let is_cached = used.contains(name) && map.child("volatile").is_none();
@@ -143,7 +145,7 @@ pub(super) fn clear_uri_maps(request: &mut SymbolicRequest<'_>) {
 
 /// Adds the variables that nginx reads in a block before it looks for a file.
 fn add_early_variables(block: &Directive, names: &mut Vec<String>) {
-    const EARLY: [&str; 7] = [
+    const BEFORE_FILE_LOOKUP: [&str; 7] = [
         "if",
         "set",
         "rewrite",
@@ -153,7 +155,7 @@ fn add_early_variables(block: &Directive, names: &mut Vec<String>) {
         "auth_basic",
     ];
     for child in block.children() {
-        if EARLY.contains(&child.name.as_str()) {
+        if BEFORE_FILE_LOOKUP.contains(&child.name.as_str()) {
             names.extend(child.args.iter().flat_map(|arg| variables_in(arg)));
             add_early_variables(child, names);
         }
@@ -164,7 +166,7 @@ fn add_early_variables(block: &Directive, names: &mut Vec<String>) {
 fn with_dependencies(http: &HttpContext<'_>, mut pending: Vec<String>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     while let Some(name) = pending.pop() {
-        let map = http.map_of(&name);
+        let map = http.find_map_block(&name);
         if names.insert(name)
             && let Some(map) = map
         {
@@ -199,20 +201,21 @@ fn split_by_tls<'a>(
 
 /// Follows a map's dependencies to a map with no unresolved inputs. Returns `None` if the chain is
 /// too long.
-fn innermost<'a>(
+fn deepest_dependency<'a>(
     request: &SymbolicRequest<'a>,
     mut current: (String, &'a Directive),
 ) -> Option<(String, &'a Directive)> {
-    let mut marked = request.clone();
+    let mut probe_request = request.clone();
     for _ in 0..MAX_DEPTH {
         let (name, map) = &current;
-        marked.variables.insert(name.clone(), None);
+        // Mark this map as resolved, so that a cyclic reference does not visit it again.
+        probe_request.variables.insert(name.clone(), None);
         let values = map.children().iter().map(|entry| entry.arg(0));
-        let mut needed = [map.arg(0)]
+        let mut dependencies = [map.arg(0)]
             .into_iter()
             .chain(values)
             .flat_map(variables_in);
-        match needed.find_map(|name| unresolved_map(&marked, name)) {
+        match dependencies.find_map(|name| unresolved_map(&probe_request, name)) {
             Some(next) => current = next,
             None => return Some(current),
         }
@@ -227,7 +230,7 @@ fn unresolved_map<'a>(
     if request.variables.contains_key(&name) {
         return None;
     }
-    let map = request.http.map_of(&name)?;
+    let map = request.http.find_map_block(&name)?;
     Some((name, map))
 }
 
@@ -242,10 +245,10 @@ fn split_by_map<'a>(
     let mut entries = entries(request, map, default)?;
     entries.push((Vec::new(), default));
     let conditions = entries.iter().flat_map(|(conditions, _)| conditions);
-    let Some(known) = methods::restrict_to_known(request, conditions) else {
+    let Some(resolved_request) = methods::restrict_to_known(request, conditions) else {
         return split_by_entries(request, name, map, &entries);
     };
-    let mut requests = split_by_entries(&known, name, map, &entries)?;
+    let mut requests = split_by_entries(&resolved_request, name, map, &entries)?;
     requests.push(request.clone());
     Some(requests)
 }
@@ -275,7 +278,7 @@ fn split_by_entries<'a>(
         // The last entry is the default, which has no conditions.
         let next = remaining
             .iter()
-            .position(|(conditions, _)| !names_other_uri(conditions, &earlier.request))?;
+            .position(|(conditions, _)| !cannot_match_path(conditions, &earlier.request))?;
         let (conditions, value) = &remaining[next];
         for mut case in split_by_all(&earlier.request, conditions)?
             .into_iter()
@@ -308,11 +311,11 @@ fn split_by_entries<'a>(
 
 /// A cheap test that rules out most entries of a `$request_uri` table for requests whose path is
 /// already narrowed.
-fn names_other_uri(conditions: &[Condition], request: &SymbolicRequest<'_>) -> bool {
+fn cannot_match_path(conditions: &[Condition], request: &SymbolicRequest<'_>) -> bool {
     let [
         Condition {
             variable,
-            test: Predicate::Matches(key),
+            predicate: Predicate::Matches(key),
             is_negated: false,
         },
     ] = conditions
@@ -343,7 +346,7 @@ fn split_by_all<'a>(
         }]);
     };
     let mut cases = Vec::new();
-    for mut case in conditions::split(request, &first.variable, &first.test)? {
+    for mut case in conditions::split(request, &first.variable, &first.predicate)? {
         if case.is_match == first.is_negated {
             case.is_match = false;
             cases.push(case);
@@ -361,8 +364,8 @@ fn entries<'a>(
     default: &'a str,
 ) -> Option<Vec<MapEntry<'a>>> {
     let mut entries = Vec::from_iter(entry_lines(map));
-    let is_plain = |entry: &&Directive| entry.args.len() == 1 && entry.name != "include";
-    if !entries.iter().all(is_plain) {
+    let is_key_value = |entry: &&Directive| entry.args.len() == 1 && entry.name != "include";
+    if !entries.iter().all(is_key_value) {
         return None;
     }
     let source = match map.args.as_slice() {
@@ -370,7 +373,7 @@ fn entries<'a>(
         _ => single_variable(map.arg(0)),
     };
     if map.name == "geo" {
-        return entries_of_geo(entries, &source?);
+        return geo_entries(entries, &source?);
     }
     entries.sort_by_key(|entry| entry.name.starts_with('~'));
     if let Some(source) = source {
@@ -383,12 +386,12 @@ fn entries<'a>(
         .collect()
 }
 
-fn entries_of_geo<'a>(mut lines: Vec<&'a Directive>, source: &str) -> Option<Vec<MapEntry<'a>>> {
+fn geo_entries<'a>(mut lines: Vec<&'a Directive>, source: &str) -> Option<Vec<MapEntry<'a>>> {
     let length = |line: &Directive| Some(networks::parse(&line.name)?.prefix_len());
     lines.sort_by_key(|line| Reverse(length(line)));
     let entry = |line: &'a Directive| {
-        let test = Predicate::IsIn(networks::parse(&line.name)?);
-        Some((vec![Condition::new(source, test)], line.arg(0)))
+        let predicate = Predicate::IsIn(networks::parse(&line.name)?);
+        Some((vec![Condition::new(source, predicate)], line.arg(0)))
     };
     lines.into_iter().map(entry).collect()
 }
@@ -399,23 +402,23 @@ fn entries_for_variable<'a>(
     default: &'a str,
 ) -> Option<Vec<MapEntry<'a>>> {
     let mut entries = Vec::new();
-    let mut decides_empty = NEVER_EMPTY.contains(&source);
+    let mut empty_value_is_handled = NEVER_EMPTY.contains(&source);
     // Methods with the same value share their routes.
-    let is_alike = |left: &&Directive, right: &&Directive| {
+    let can_merge = |left: &&Directive, right: &&Directive| {
         source == "request_method" && is_method(left) && is_method(right) && left.args == right.args
     };
-    for group in lines.chunk_by(is_alike) {
+    for group in lines.chunk_by(can_merge) {
         let line = *group.first()?;
-        let test = map_keys::test(&joined_key(group), source)?;
+        let predicate = map_keys::key_predicate(&joined_key(group), source)?;
         // nginx does not test regex keys against an empty value.
-        if !decides_empty && test.accepts("") {
-            decides_empty = true;
+        if !empty_value_is_handled && predicate.accepts("") {
+            empty_value_is_handled = true;
             if line.name.starts_with('~') {
                 let is_empty = Condition::new(source, Predicate::Equals(String::new()));
                 entries.push((vec![is_empty], default));
             }
         }
-        entries.push((vec![Condition::new(source, test)], line.arg(0)));
+        entries.push((vec![Condition::new(source, predicate)], line.arg(0)));
     }
     Some(entries)
 }

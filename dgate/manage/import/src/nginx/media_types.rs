@@ -57,18 +57,18 @@ pub(super) fn by_extension<'a>(request: &SymbolicRequest<'a>) -> Option<&'a str>
     if blocks.iter().any(|types| types.children().is_empty()) {
         return None;
     }
-    type_of(&name)
+    standard_media_type(&name)
 }
 
-fn type_of(path: &str) -> Option<&'static str> {
+fn standard_media_type(path: &str) -> Option<&'static str> {
     if path.ends_with('/') {
         return Some("text/html");
     }
     let (_, extension) = path.rsplit_once('.')?;
-    let has_it = |extensions: &str| extensions.split('|').any(|known| known == extension);
+    let has_extension = |extensions: &str| extensions.split('|').any(|known| known == extension);
     TYPES
         .iter()
-        .find(|known| has_it(known.1))
+        .find(|known| has_extension(known.1))
         .map(|known| known.0)
 }
 
@@ -76,7 +76,8 @@ fn value_for<'a>(map: &'a Directive, media_type: &str) -> Option<&'a str> {
     let mut entries = Vec::from_iter(map.children());
     entries.sort_by_key(|entry| entry.name.starts_with('~'));
     let accepts = |entry: &&Directive| {
-        map_keys::test(&entry.name, "").is_some_and(|test| test.accepts(media_type))
+        map_keys::key_predicate(&entry.name, "")
+            .is_some_and(|predicate| predicate.accepts(media_type))
     };
     let entry = entries.into_iter().find(accepts).or(map.child("default"));
     entry.map(|entry| entry.arg(0))
@@ -88,7 +89,7 @@ pub(super) fn by_value<'a>(
     request: &SymbolicRequest<'a>,
     text: &str,
 ) -> Option<BTreeMap<&'a str, Vec<&'static str>>> {
-    let map = request.http.map_of(&single_variable(text)?)?;
+    let map = request.http.find_map_block(&single_variable(text)?)?;
     if !matches!(
         map.arg(0),
         "$sent_http_content_type" | "$upstream_http_content_type"

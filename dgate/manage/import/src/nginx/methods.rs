@@ -13,18 +13,23 @@ const COMMON_METHODS: &str =
 
 /// Returns the known methods that satisfy a predicate, or `None` if it does not list methods by
 /// name.
-pub(super) fn accepted_by(request: &SymbolicRequest<'_>, test: &Predicate) -> Option<Vec<String>> {
-    let text = match test {
+pub(super) fn accepted_by(
+    request: &SymbolicRequest<'_>,
+    predicate: &Predicate,
+) -> Option<Vec<String>> {
+    let text = match predicate {
         Predicate::Equals(method) => method.clone(),
-        Predicate::Matches(regex) if names_its_methods(regex) => {
+        Predicate::Matches(regex) if lists_method_names(regex) => {
             regex.source().to_ascii_uppercase()
         }
         _ => return None,
     };
-    let named = text.split(|ch: char| !ch.is_ascii_uppercase() && !"-_".contains(ch));
+    let mentioned_methods = text.split(|ch: char| !ch.is_ascii_uppercase() && !"-_".contains(ch));
     let selected = request.selection.methods.iter().map(String::as_str);
-    let candidates = named.chain(COMMON_METHODS.split(' ')).chain(selected);
-    let accepted = candidates.filter(|method| !method.is_empty() && test.accepts(method));
+    let candidates = mentioned_methods
+        .chain(COMMON_METHODS.split(' '))
+        .chain(selected);
+    let accepted = candidates.filter(|method| !method.is_empty() && predicate.accepts(method));
     Some(deduplicate(accepted))
 }
 
@@ -37,26 +42,26 @@ pub(super) fn restrict_to_known<'a, 'c>(
         return None;
     }
     let method = Template::placeholder("request.method");
-    let mut named = Vec::new();
+    let mut mentioned_methods = Vec::new();
     let mut has_unknown = false;
     for condition in conditions {
         if request.variable(&condition.variable).as_ref() != Some(&method) {
             continue;
         }
-        let accepted = accepted_by(request, &condition.test).unwrap_or_default();
-        has_unknown |= accepts_others(&condition.test, &accepted);
-        named.extend(accepted);
+        let accepted = accepted_by(request, &condition.predicate).unwrap_or_default();
+        has_unknown |= accepts_unlisted_methods(&condition.predicate, &accepted);
+        mentioned_methods.extend(accepted);
     }
     if !has_unknown {
         return None;
     }
-    let named = named.iter().map(String::as_str);
-    let known = deduplicate(COMMON_METHODS.split(' ').chain(named));
+    let mentioned_methods = mentioned_methods.iter().map(String::as_str);
+    let known = deduplicate(COMMON_METHODS.split(' ').chain(mentioned_methods));
     Some(request.with_selection(request.selection.with_methods(known)?))
 }
 
 /// Returns whether the regex consists of whole method names, unlike `^P`.
-fn names_its_methods(regex: &Expression) -> bool {
+fn lists_method_names(regex: &Expression) -> bool {
     let source = regex.source().trim_start_matches("(?i)");
     let source = source.replace("(?:", "(");
     let is_name = |word: &str| word.len() >= "GET".len() && word.chars().all(char::is_alphabetic);
@@ -66,8 +71,8 @@ fn names_its_methods(regex: &Expression) -> bool {
 
 /// Returns whether an unlisted method can satisfy the predicate, or `true` if that cannot be
 /// decided.
-fn accepts_others(test: &Predicate, listed: &[String]) -> bool {
-    let Predicate::Matches(regex) = test else {
+fn accepts_unlisted_methods(predicate: &Predicate, listed: &[String]) -> bool {
+    let Predicate::Matches(regex) = predicate else {
         return false;
     };
     // Lowercase methods are rejected with 400 before routing.

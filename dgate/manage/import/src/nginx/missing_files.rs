@@ -10,7 +10,7 @@ use super::file_headers;
 use super::file_tests::tests_file;
 use super::static_files;
 use super::symbolic_request::SymbolicRequest;
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::Template;
 use super::upstreams::Target;
 use crate::draft::ImportWarning;
@@ -25,7 +25,7 @@ pub(super) fn put_files_first(request: &SymbolicRequest<'_>, action: Action) -> 
     if let Some(with_files) = with_files(lookup, request, action.clone()) {
         return with_files;
     }
-    // For these methods, a file would only get 405.
+    // `limit_except GET` applies only to methods that cannot read a static file, so skipping the file lookup needs no warning.
     let is_for_other_methods = request
         .branch
         .is_some_and(|block| block.name == "limit_except" && block.has_arg("GET"));
@@ -33,7 +33,7 @@ pub(super) fn put_files_first(request: &SymbolicRequest<'_>, action: Action) -> 
         return action;
     }
     let mut action = action;
-    action.warnings.push(files_left_out(lookup));
+    action.warnings.push(omitted_files_warning(lookup));
     action
 }
 
@@ -71,9 +71,9 @@ pub(super) fn path_before_doubled_slash<'v>(
     (is_doubled && passes_path && keeps_body).then_some(path)
 }
 
-fn files_left_out(lookup: &SymbolicRequest<'_>) -> ImportWarning {
-    let text = "the files of this block are left out: a route cannot look for them first";
-    // A fixed page, such as one for maintenance, replaces every response.
+fn omitted_files_warning(lookup: &SymbolicRequest<'_>) -> ImportWarning {
+    let text = "this block's static files are omitted: the route cannot check for a file before sending its fallback response";
+    // A fixed page, such as a maintenance page, blocks all requests while it exists. Ignoring it could expose the site, so the route fails closed.
     if !static_files::looks_for_file(lookup) {
         return ImportWarning::blocking(&lookup.block().source_pos, text);
     }
@@ -94,7 +94,7 @@ fn with_files(
     let status = response["status"].as_u64().unwrap_or(default_status);
     let paths = &request.selection.paths;
     let mut config = static_files::config(lookup, paths, &mut action).ok()??;
-    if named(lookup.block().children(), "if").any(tests_file) {
+    if directives_named(lookup.block().children(), "if").any(tests_file) {
         // Directives outside the file check's block also run for files that exist.
         request.branch.filter(|branch| tests_file(branch))?;
         if !lookup.script.is_empty() || lookup.block().child("try_files").is_some() {
@@ -112,11 +112,11 @@ fn with_files(
 }
 
 fn replace_not_found(response: &Value, status: u64, action: &mut Action) -> Option<()> {
-    let configured = error_pages::take_page(action, status);
-    if status == 404 && configured.is_none() && response["body"].is_null() {
+    let configured_page = error_pages::take_page(action, status);
+    if status == 404 && configured_page.is_none() && response["body"].is_null() {
         return Some(());
     }
-    let mut page = configured.unwrap_or_else(|| {
+    let mut page = configured_page.unwrap_or_else(|| {
         let media_type = response["headers"]["Content-Type"].as_str();
         let body = response["body"].as_str().unwrap_or_default();
         json!({"body": body, "content_type": media_type.unwrap_or("text/plain")})

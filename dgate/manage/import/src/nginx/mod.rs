@@ -100,7 +100,7 @@ use self::rules::{MAX_ROUTES, Rule};
 use self::scope::Scope;
 use self::servers::Server;
 use self::symbolic_request::{HttpContext, SymbolicRequest};
-use self::syntax::{Directive, named};
+use self::syntax::{Directive, directives_named};
 use super::draft::{Draft, ImportWarning};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -143,7 +143,7 @@ fn translate_within(file: &Path, bytes: &[u8], budget: usize) -> Result<Draft, S
     for block in &stream_blocks {
         stream_addresses.extend(streams::add(block, &source.dir, &proxy, &mut draft)?);
     }
-    if named(&directives, "server").next().is_none() && stream_addresses.is_empty() {
+    if directives_named(&directives, "server").next().is_none() && stream_addresses.is_empty() {
         let reasons = draft
             .warnings
             .iter()
@@ -171,7 +171,7 @@ fn http_directives(mut top: Vec<Directive>, draft: &mut Draft) -> Vec<Directive>
             .extend(outside.map(|warning| ImportWarning::note(&warning.source_pos, warning.text)));
         return http.block.unwrap_or_default();
     }
-    let Some(location) = named(&top, "location").next() else {
+    let Some(location) = directives_named(&top, "location").next() else {
         return top;
     };
     let source_pos = location.source_pos.clone();
@@ -181,11 +181,11 @@ fn http_directives(mut top: Vec<Directive>, draft: &mut Draft) -> Vec<Directive>
             "server" | "upstream" | "map" | "geo"
         ) || directive.name.ends_with("_zone")
     };
-    let (mut shared, own): (Vec<_>, Vec<_>) = top.into_iter().partition(is_shared);
+    let (mut shared, server_directives): (Vec<_>, Vec<_>) = top.into_iter().partition(is_shared);
     shared.push(Directive {
         name: "server".to_owned(),
         args: Vec::new(),
-        block: Some(own),
+        block: Some(server_directives),
         source_pos,
     });
     shared
@@ -196,7 +196,7 @@ fn add_servers(directives: &[Directive], dir: &Path, draft: &mut Draft) -> Resul
     let scope = Scope::new(directives);
     let inherited_warnings = directives::untranslated_warnings(directives);
     let mut servers = Vec::new();
-    for block in named(directives, "server") {
+    for block in directives_named(directives, "server") {
         if servers.len() == MAX_ROUTES {
             return Err(too_many_routes(block));
         }
@@ -212,7 +212,7 @@ fn add_servers(directives: &[Directive], dir: &Path, draft: &mut Draft) -> Resul
     draft.warnings.extend(
         servers
             .iter()
-            .filter_map(|server| listeners::note_about_renewal(&server.scope)),
+            .filter_map(|server| listeners::renewal_warning(&server.scope)),
     );
     let http = HttpContext {
         directives,
@@ -239,10 +239,10 @@ fn add_servers(directives: &[Directive], dir: &Path, draft: &mut Draft) -> Resul
     if rules.iter().any(|rule| rule.action.service.is_some()) {
         draft
             .warnings
-            .extend(listeners::note_about_outer_proxy(&servers, &proxy));
+            .extend(listeners::front_proxy_warning(&servers, &proxy));
         draft
             .warnings
-            .extend(proxy::note_about_buffering(directives, true));
+            .extend(proxy::buffering_warning(directives, true));
     }
     let ports = servers.iter().flat_map(Server::ports).collect();
     let routes = precedence::arrange(rules, &ports);
@@ -273,11 +273,11 @@ fn all_rules(
             return Err(too_many_routes(server.block));
         }
     }
-    let served = BTreeSet::from_iter(sites.iter().map(|site| site.server));
+    let reachable_servers = BTreeSet::from_iter(sites.iter().map(|site| site.server));
     for (index, server) in servers.iter().enumerate() {
-        if !served.contains(&index) {
+        if !reachable_servers.contains(&index) {
             let text =
-                "this `server` is left out: it has no name or port of its own that DGate can serve";
+                "this `server` is omitted: it has no unique name or port that DGate can serve";
             draft
                 .warnings
                 .push(ImportWarning::note(&server.block.source_pos, text));

@@ -27,7 +27,7 @@ pub(super) fn read(request: &SymbolicRequest<'_>, action: &mut Action) -> Replac
     let names = ["more_set_headers", "more_clear_headers"];
     for directive in request.scope.all_inherited(&names) {
         let Some(parsed) = parse(directive) else {
-            let text = format!("`{}` is left out", directive.name);
+            let text = format!("`{}` is omitted", directive.name);
             action
                 .warnings
                 .push(ImportWarning::note(&directive.source_pos, text));
@@ -78,6 +78,6 @@ fn statuses(list: &str) -> Option<Vec<u16>> {
 
 fn media_types(list: &str) -> Option<Vec<&str>> {
     let types = Vec::from_iter(list.split_whitespace());
-    let is_plain = |name: &&str| name.contains('/') && !name.contains(['*', ';', ',']);
-    types.iter().all(is_plain).then_some(types)
+    let is_exact_type = |name: &&str| name.contains('/') && !name.contains(['*', ';', ',']);
+    types.iter().all(is_exact_type).then_some(types)
 }

@@ -30,7 +30,7 @@ impl AddressRules {
                 break;
             }
             let Some(network) = parse(rule.arg(0)) else {
-                let text = format!("`{}` has no address or network", rule.name);
+                let text = format!("invalid IP address or network in `{}`", rule.name);
                 return Err(ImportWarning::blocking(&rule.source_pos, text));
             };
             if !allows {

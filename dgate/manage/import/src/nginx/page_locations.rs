@@ -2,12 +2,12 @@
 //! directives.
 
 use super::directives;
-use super::locations::{LocationKind, expression_of};
+use super::locations::{LocationKind, location_regex};
 use super::symbolic_request::SymbolicRequest;
 use super::template::captures_in_text;
 
 /// Directives that can stop a location from proxying a request unchanged.
-const DECISIONS: [&str; 7] = [
+const CONTROL_FLOW_DIRECTIVES: [&str; 7] = [
     "break",
     "if",
     "limit_except",
@@ -32,23 +32,24 @@ pub(super) fn enter<'a>(
         }
         entry.blocks.clone()
     };
-    let mut serving = request.clone();
-    serving.scope = request.server.scope.enter_all(&blocks);
-    serving.location = blocks.last().copied();
-    serving.branch = None;
+    let mut target_request = request.clone();
+    target_request.scope = request.server.scope.enter_all(&blocks);
+    target_request.location = blocks.last().copied();
+    target_request.branch = None;
     if !target.starts_with('@') {
-        serving.is_rewritten_in_place = false;
-        serving.path = target.into();
-        for regex in blocks.iter().copied().filter_map(expression_of) {
-            serving.set_captures(&regex, captures_in_text(&regex, target));
+        target_request.is_rewritten_in_place = false;
+        target_request.path = target.into();
+        for regex in blocks.iter().copied().filter_map(location_regex) {
+            target_request.set_captures(&regex, captures_in_text(&regex, target));
         }
     }
-    Some(serving)
+    Some(target_request)
 }
 
 /// Returns whether a location proxies every request that passes its access checks.
-pub(super) fn always_proxies(serving: &SymbolicRequest<'_>) -> bool {
-    let mut children = serving.block().children().iter();
-    children
-        .all(|child| directives::is_known(&child.name) && !DECISIONS.contains(&child.name.as_str()))
+pub(super) fn always_proxies(target_request: &SymbolicRequest<'_>) -> bool {
+    let mut children = target_request.block().children().iter();
+    children.all(|child| {
+        directives::is_known(&child.name) && !CONTROL_FLOW_DIRECTIVES.contains(&child.name.as_str())
+    })
 }

@@ -3,8 +3,8 @@
 use super::expression::{Expression, any_string_matches};
 use crate::regex::escape;
 
-const MAX_PLAIN_PARTS: usize = 16;
-const MAX_PLAIN_LENGTH: usize = 64;
+const MAX_LITERAL_PARTS: usize = 16;
+const MAX_LITERAL_LENGTH: usize = 64;
 
 #[derive(Clone, PartialEq)]
 pub(super) enum Paths {
@@ -79,7 +79,9 @@ impl Paths {
         }
         match (self, other) {
             (Self::Prefix(prefix), Self::Regex(regex))
-            | (Self::Regex(regex), Self::Prefix(prefix)) => regex_below(prefix, regex),
+            | (Self::Regex(regex), Self::Prefix(prefix)) => {
+                intersect_prefix_and_regex(prefix, regex)
+            }
             _ => {
                 let parts = self.literal_parts()?;
                 let shared = parts.iter().map(|part| part.intersection(other));
@@ -100,7 +102,7 @@ impl Paths {
         let mut parts = Vec::new();
         let mut pending = vec!["/".to_owned()];
         while let Some(start) = pending.pop() {
-            if parts.len() + pending.len() > MAX_PLAIN_PARTS || start.len() > MAX_PLAIN_LENGTH {
+            if parts.len() + pending.len() > MAX_LITERAL_PARTS || start.len() > MAX_LITERAL_LENGTH {
                 return None;
             }
             if !any_string_matches(&start, &[], &[regex]) {
@@ -132,15 +134,17 @@ impl Paths {
                 .map(|rest| format!("(?:.*/)?(?{flag}:{rest})")),
             Some(format!(".*(?{flag}:{body})")),
         ];
-        let is_same = |whole: Expression| {
-            !any_string_matches(start, &[regex], &[&whole])
-                && !any_string_matches(start, &[&whole], &[regex])
+        let is_equivalent = |full_regex: Expression| {
+            !any_string_matches(start, &[regex], &[&full_regex])
+                && !any_string_matches(start, &[&full_regex], &[regex])
         };
-        let mut rests = candidates
+        let mut suffixes = candidates
             .into_iter()
             .flatten()
             .filter(|rest| !rest.replace("[^", "").contains('^'));
-        rests.find(|rest| Expression::from_source(&format!("{head}{rest}")).is_some_and(is_same))
+        suffixes.find(|rest| {
+            Expression::from_source(&format!("{head}{rest}")).is_some_and(is_equivalent)
+        })
     }
 }
 
@@ -153,7 +157,7 @@ fn flag_and_body(regex: &Expression) -> (&str, &str) {
 
 /// Intersects a prefix with a regex by trying common combinations. Succeeds only if they cover the
 /// intersection exactly.
-fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
+fn intersect_prefix_and_regex(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
     let (flag, body) = flag_and_body(regex);
     let start = format!("^{}", escape(prefix));
     let dir = start.trim_end_matches('/');
@@ -172,7 +176,7 @@ fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
         sources.push(format!("{dir}(?:/.*)?(?{flag}:{rest})"));
         sources.push(format!("{start}.*(?{flag}:{rest})"));
     }
-    let below = Paths::Prefix(prefix.to_owned());
+    let prefix_paths = Paths::Prefix(prefix.to_owned());
     let mut parts: Vec<Expression> = Vec::new();
     for part in sources
         .iter()
@@ -180,7 +184,7 @@ fn regex_below(prefix: &str, regex: &Expression) -> Option<Vec<Paths>> {
     {
         let adds_paths = any_string_matches(prefix, &[&part], &Vec::from_iter(&parts));
         let is_contained = !any_string_matches("/", &[&part], &[regex]);
-        if adds_paths && is_contained && below.covers(&Paths::Regex(part.clone())) {
+        if adds_paths && is_contained && prefix_paths.covers(&Paths::Regex(part.clone())) {
             parts.push(part);
         }
     }

@@ -94,18 +94,18 @@ pub(super) fn with_final_line_break(source: &str) -> String {
 
 /// Removes lookarounds from a converted pattern. The result matches a superset of the input.
 fn without_look_arounds(source: &str) -> String {
-    let mut kept = String::new();
+    let mut output = String::new();
     let mut depth = 0_usize;
     let mut rest = source;
     loop {
         let is_dropped = depth > 0 || LOOK_AROUNDS.iter().any(|start| rest.starts_with(start));
         let Some(ch) = take(&mut rest) else {
-            return kept;
+            return output;
         };
         let escaped = if ch == '\\' { take(&mut rest) } else { None };
         if !is_dropped {
-            kept.push(ch);
-            kept.extend(escaped);
+            output.push(ch);
+            output.extend(escaped);
         } else if ch == '(' {
             depth += 1;
         } else if ch == ')' {
@@ -116,19 +116,19 @@ fn without_look_arounds(source: &str) -> String {
 
 /// Names the given capture groups `p1`, `p2` and so on.
 pub(super) fn with_named_groups(source: &str, groups: &BTreeSet<usize>) -> String {
-    let mut named = String::new();
+    let mut named_source = String::new();
     let mut number = 0;
     let mut rest = source;
     while let Some(ch) = take(&mut rest) {
-        named.push(ch);
+        named_source.push(ch);
         if ch == '\\' {
-            named.extend(take(&mut rest));
+            named_source.extend(take(&mut rest));
         } else if ch == '(' && !rest.starts_with('?') {
             number += 1;
             if groups.contains(&number) {
-                named.push_str(&format!("?<p{number}>"));
+                named_source.push_str(&format!("?<p{number}>"));
             }
         }
     }
-    named
+    named_source
 }

@@ -12,15 +12,15 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Response plugins, whose order matters only among plugins of the same name.
-const FOR_RESPONSES: [&str; 3] = ["compress", "response-transform", "error-pages"];
+const RESPONSE_PLUGINS: [&str; 3] = ["compress", "response-transform", "error-pages"];
 /// Request plugins, which may move only to a service, and only if no access check precedes them.
-const FOR_REQUESTS: [&str; 2] = ["request-id", "request-transform"];
+const REQUEST_PLUGINS: [&str; 2] = ["request-id", "request-transform"];
 
 /// Moves the shared settings out of the actions. Returns the plugins of the namespace.
 pub(super) fn share(mut actions: Vec<&mut Action>) -> Vec<Value> {
     let mut namespace_plugins = Vec::new();
     if actions.len() > 1 {
-        namespace_plugins = take_shared_plugins(&mut actions, &FOR_RESPONSES);
+        namespace_plugins = take_shared_plugins(&mut actions, &RESPONSE_PLUGINS);
     }
     let mut by_service = BTreeMap::<String, Vec<&mut Action>>::new();
     for action in actions {
@@ -40,8 +40,8 @@ pub(super) fn share(mut actions: Vec<&mut Action>) -> Vec<Value> {
 }
 
 fn share_in_service(actions: &mut [&mut Action]) {
-    let mut plugins = take_shared_plugins(actions, &FOR_RESPONSES);
-    plugins.extend(take_shared_plugins(actions, &FOR_REQUESTS));
+    let mut plugins = take_shared_plugins(actions, &RESPONSE_PLUGINS);
+    plugins.extend(take_shared_plugins(actions, &REQUEST_PLUGINS));
     while let Some(downloads) = actions[0].plugins.first().cloned()
         && downloads["config"]["accel_redirect"].is_string()
         && actions
@@ -74,7 +74,11 @@ fn take_shared_plugins(actions: &mut [&mut Action], names: &[&str]) -> Vec<Value
     for name in names {
         while let Some(plugin) = shared_plugin(actions, name) {
             for action in actions.iter_mut() {
-                if let Some(position) = action.plugins.iter().position(|own| *own == plugin) {
+                if let Some(position) = action
+                    .plugins
+                    .iter()
+                    .position(|route_plugin| *route_plugin == plugin)
+                {
                     action.plugins.remove(position);
                 }
             }
@@ -85,23 +89,27 @@ fn take_shared_plugins(actions: &mut [&mut Action], names: &[&str]) -> Vec<Value
 }
 
 fn shared_plugin(actions: &[&mut Action], name: &str) -> Option<Value> {
-    let with_content = actions.iter().find(|action| has_content(action))?;
-    let plugin = first_movable(with_content, name)?;
-    let suits_all = actions.iter().all(|action| {
+    let content_action = actions
+        .iter()
+        .find(|action| proxies_or_serves_files(action))?;
+    let plugin = first_movable(content_action, name)?;
+    let is_safe_for_all = actions.iter().all(|action| {
         if action.service.is_none() && only_hides_headers(plugin, action) {
             return true;
         }
-        let own = first_movable(action, name);
-        own == Some(plugin) || (!has_content(action) && suits_fixed_response(plugin, own, action))
+        let route_plugin = first_movable(action, name);
+        route_plugin == Some(plugin)
+            || (!proxies_or_serves_files(action)
+                && is_safe_for_fixed_response(plugin, route_plugin, action))
     });
-    (suits_all && !depends_on_route(plugin)).then(|| plugin.clone())
+    (is_safe_for_all && !depends_on_route(plugin)).then(|| plugin.clone())
 }
 
-fn has_content(action: &Action) -> bool {
+fn proxies_or_serves_files(action: &Action) -> bool {
     action.service.is_some() || action.has_files()
 }
 
-fn name_of(plugin: &Value) -> &str {
+fn plugin_name(plugin: &Value) -> &str {
     plugin
         .get("name")
         .unwrap_or(plugin)
@@ -111,24 +119,28 @@ fn name_of(plugin: &Value) -> &str {
 
 fn first_movable<'a>(action: &'a Action, name: &str) -> Option<&'a Value> {
     let mut plugins = action.plugins.iter();
-    if FOR_RESPONSES.contains(&name) {
-        return plugins.find(|plugin| name_of(plugin) == name);
+    if RESPONSE_PLUGINS.contains(&name) {
+        return plugins.find(|plugin| plugin_name(plugin) == name);
     }
-    let first = plugins.find(|plugin| !FOR_RESPONSES.contains(&name_of(plugin)))?;
-    (name_of(first) == name).then_some(first)
+    let first = plugins.find(|plugin| !RESPONSE_PLUGINS.contains(&plugin_name(plugin)))?;
+    (plugin_name(first) == name).then_some(first)
 }
 
-/// Returns whether `plugin` can be applied to a fixed-response route in addition to `own`, the
+/// Returns whether `plugin` can be applied to a fixed-response route in addition to `route_plugin`, the
 /// route's plugin of the same name. Redirects and rejections may gain compression and security
 /// headers, but successful responses must not change.
-fn suits_fixed_response(plugin: &Value, own: Option<&Value>, action: &Action) -> bool {
+fn is_safe_for_fixed_response(
+    plugin: &Value,
+    route_plugin: Option<&Value>,
+    action: &Action,
+) -> bool {
     let config = &plugin["config"];
-    match name_of(plugin) {
+    match plugin_name(plugin) {
         "compress" => !action.has_fixed_success(),
         // With `upstream`, the page would replace the `return` body. A status override could mask a
         // rejection.
         "error-pages" => config["upstream"] != true && !config.to_string().contains("\"status\""),
-        "response-transform" if own.is_none() && !action.has_fixed_success() => {
+        "response-transform" if route_plugin.is_none() && !action.has_fixed_success() => {
             let mut settings = config.as_object().into_iter().flatten();
             settings.all(|(name, value)| {
                 let headers = value["headers"].as_object();
@@ -155,7 +167,7 @@ fn only_hides_headers(plugin: &Value, action: &Action) -> bool {
     let only_removes = plugin["config"]
         .as_object()
         .is_some_and(|config| config.keys().eq(["remove"]));
-    let own = Value::from(action.plugins.clone())
+    let route_plugins_json = Value::from(action.plugins.clone())
         .to_string()
         .to_ascii_lowercase();
     let names = plugin["config"]["remove"]["headers"]
@@ -163,7 +175,9 @@ fn only_hides_headers(plugin: &Value, action: &Action) -> bool {
         .into_iter()
         .flatten();
     let mut names = names.filter_map(Value::as_str).map(str::to_ascii_lowercase);
-    name_of(plugin) == "response-transform"
+    plugin_name(plugin) == "response-transform"
         && only_removes
-        && names.all(|name| (name.starts_with("x-") || name == "server") && !own.contains(&name))
+        && names.all(|name| {
+            (name.starts_with("x-") || name == "server") && !route_plugins_json.contains(&name)
+        })
 }

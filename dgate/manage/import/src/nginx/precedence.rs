@@ -1,7 +1,7 @@
 //! Converts ordered nginx rules into routes with path patterns. A `priority` is assigned only where
 //! DGate's default precedence would change the order.
 
-use super::action::is_plain;
+use super::action::is_literal_path;
 use super::hosts::Host;
 use super::paths::Paths;
 use super::pcre;
@@ -49,7 +49,7 @@ pub(super) fn arrange(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route>
         let earlier =
             Vec::from_iter(candidates.filter_map(|other| Some((other, routes.get(&other)?))));
         shorten_prefix(&mut route, &earlier);
-        if let Some(redirect) = take_over_slash_redirect(&mut route, &earlier) {
+        if let Some(redirect) = merge_slash_redirect(&mut route, &earlier) {
             routes.remove(&redirect);
         }
         index.insert(position, &route.rule.selection);
@@ -76,9 +76,9 @@ fn with_priorities(mut routes: Vec<Route>) -> Vec<Route> {
             {
                 continue;
             }
-            let needed = later.priority + usize::from(!route.wins_over(later));
-            if needed > priority && route.shares_paths(later) {
-                priority = needed;
+            let required_priority = later.priority + usize::from(!route.wins_over(later));
+            if required_priority > priority && route.shares_paths(later) {
+                priority = required_priority;
             }
         }
         later_routes.insert(index, &route.rule.selection);
@@ -95,14 +95,14 @@ fn patterns(rule: &Rule) -> Vec<String> {
         ""
     };
     match &rule.selection.paths {
-        Paths::Exact(path) if is_plain(path) => vec![path.clone()],
+        Paths::Exact(path) if is_literal_path(path) => vec![path.clone()],
         Paths::Exact(path) => vec![format!("~^{}$", literal(path))],
         Paths::Prefix(prefix) if prefix == "/" && !rule.action.uses_rest => vec!["/**".to_owned()],
         // For `//a`, `/{*rest}` would put the second slash into the new URL.
         Paths::Prefix(prefix) if prefix == "/" && rule.action.is_redirect() => {
             vec![format!("~^/{rest}")]
         }
-        Paths::Prefix(prefix) if is_plain(prefix) && prefix.ends_with('/') => {
+        Paths::Prefix(prefix) if is_literal_path(prefix) && prefix.ends_with('/') => {
             vec![prefix.clone(), format!("{prefix}{{*rest}}")]
         }
         Paths::Prefix(prefix) => vec![format!("~^{}{rest}", literal(prefix))],
@@ -126,33 +126,36 @@ fn shorten_prefix(route: &mut Route, earlier: &[(usize, &Route)]) {
     if route.patterns.len() == 1 || route.rule.action.uses_rest {
         return;
     }
-    let mut bare = selection.clone();
-    bare.paths = Paths::Exact(prefix.trim_end_matches('/').to_owned());
+    let mut without_slash = selection.clone();
+    without_slash.paths = Paths::Exact(prefix.trim_end_matches('/').to_owned());
     if !earlier
         .iter()
-        .any(|(_, other)| other.rule.selection.covers(&bare))
+        .any(|(_, other)| other.rule.selection.covers(&without_slash))
     {
         return;
     }
     route.patterns = vec![format!("{prefix}**")];
-    route.bare_path = Some(bare.paths);
+    route.bare_path = Some(without_slash.paths);
 }
 
 /// Replaces the route that redirects `/a` to `/a/` by `trailing_slash`, unless another route would
 /// then get `/a`. `earlier` contains routes with their positions. Returns the position of the
 /// replaced route.
-fn take_over_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> Option<usize> {
+fn merge_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> Option<usize> {
     let Paths::Prefix(prefix) = &route.rule.selection.paths else {
         return None;
     };
-    let path = prefix.strip_suffix('/').filter(|_| is_plain(prefix))?;
-    let mut bare = route.rule.selection.clone();
-    bare.paths = Paths::Exact(path.to_owned());
-    let redirect = earlier
-        .iter()
-        .rposition(|(_, other)| other.rule.action.adds_slash && other.rule.selection == bare)?;
+    let path = prefix
+        .strip_suffix('/')
+        .filter(|_| is_literal_path(prefix))?;
+    let mut without_slash = route.rule.selection.clone();
+    without_slash.paths = Paths::Exact(path.to_owned());
+    let redirect = earlier.iter().rposition(|(_, other)| {
+        other.rule.action.adds_slash && other.rule.selection == without_slash
+    })?;
     let has_overlap = earlier[redirect + 1..].iter().any(|(_, other)| {
-        other.bare_path.as_ref() == Some(&bare.paths) || other.rule.selection.overlaps(&bare)
+        other.bare_path.as_ref() == Some(&without_slash.paths)
+            || other.rule.selection.overlaps(&without_slash)
     });
     if has_overlap {
         return None;
@@ -162,24 +165,24 @@ fn take_over_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> O
         .action
         .fields
         .insert("trailing_slash".to_owned(), "redirect".into());
-    route.bare_path = Some(bare.paths);
+    route.bare_path = Some(without_slash.paths);
     Some(earlier[redirect].0)
 }
 
 impl Route {
     fn shares_paths(&self, later: &Self) -> bool {
-        let own = &self.rule.selection.paths;
-        let theirs = &later.rule.selection.paths;
+        let earlier_paths = &self.rule.selection.paths;
+        let later_paths = &later.rule.selection.paths;
         let redirects_their_path = self.rule.action.fields.contains_key("trailing_slash")
             && self
                 .bare_path
                 .as_ref()
-                .is_some_and(|bare| theirs.overlaps(bare));
+                .is_some_and(|without_slash| later_paths.overlaps(without_slash));
         let shares_bare_path = later
             .bare_path
             .as_ref()
-            .is_some_and(|bare| own.overlaps(bare));
-        redirects_their_path || shares_bare_path || own.overlaps(theirs)
+            .is_some_and(|without_slash| earlier_paths.overlaps(without_slash));
+        redirects_their_path || shares_bare_path || earlier_paths.overlaps(later_paths)
     }
 
     /// Returns whether, at equal priority, DGate prefers this route for every request that both
@@ -194,12 +197,12 @@ impl Route {
         let (shared, others): (Vec<&Host>, Vec<&Host>) = later_hosts
             .iter()
             .partition(|host| own_hosts.contains(host));
-        let beats = |own: &Host, other: &Host| {
-            !own.overlaps(other) || own.rank_in_dgate() < other.rank_in_dgate()
+        let beats = |own_host: &Host, other: &Host| {
+            !own_host.overlaps(other) || own_host.rank_in_dgate() < other.rank_in_dgate()
         };
         let wins_by_host = others
             .iter()
-            .all(|other| own_hosts.iter().all(|own| beats(own, other)));
+            .all(|other| own_hosts.iter().all(|own_host| beats(own_host, other)));
         wins_by_host && (shared.is_empty() || self.wins_by_path(later))
     }
 
@@ -239,10 +242,10 @@ impl Route {
 
     fn condition_rank(&self) -> (usize, bool) {
         let selection = &self.rule.selection;
-        let audience =
+        let connection_conditions =
             usize::from(self.restricts_ports) + usize::from(!selection.clients.is_empty());
         (
-            selection.tested_fields() + audience,
+            selection.tested_fields() + connection_conditions,
             !selection.methods.is_empty(),
         )
     }

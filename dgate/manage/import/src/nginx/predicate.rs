@@ -14,15 +14,15 @@ pub(super) enum Predicate {
 /// A predicate on one variable, optionally negated.
 pub(super) struct Condition {
     pub(super) variable: String,
-    pub(super) test: Predicate,
+    pub(super) predicate: Predicate,
     pub(super) is_negated: bool,
 }
 
 impl Condition {
-    pub(super) fn new(variable: &str, test: Predicate) -> Self {
+    pub(super) fn new(variable: &str, predicate: Predicate) -> Self {
         Self {
             variable: variable.to_owned(),
-            test,
+            predicate,
             is_negated: false,
         }
     }

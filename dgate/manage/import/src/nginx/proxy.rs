@@ -10,7 +10,7 @@ use super::proxy_redirect;
 use super::request_headers;
 use super::scope::Scope;
 use super::symbolic_request::{SymbolicRequest, variables_in};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::Template;
 use super::units;
 use super::upstreams::{self, Target};
@@ -45,13 +45,13 @@ pub(super) fn add(
     let base = base.ok_or_else(|| {
         ImportWarning::blocking(
             &pass.source_pos,
-            "the path for the upstream has no translation",
+            "the path for the upstream cannot be translated",
         )
     })?;
     let new_path = action.fields.get("upstream_path").and_then(Value::as_str);
     let has_new_prefix = !base.is_empty() || new_path.is_some_and(|path| path.contains('{'));
     let rewrites_prefix = keeps_path && target.path != Template::path() && *paths != Paths::all();
-    if (has_new_prefix || rewrites_prefix) && !passes_path_as_sent(request, pass) {
+    if (has_new_prefix || rewrites_prefix) && !forwards_raw_path(request, pass) {
         action.normalize_path();
     }
     let urls = Vec::from_iter(
@@ -74,8 +74,8 @@ pub(super) fn add(
     if !proxy_redirect::rewrites_location(request, pass, &target) || captured.is_some() {
         fields["rewrite_location"] = json!(false);
     }
-    let calling = header_values::for_upstream(request, &target);
-    proxy_redirect::add_rules(&calling, pass, &target, action);
+    let proxied_request = header_values::for_upstream(request, &target);
+    proxy_redirect::add_rules(&proxied_request, pass, &target, action);
     super::response_cookies::add(request, &mut fields, action);
     if let Some(fields) = fields.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
@@ -95,23 +95,20 @@ pub(super) fn add(
 
 /// Returns a warning for the first `proxy_pass` that buffers requests. The import does not enable
 /// buffering, because nginx spills large bodies to disk, while DGate would hold them in memory.
-pub(super) fn note_about_buffering(
-    block: &[Directive],
-    is_inherited: bool,
-) -> Option<ImportWarning> {
-    let setting = named(block, "proxy_request_buffering").next();
+pub(super) fn buffering_warning(block: &[Directive], is_inherited: bool) -> Option<ImportWarning> {
+    let setting = directives_named(block, "proxy_request_buffering").next();
     let is_buffered = setting.map_or(is_inherited, |setting| setting.arg(0) != "off");
-    if is_buffered && let Some(pass) = named(block, "proxy_pass").next() {
+    if is_buffered && let Some(pass) = directives_named(block, "proxy_pass").next() {
         let text = "nginx buffers chunked requests, and DGate streams them: if an application needs `Content-Length`, as Django does, set `request_buffer` on its service";
         return Some(ImportWarning::note(&pass.source_pos, text));
     }
     block
         .iter()
-        .find_map(|child| note_about_buffering(child.children(), is_buffered))
+        .find_map(|child| buffering_warning(child.children(), is_buffered))
 }
 
 /// Whether the path comes from `$request_uri`, which nginx does not normalize.
-fn passes_path_as_sent(request: &SymbolicRequest<'_>, pass: &Directive) -> bool {
+fn forwards_raw_path(request: &SymbolicRequest<'_>, pass: &Directive) -> bool {
     let raw_value = request.variable("request_uri");
     let reads_request_uri = variables_in(pass.arg(0))
         .iter()
@@ -218,7 +215,7 @@ fn tls(
         tls["skip_verify"] = json!(true);
         note(
             pass,
-            "nginx does not verify the certificate of this upstream: remove `tls.skip_verify` if it is valid",
+            "nginx does not verify this upstream's certificate: remove `tls.skip_verify` if the certificate is valid",
         );
     } else if let Some(file) = scope.get("proxy_ssl_trusted_certificate") {
         let path = request.http.dir.join(file.arg(0));
@@ -229,7 +226,7 @@ fn tls(
             Some(authority) => tls["ca_cert"] = json!(authority),
             None => note(
                 file,
-                "`proxy_ssl_trusted_certificate` cannot be read: set `tls.ca_cert` of the service",
+                "`proxy_ssl_trusted_certificate` cannot be read: set the service's `tls.ca_cert`",
             ),
         }
     }
@@ -241,7 +238,7 @@ fn tls(
             Ok(name) => tls["server_name"] = json!(name),
             Err(_) => note(
                 name,
-                "`proxy_ssl_name` is left out: set `tls.server_name` of the service",
+                "`proxy_ssl_name` is omitted: set the service's `tls.server_name`",
             ),
         }
     } else if target.upstream.is_some() && (verifies || scope.is_on("proxy_ssl_server_name")) {
@@ -250,7 +247,7 @@ fn tls(
     if let Some(certificate) = scope.get("proxy_ssl_certificate") {
         note(
             certificate,
-            "`proxy_ssl_certificate` is left out: set `tls.client_cert` and `tls.client_key` of the service",
+            "`proxy_ssl_certificate` is omitted: set the service's `tls.client_cert` and `tls.client_key`",
         );
     }
     tls

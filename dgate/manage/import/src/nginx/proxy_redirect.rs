@@ -1,7 +1,7 @@
 //! Translates nginx's `proxy_redirect` into the service's `rewrite_location` setting where
 //! possible, and into `replace_urls` rules for `response-transform` otherwise.
 
-use super::action::{Action, is_plain};
+use super::action::{Action, is_literal_path};
 use super::expression::Expression;
 use super::locations::modifier_and_path;
 use super::paths::Paths;
@@ -52,7 +52,7 @@ fn rewrite_strategy(
         return RedirectRewrite::ByService;
     }
     match uri(pass, target) {
-        Some(uri) if !service_undoes(request, uri) => RedirectRewrite::ByRules,
+        Some(uri) if !is_reversible_by_service(request, uri) => RedirectRewrite::ByRules,
 
         _ => RedirectRewrite::ByService,
     }
@@ -74,16 +74,20 @@ fn location_path<'a>(request: &SymbolicRequest<'a>) -> &'a str {
 
 /// Returns whether the URI translates to `strip_path` and a service URL path, the only rewrites
 /// that `rewrite_location` can reverse.
-fn service_undoes(request: &SymbolicRequest<'_>, uri: &str) -> bool {
+fn is_reversible_by_service(request: &SymbolicRequest<'_>, uri: &str) -> bool {
     let prefix = location_path(request);
     if prefix == uri {
         return true;
     }
-    let has_own_paths = matches!(&request.selection.paths, Paths::Prefix(own) if own == prefix);
+    let matches_entire_location = matches!(&request.selection.paths, Paths::Prefix(selected_prefix) if selected_prefix == prefix);
     let keeps_prefix = prefix != "/" && uri.ends_with(prefix);
     let has_slashes = prefix.ends_with('/') && uri.ends_with('/');
     let is_unchanged = request.path == Template::path() && request.file_lookup.is_none();
-    has_own_paths && has_slashes && is_plain(prefix) && is_unchanged && !keeps_prefix
+    matches_entire_location
+        && has_slashes
+        && is_literal_path(prefix)
+        && is_unchanged
+        && !keeps_prefix
 }
 
 /// Returns the value for the service's `rewrite_location` setting.
@@ -122,7 +126,7 @@ pub(super) fn add_rules(
             Some(replacement) => replacements.push(replacement),
             None => {
                 let text =
-                    "`proxy_redirect` is left out: see `replace_urls` of `response-transform`";
+                    "`proxy_redirect` is omitted: see `replace_urls` in `response-transform`";
                 action
                     .warnings
                     .push(ImportWarning::note(&rule.source_pos, text));
@@ -165,8 +169,8 @@ fn replacement(
         }
         Some(Template::from(format!("${number}").as_str()))
     };
-    let mut matched = request.clone();
-    matched.set_captures(&regex, (0..GROUPS).map(group).collect());
-    let to = render(&matched, rule, rule.arg(1), action, config)?;
+    let mut captured_request = request.clone();
+    captured_request.set_captures(&regex, (0..GROUPS).map(group).collect());
+    let to = render(&captured_request, rule, rule.arg(1), action, config)?;
     Some(json!({"from": format!("~{}", regex.source()), "to": to}))
 }

@@ -16,7 +16,10 @@ const ANY_VALUE: &str = "//";
 
 /// Splits requests by referer. Returns `None` if an entry is untranslatable, such as a name with a
 /// path.
-pub(super) fn split<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Option<Vec<Case<'a>>> {
+pub(super) fn split<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let directives = request.scope.all("valid_referers");
     let mut sites = Vec::new();
     for entry in directives.iter().flat_map(|directive| &directive.args) {
@@ -45,10 +48,10 @@ pub(super) fn split<'a>(request: &SymbolicRequest<'a>, test: &Predicate) -> Opti
         (ANY_VALUE, value_of("blocked")),
     ] {
         for selection in Field::Header("referer").narrow(&request.selection, condition)? {
-            cases.push(test.case(request.with_selection(selection), value));
+            cases.push(predicate.case(request.with_selection(selection), value));
         }
     }
-    cases.push(test.case(request.clone(), value_of("none")));
+    cases.push(predicate.case(request.clone(), value_of("none")));
     Some(cases)
 }
 

@@ -30,7 +30,7 @@ pub(super) fn needs_value(request: &SymbolicRequest<'_>, set: &Directive) -> boo
 fn is_left_to_trusted_proxies(request: &SymbolicRequest<'_>, set: &Directive) -> bool {
     forwarded::is_set_by_the_gateway(set.arg(0))
         && single_variable(set.arg(1)).is_some()
-        && forwarded::note_about_trust(request, set).is_some()
+        && forwarded::trusted_proxy_warning(request, set).is_some()
 }
 
 /// Adds the request plugins to `action` and returns the required service fields.
@@ -42,7 +42,7 @@ pub(super) fn add(
 ) -> Result<Value, ImportWarning> {
     let request = &for_upstream(request, target);
     let mut config = json!({});
-    let mut removed = Vec::new();
+    let mut removed_headers = Vec::new();
     let settings = request
         .scope
         .all(&pass.name.replace("_pass", "_set_header"));
@@ -60,10 +60,10 @@ pub(super) fn add(
         }
         action
             .warnings
-            .extend(forwarded::note_about_trust(request, set));
+            .extend(forwarded::trusted_proxy_warning(request, set));
         action
             .warnings
-            .extend(note_about_unchecked_user(request, set));
+            .extend(unverified_user_warning(request, set));
         let is_unchanged =
             set.arg(1) == format!("$http_{}", name.to_ascii_lowercase().replace('-', "_"));
         if name.eq_ignore_ascii_case("host") || is_unchanged || !needs_value(request, set) {
@@ -77,7 +77,7 @@ pub(super) fn add(
         }
         if let Some(source) = copied_header_in_any_scope(request, set.arg(1)) {
             if !source.eq_ignore_ascii_case(name) {
-                removed.push(name);
+                removed_headers.push(name);
                 config["rename"]["headers"][source] = json!(name);
             }
             continue;
@@ -85,7 +85,7 @@ pub(super) fn add(
         let value = render(request, set, action, &mut config);
         if value.is_none() && forwarded::is_set_by_the_gateway(name) {
             let text = format!(
-                "the value of `{} {name}` has no translation, so the gateway sets it: see `proxy.trusted_proxies`",
+                "the value of `{} {name}` cannot be translated, so the gateway sets it: see `proxy.trusted_proxies`",
                 set.name
             );
             action
@@ -94,13 +94,13 @@ pub(super) fn add(
             continue;
         }
         match value {
-            Some(value) if value.is_empty() => removed.push(name),
+            Some(value) if value.is_empty() => removed_headers.push(name),
             Some(value) => config["set"]["headers"][name] = json!(value),
             None => {
                 // The client must not set a header that the upstream trusts.
-                removed.push(name);
+                removed_headers.push(name);
                 let text = format!(
-                    "the value of `{} {name}` has no translation, so the header is removed",
+                    "the value of `{} {name}` cannot be translated, so the header is removed",
                     set.name
                 );
                 action
@@ -109,8 +109,8 @@ pub(super) fn add(
             }
         }
     }
-    if !removed.is_empty() {
-        config["remove"]["headers"] = json!(removed);
+    if !removed_headers.is_empty() {
+        config["remove"]["headers"] = json!(removed_headers);
     }
     if request.scope.is_off("proxy_pass_request_headers") {
         config["keep"]["headers"] = json!([]);
@@ -122,7 +122,7 @@ pub(super) fn add(
     if set_query(request, &target.query, action, &mut config).is_none() {
         return Err(ImportWarning::blocking(
             &pass.source_pos,
-            "the query for the upstream has no translation",
+            "the query for the upstream cannot be translated",
         ));
     }
     if pass.name == "proxy_pass" {
@@ -167,16 +167,16 @@ pub(super) fn echo_request_id(header: &str, action: &mut Action) {
     if let Some(fields) = config.as_object_mut() {
         fields.remove("echo");
     }
-    let echoing = json!({"name": "request-id", "config": config});
+    let echo_plugin = json!({"name": "request-id", "config": config});
     let mut plugins = action.plugins.iter_mut();
     match plugins.find(|plugin| sends_id(plugin, header)) {
-        Some(plugin) => *plugin = echoing,
-        None => action.plugins.insert(0, echoing),
+        Some(plugin) => *plugin = echo_plugin,
+        None => action.plugins.insert(0, echo_plugin),
     }
 }
 
 /// Returns a warning if a header uses `$remote_user` without `auth_basic`.
-fn note_about_unchecked_user(
+fn unverified_user_warning(
     request: &SymbolicRequest<'_>,
     set: &Directive,
 ) -> Option<ImportWarning> {
@@ -192,24 +192,24 @@ fn note_about_unchecked_user(
 
 /// Keeps the first non-empty directive for each header. Duplicates usually come from an `include`.
 fn deduplicate<'a>(settings: Vec<&'a Directive>, action: &mut Action) -> Vec<&'a Directive> {
-    let mut kept: Vec<&Directive> = Vec::new();
+    let mut unique_settings: Vec<&Directive> = Vec::new();
     for set in settings {
-        match kept
+        match unique_settings
             .iter_mut()
             .find(|first| first.arg(0).eq_ignore_ascii_case(set.arg(0)))
         {
-            None => kept.push(set),
+            None => unique_settings.push(set),
             Some(first) if first.arg(1).is_empty() => *first = set,
             Some(first) if first.arg(1) == set.arg(1) || is_connection_header(set.arg(0)) => {}
             Some(_) => {
-                let text = format!("the repeated `{} {}` is left out", set.name, set.arg(0));
+                let text = format!("the repeated `{} {}` is omitted", set.name, set.arg(0));
                 action
                     .warnings
                     .push(ImportWarning::note(&set.source_pos, text));
             }
         }
     }
-    kept
+    unique_settings
 }
 
 fn set_host(
@@ -234,7 +234,7 @@ fn set_host(
         Some(host) => config["set"]["headers"]["Host"] = json!(host),
         None => {
             let text = format!(
-                "the value of `{} Host` has no translation, so the upstream receives the client's `Host` header",
+                "the value of `{} Host` cannot be translated, so the upstream receives the client's `Host` header",
                 set.name
             );
             action
@@ -258,11 +258,11 @@ fn set_method(
     let is_supported = matches!(method.as_str(), "GET" | "POST" | "PUT" | "PATCH" | "DELETE");
     // A `files` plugin that runs before the upstream would also see the new method.
     if !is_supported || request.file_lookup.is_some() {
-        let text = format!("`proxy_method {method}` has no translation here");
+        let text = format!("`proxy_method {method}` cannot be translated here");
         return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
     if method == "GET" && !request.scope.is_off("proxy_pass_request_body") {
-        let text = "`method: GET` also removes the body, which nginx passes on";
+        let text = "`method: GET` also removes the request body, whereas nginx forwards it";
         action
             .warnings
             .push(ImportWarning::note(&directive.source_pos, text));
@@ -288,7 +288,7 @@ fn remove_body(request: &SymbolicRequest<'_>, action: &mut Action, config: &mut 
             .warnings
             .push(ImportWarning::note(&directive.source_pos, text));
     }
-    let text = "`proxy_pass_request_body` has no translation: only `method: GET` of `request-transform` removes a body";
+    let text = "`proxy_pass_request_body` cannot be translated: only `method: GET` in `request-transform` removes a body";
     action
         .warnings
         .push(ImportWarning::blocking(&directive.source_pos, text));
@@ -296,21 +296,21 @@ fn remove_body(request: &SymbolicRequest<'_>, action: &mut Action, config: &mut 
 
 fn set_query(
     request: &SymbolicRequest<'_>,
-    wanted: &Template,
+    query: &Template,
     action: &mut Action,
     config: &mut Value,
 ) -> Option<()> {
-    match wanted.pieces() {
+    match query.pieces() {
         [Piece::Query] => {}
         [] => config["keep"]["query"] = json!([]),
         _ => {
-            let wanted = forwarded::ignoring_forwarded_headers(request, wanted);
-            let text = action.render(&wanted, &request.selection.paths)?;
+            let query = forwarded::ignoring_forwarded_headers(request, query);
+            let text = action.render(&query, &request.selection.paths)?;
             let text = encode_braces(&text);
             if text.starts_with('?') {
                 return None;
             }
-            if wanted.constant().is_none() {
+            if query.constant().is_none() {
                 config["placeholders"] = json!(true);
             }
             config["query_string"] =

@@ -56,12 +56,12 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
         let mut rule = route.rule;
         writer.add_action(&rule.action, &name, &mut fields);
         fields["name"] = json!(name);
-        if let Some(own) = rule
+        if let Some(route_limit) = rule
             .action
             .max_body
-            .filter(|own| *own != max_body && rule.action.service.is_some())
+            .filter(|route_limit| *route_limit != max_body && rule.action.service.is_some())
         {
-            fields["max_body"] = units::size_limit(own);
+            fields["max_body"] = units::size_limit(route_limit);
         }
         if rule.server_origin != last_server {
             rule.origins.insert(0, rule.server_origin.clone());
@@ -78,7 +78,7 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
 /// Merges routes that differ only in their paths, if they serve files or come from the same
 /// location. Each path keeps its precedence.
 fn join_equal_routes(routes: Vec<Route>) -> Vec<Route> {
-    let mut joined: Vec<Route> = Vec::new();
+    let mut merged_routes: Vec<Route> = Vec::new();
     let mut positions = BTreeMap::<String, usize>::new();
     for route in routes {
         let rule = &route.rule;
@@ -90,17 +90,19 @@ fn join_equal_routes(routes: Vec<Route>) -> Vec<Route> {
         } else {
             rule.origins.first()
         });
-        let position = *positions.entry(key.to_string()).or_insert(joined.len());
+        let position = *positions
+            .entry(key.to_string())
+            .or_insert(merged_routes.len());
         let can_join = !rule.action.depends_on_pattern() && route.patterns != ["/**"];
-        match joined.get_mut(position) {
+        match merged_routes.get_mut(position) {
             Some(first) if can_join && first.rule.action == rule.action => {
                 first.patterns.extend(route.patterns);
                 first.rule.origins.extend(route.rule.origins);
             }
-            _ => joined.push(route),
+            _ => merged_routes.push(route),
         }
     }
-    joined
+    merged_routes
 }
 
 /// Adds each service and module once, however many routes use it.
@@ -154,8 +156,8 @@ impl ResourceWriter<'_> {
 fn most_common_max_body(routes: &[Route]) -> u64 {
     let mut counts = BTreeMap::new();
     let actions = routes.iter().map(|route| &route.rule.action);
-    let with_content = actions.filter(|action| action.service.is_some());
-    for size in with_content.filter_map(|action| action.max_body) {
+    let proxying_actions = actions.filter(|action| action.service.is_some());
+    for size in proxying_actions.filter_map(|action| action.max_body) {
         *counts.entry(size).or_insert(0_usize) += 1;
     }
     let most_common = counts
@@ -180,7 +182,7 @@ fn add_module(source: &str, label: &str, draft: &mut Draft) -> String {
     name
 }
 
-fn name(route: &Route, names_site: bool) -> String {
+fn name(route: &Route, includes_site: bool) -> String {
     let rule = &route.rule;
     let words = rule.label.split(|ch: char| !ch.is_ascii_alphanumeric());
     // Single letters in a regex are usually character classes.
@@ -215,7 +217,7 @@ fn name(route: &Route, names_site: bool) -> String {
     if !rule.selection.clients.is_empty() {
         words.push("by address");
     }
-    if names_site {
+    if includes_site {
         words.insert(0, &rule.server_label);
     } else if words.is_empty() {
         words.push("root");

@@ -37,7 +37,7 @@ pub(super) fn add(request: &SymbolicRequest<'_>, service: &mut Value, action: &m
             };
             if translated.is_none() {
                 let text = format!(
-                    "`{name}` is left out: change the cookie in the application or in a module"
+                    "`{name}` is omitted: change the cookie in the application or in a module"
                 );
                 action
                     .warnings
@@ -93,8 +93,8 @@ fn add_path(rule: &Directive, service: &mut Value, statements: &mut Vec<String>)
                 .unwrap_or(path)
         );
         let suffix = json!(format!(";{attributes}"));
-        let earlier = if statements.is_empty() { "" } else { "else " };
-        statements.push(format!("{earlier}if (/; *path=([^;]*)/i.exec(cookie)?.[1].startsWith({start})) cookie += {suffix};"));
+        let else_keyword = if statements.is_empty() { "" } else { "else " };
+        statements.push(format!("{else_keyword}if (/; *path=([^;]*)/i.exec(cookie)?.[1].startsWith({start})) cookie += {suffix};"));
     }
     if path == rule.arg(0) {
         return Some(());
@@ -123,11 +123,11 @@ fn add_flags(rule: &Directive, statements: &mut Vec<String>) -> Option<()> {
     if name.starts_with('$') || pattern.contains("(?") || pattern.contains("[:") {
         return None;
     }
-    let added = flags
+    let added_flags = flags
         .iter()
         .map(String::as_str)
         .filter(|flag| !flag.starts_with("no"));
-    let suffix = json!(suffix_for(added)?);
+    let suffix = json!(suffix_for(added_flags)?);
     let pattern = json!(pattern);
     statements.push(format!(
         r#"if (new RegExp({pattern}, "i").test(cookie.split("=")[0])) return cookie + {suffix};"#

@@ -29,7 +29,7 @@ fn add_charset(request: &SymbolicRequest<'_>, action: &mut Action) {
     let source = request.scope.value("source_charset");
     let converts = |name: &String| source.is_some_and(|source| !source.eq_ignore_ascii_case(name));
     let Some(name) = charset(request).filter(|name| !converts(name)) else {
-        let text = "`charset` is left out: declare it in the pages or in the application";
+        let text = "`charset` is omitted: declare it in the pages or in the application";
         return action
             .warnings
             .push(ImportWarning::note(&directive.source_pos, text));
@@ -77,7 +77,7 @@ fn add_replacements(request: &SymbolicRequest<'_>, action: &mut Action) {
         let to = render(request, filter, filter.arg(1), action, &mut config);
         let has_room = replacements.len() < MAX_REPLACEMENTS;
         let Some((from, to)) = from.zip(to).filter(|_| has_room) else {
-            let text = "`sub_filter` is left out";
+            let text = "`sub_filter` is omitted";
             action
                 .warnings
                 .push(ImportWarning::note(&filter.source_pos, text));
@@ -88,7 +88,7 @@ fn add_replacements(request: &SymbolicRequest<'_>, action: &mut Action) {
             replacement["once"] = json!(true);
         }
         if replacements.is_empty() {
-            let text = "`sub_filter` differs: the upstream is asked not to compress, and a changed response never has `Last-Modified`";
+            let text = "`sub_filter` differs from nginx: upstream compression is disabled, and `Last-Modified` is removed from modified responses";
             action
                 .warnings
                 .push(ImportWarning::note(&filter.source_pos, text));

@@ -154,10 +154,10 @@ fn add_transforms(mut headers: Vec<AddedHeader>, hidden: Vec<&str>, action: &mut
         set_removed(removed, &mut config);
         action.add_plugin("response-transform", config);
     }
-    let mut hiding = json!({});
-    set_removed(hidden, &mut hiding);
-    if hiding != json!({}) {
-        action.add_plugin("response-transform", hiding);
+    let mut removal_config = json!({});
+    set_removed(hidden, &mut removal_config);
+    if removal_config != json!({}) {
+        action.add_plugin("response-transform", removal_config);
     }
 }
 
@@ -182,7 +182,7 @@ fn added_headers(
             if let Some(header) =
                 read(request, &variant, condition, action).filter(|header| !header.value.is_empty())
             {
-                join(&mut headers, header, request.pass_directive().is_some());
+                merge_header(&mut headers, header, request.pass_directive().is_some());
             }
         }
     }
@@ -224,7 +224,7 @@ fn variants_by_type(
 }
 
 /// Adds a header to the list, merging it with an earlier header of the same name where possible.
-fn join(headers: &mut Vec<AddedHeader>, header: AddedHeader, has_upstream: bool) {
+fn merge_header(headers: &mut Vec<AddedHeader>, header: AddedHeader, has_upstream: bool) {
     let earlier = headers.iter_mut().rfind(|earlier| {
         earlier.name.eq_ignore_ascii_case(&header.name)
             && earlier.condition["content_types"] == header.condition["content_types"]
@@ -289,7 +289,7 @@ fn read(
     };
     let Some(value) = value.filter(|_| http::HeaderName::try_from(name).is_ok()) else {
         let text = format!(
-            "`{} {}` is left out, because its value has no translation",
+            "`{} {}` is omitted, because its value cannot be translated",
             directive.name,
             directive.arg(0)
         );
@@ -310,13 +310,13 @@ fn read(
 /// here.
 fn is_set_elsewhere(request: &SymbolicRequest<'_>, header: &Directive) -> bool {
     let name = header.arg(0).to_ascii_lowercase();
-    let is_own_type = request.pass_directive().is_none() && name == "content-type";
+    let is_local_content_type = request.pass_directive().is_none() && name == "content-type";
     let copied = super::auth_variables::copied_header(&request.scope, header.arg(1));
     let is_auth_cookie = name == "set-cookie" && copied.as_ref() == Some(&name);
     let lacks_auth = request.scope.active("auth_request").is_none()
         && single_variable(header.arg(1))
             .is_some_and(|variable| request.awaits_auth_request(&variable));
-    is_connection_header(&name) || is_own_type || is_auth_cookie || lacks_auth
+    is_connection_header(&name) || is_local_content_type || is_auth_cookie || lacks_auth
 }
 
 /// Converts `expires` to a `Cache-Control` value, which is empty for `off`.
@@ -324,6 +324,7 @@ fn cache_control_for(request: &SymbolicRequest<'_>, expires: &Directive) -> Opti
     Some(
         match request.constant(expires, expires.arg(0)).ok()?.as_str() {
             "off" | "" => String::new(),
+            // Ten years, as in nginx.
             "max" => "max-age=315360000".to_owned(),
             time if time == "epoch" || time.starts_with('-') => "no-cache".to_owned(),
             time => format!(
@@ -352,9 +353,13 @@ fn hidden_names<'a>(request: &SymbolicRequest<'a>) -> Vec<&'a str> {
         let directives = request.scope.all(&pass.name.replace("_pass", suffix));
         Vec::from_iter(directives.into_iter().map(|directive| directive.arg(0)))
     };
-    let passed = names("_pass_header");
+    let passed_headers = names("_pass_header");
     let mut hidden = names("_hide_header");
-    hidden.retain(|name| !passed.iter().any(|other| other.eq_ignore_ascii_case(name)));
+    hidden.retain(|name| {
+        !passed_headers
+            .iter()
+            .any(|other| other.eq_ignore_ascii_case(name))
+    });
     hidden
 }
 
@@ -372,7 +377,11 @@ fn set_removed(mut names: Vec<&str>, config: &mut Value) {
 fn safe_default<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Option<&'a str> {
     let variable = single_variable(header.arg(1))?;
     let is_unknown = request.variables.get(&variable)?.is_none();
-    let value = request.http.map_of(&variable)?.child("default")?.arg(0);
+    let value = request
+        .http
+        .find_map_block(&variable)?
+        .child("default")?
+        .arg(0);
     let name = header.arg(0).to_ascii_lowercase();
     let is_safer = match name.as_str() {
         "cache-control" | "pragma" => ["no-store", "no-cache", "private"]
@@ -385,14 +394,16 @@ fn safe_default<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Option
 
 /// Returns the value of a `map` that adds a header only if the upstream did not send it.
 fn value_if_missing<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Option<&'a str> {
-    let map = request.http.map_of(&single_variable(header.arg(1))?)?;
-    let own_variable = format!("upstream_http_{}", header.arg(0).replace('-', "_"));
+    let map = request
+        .http
+        .find_map_block(&single_variable(header.arg(1))?)?;
+    let upstream_variable = format!("upstream_http_{}", header.arg(0).replace('-', "_"));
     let mut entries = Vec::from_iter(map.children());
     entries.retain(|entry| entry.name != "default" || !entry.arg(0).is_empty());
     let [entry] = entries[..] else {
         return None;
     };
-    let reads_header = single_variable(map.arg(0))?.eq_ignore_ascii_case(&own_variable);
+    let reads_header = single_variable(map.arg(0))?.eq_ignore_ascii_case(&upstream_variable);
     (reads_header && entry.name.is_empty() && !entry.arg(0).contains('$')).then(|| entry.arg(0))
 }
 
@@ -407,9 +418,9 @@ pub(super) fn is_fixed(value: &str) -> bool {
     !value.contains('{')
 }
 
-/// Returns the headers in `own` that contain no placeholders and are missing from `others`.
-pub(super) fn additional_headers(own: &Headers, others: &Headers) -> Headers {
-    let mut additional = own.clone();
+/// Returns the headers in `candidates` that contain no placeholders and are missing from `others`.
+pub(super) fn additional_headers(candidates: &Headers, others: &Headers) -> Headers {
+    let mut additional = candidates.clone();
     additional.retain(|name, value| is_fixed(value) && value_of(others, name).is_none());
     additional
 }

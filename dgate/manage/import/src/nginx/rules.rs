@@ -48,10 +48,11 @@ pub(super) fn for_site(request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String
     }
     let mut rules = remove_redundant(rules);
     for rule in &mut rules {
-        match host_groups::named(&rule.selection.hosts, &rule.action) {
+        match host_groups::with_named_groups(&rule.selection.hosts, &rule.action) {
             Some(hosts) => rule.selection.hosts = hosts,
             None => {
-                let text = "a host capture group has no translation after a second host condition";
+                let text =
+                    "a host capture group cannot be translated after a second host condition";
                 let warning = ImportWarning::blocking(&request.server.block.source_pos, text);
                 rule.action.warnings.push(warning);
             }
@@ -74,7 +75,7 @@ fn block_noncanonical_bypasses(rules: &mut [Rule], noncanonical: &[Rule]) {
         let earlier =
             Vec::from_iter(candidates.filter_map(|position| rules[..index].get(position)));
         let others = noncanonical_index.candidates(&rule.selection).into_iter();
-        if !admits_more(
+        if !is_more_permissive(
             rule,
             &earlier,
             others.map(|position| &noncanonical[position]),
@@ -88,15 +89,20 @@ fn block_noncanonical_bypasses(rules: &mut [Rule], noncanonical: &[Rule]) {
     }
 }
 
-fn admits_more<'r>(rule: &Rule, earlier: &[&Rule], others: impl Iterator<Item = &'r Rule>) -> bool {
+/// Returns whether `rule` may serve a request that one of `others` rejects, ignoring the requests that an `earlier` rule already handles.
+fn is_more_permissive<'r>(
+    rule: &Rule,
+    earlier: &[&Rule],
+    others: impl Iterator<Item = &'r Rule>,
+) -> bool {
     for other in others {
-        let is_taken = earlier
+        let is_shadowed = earlier
             .iter()
             .any(|earlier_rule| earlier_rule.selection.covers(&other.selection));
-        if is_taken || !other.selection.overlaps(&rule.selection) {
+        if is_shadowed || !other.selection.overlaps(&rule.selection) {
             continue;
         }
-        if rule.action.admits_more_than(&other.action) {
+        if rule.action.is_more_permissive_than(&other.action) {
             return true;
         }
         if other.selection.covers(&rule.selection) {
@@ -112,7 +118,7 @@ fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
     steps::begin_block(&mut request, server);
     let mut rules: Vec<Rule> = Vec::new();
     let mut index = SelectionIndex::default();
-    let server_origin = origin_of(server);
+    let server_origin = source_comment(server);
     let rejected = rejected_handshakes(&request);
     let mut pending = steps::continuing(host_groups::split(request));
     pending.reverse();
@@ -143,7 +149,7 @@ fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
                     rules.push(Rule {
                         canonical_only_at: request.needs_canonical_path.then(|| source_pos.clone()),
                         server_origin: server_origin.clone(),
-                        origins: vec![origin_of(request.origin)],
+                        origins: vec![source_comment(request.origin)],
                         selection: request.selection,
                         action: *action,
                         server_label: request.server.label(),
@@ -157,13 +163,13 @@ fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
         }
     }
     Err(format!(
-        "{}: this server has too many locations and conditions: the limit is {MAX_ROUTES} routes, or {MAX_COMBINATIONS} with combined conditions, and each `if` or `map` can double them. Remove some, and write them as a module",
+        "{}: this server has too many locations and conditions (the limit is {MAX_ROUTES} routes, or {MAX_COMBINATIONS} with combined conditions, and each `if` or `map` can double the count): move some conditions to a module",
         server.source_pos
     ))
 }
 
 /// Formats a source reference such as `site.conf:7: location /api/`.
-fn origin_of(directive: &Directive) -> String {
+fn source_comment(directive: &Directive) -> String {
     let args = &directive.child("server_name").unwrap_or(directive).args;
     // Omit a `rewrite` replacement, which is visible in the route itself.
     let count = if directive.name == "rewrite" {
@@ -198,7 +204,7 @@ fn declare_variables(request: &mut SymbolicRequest<'_>, block: &Directive) {
         let name = variable_name(child.arg(0));
         if child.name == "set"
             && request.variable(&name).is_none()
-            && request.http.map_of(&name).is_none()
+            && request.http.find_map_block(&name).is_none()
         {
             request.variables.insert(name, Some("".into()));
         }
@@ -207,7 +213,7 @@ fn declare_variables(request: &mut SymbolicRequest<'_>, block: &Directive) {
 
 /// Removes a rule if the next overlapping rule covers it and has the same action.
 fn remove_redundant(rules: Vec<Rule>) -> Vec<Rule> {
-    let mut last_first: Vec<Rule> = Vec::new();
+    let mut reversed_rules: Vec<Rule> = Vec::new();
     let mut index = SelectionIndex::default();
     for rule in rules.into_iter().rev() {
         let is_same = |later: &Rule| {
@@ -218,18 +224,18 @@ fn remove_redundant(rules: Vec<Rule>) -> Vec<Rule> {
         let mut later = candidates
             .iter()
             .rev()
-            .map(|position| &last_first[*position]);
-        let is_repeated = later.clone().any(is_same)
+            .map(|position| &reversed_rules[*position]);
+        let is_redundant = later.clone().any(is_same)
             && later
                 .find(|later| later.selection.overlaps(&rule.selection))
                 .is_some_and(|next| is_same(next) && next.selection.covers(&rule.selection));
-        if !is_repeated {
-            index.insert(last_first.len(), &rule.selection);
-            last_first.push(rule);
+        if !is_redundant {
+            index.insert(reversed_rules.len(), &rule.selection);
+            reversed_rules.push(rule);
         }
     }
-    last_first.reverse();
-    last_first
+    reversed_rules.reverse();
+    reversed_rules
 }
 
 fn step(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
@@ -273,7 +279,8 @@ fn serve(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWar
         return Ok(vec![Outcome::ended(request, action)]);
     }
     if let Some(directive) = location.child("empty_gif") {
-        let text = "`empty_gif` beside `try_files` or `proxy_pass` has no translation";
+        let text =
+            "`empty_gif` cannot be translated in combination with `try_files` or `proxy_pass`";
         return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
     if let Some(pass) = request.pass_directive() {
@@ -293,7 +300,7 @@ fn serve(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWar
             &try_files.source_pos,
             dynamic_roots::UNKNOWN_HOSTS,
         ));
-        request.passed_scopes.push(request.scope.clone());
+        request.checked_scopes.push(request.scope.clone());
         return steps::internal_redirect(request, try_files);
     }
     if let Some(requests) = super::index_files::split_by_guards(&request) {
@@ -320,7 +327,7 @@ fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, Imp
         && static_files::looks_for_file(&request)
     {
         request.file_lookup = Some(Box::new(request.clone()));
-        request.passed_scopes.push(request.scope.clone());
+        request.checked_scopes.push(request.scope.clone());
         // For 444, nginx closes the connection.
         let action = handlers::status(&request, if status == 444 { 403 } else { status });
         return Ok(vec![Outcome::ended(request, action)]);
@@ -333,14 +340,14 @@ fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, Imp
     // A single-page application's fallback page is assumed to exist.
     let is_fallback = request.file_lookup.is_some()
         || (request.redirects > 0 && request.path.constant().is_some());
-    let leads_to_name =
+    let targets_named_location =
         next.is_some_and(|next| next.args.last().is_some_and(|to| to.starts_with('@')));
     let Some(next) =
-        next.filter(|_| !is_fallback || (leads_to_name && request.file_lookup.is_none()))
+        next.filter(|_| !is_fallback || (targets_named_location && request.file_lookup.is_none()))
     else {
         let action = handlers::files(&request, status.unwrap_or(404));
-        let served = action.as_ref().ok();
-        let dirs = served.map(|action| index_headers::outcomes(&request, action, step));
+        let files_action = action.as_ref().ok();
+        let dirs = files_action.map(|action| index_headers::outcomes(&request, action, step));
         let mut outcomes = dirs.unwrap_or_default();
         outcomes.push(Outcome::ended(request, action));
         return Ok(outcomes);
@@ -348,7 +355,7 @@ fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, Imp
     if static_files::looks_for_file(&request) || static_files::looks_for_page(&request) {
         request.file_lookup = Some(Box::new(request.clone()));
     }
-    request.passed_scopes.push(request.scope.clone());
-    let shortened = file_requests::without_alias_prefix(&request, next);
-    steps::internal_redirect(request, shortened.as_ref().unwrap_or(next))
+    request.checked_scopes.push(request.scope.clone());
+    let stripped_directive = file_requests::without_alias_prefix(&request, next);
+    steps::internal_redirect(request, stripped_directive.as_ref().unwrap_or(next))
 }

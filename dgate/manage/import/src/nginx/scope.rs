@@ -27,7 +27,7 @@ impl<'a> IndexedBlock<'a> {
     }
 
     /// The directives with any of these names, in source order.
-    fn named(&self, names: &[&str]) -> Vec<&'a Directive> {
+    fn directives_named(&self, names: &[&str]) -> Vec<&'a Directive> {
         let lists = names.iter().filter_map(|name| self.positions.get(*name));
         let mut positions: Vec<usize> = lists.flatten().copied().collect();
         positions.sort_unstable();
@@ -76,7 +76,7 @@ impl<'a> Scope<'a> {
     /// Returns the matching directives from the innermost block that contains any of `names`.
     pub(super) fn all_of(&self, names: &[&str]) -> Vec<&'a Directive> {
         for block in self.blocks.iter().rev() {
-            let found = block.named(names);
+            let found = block.directives_named(names);
             if !found.is_empty() {
                 return found;
             }
@@ -89,7 +89,7 @@ impl<'a> Scope<'a> {
     pub(super) fn all_inherited(&self, names: &[&str]) -> Vec<&'a Directive> {
         self.blocks
             .iter()
-            .flat_map(|block| block.named(names))
+            .flat_map(|block| block.directives_named(names))
             .collect()
     }
 

@@ -9,7 +9,7 @@ use super::methods;
 use super::predicate::{Condition, Predicate};
 use super::steps::{self, Outcome};
 use super::symbolic_request::{SymbolicRequest, single_variable, variable_name};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::Template;
 use super::uri_redirect;
 use crate::draft::ImportWarning;
@@ -103,7 +103,7 @@ fn run_if<'a>(
     {
         return Err(reason);
     }
-    for set in named(directive.children(), "set") {
+    for set in directives_named(directive.children(), "set") {
         request.variables.insert(variable_name(set.arg(0)), None);
     }
     request
@@ -132,7 +132,7 @@ fn redirects_by_omitted_table(request: &SymbolicRequest<'_>, directive: &Directi
 fn untranslatable_condition(directive: &Directive) -> ImportWarning {
     ImportWarning::blocking(
         &directive.source_pos,
-        "the condition of `if` has no translation",
+        "the condition of `if` cannot be translated",
     )
 }
 
@@ -142,30 +142,31 @@ fn split_by_if<'a>(
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let words = condition_words(directive);
     if let [operator, file] = words.as_slice() {
-        let requests = by_file(request, directive, operator, file);
+        let requests = split_by_file_test(request, directive, operator, file);
         return requests
             .map(steps::continuing)
             .ok_or_else(|| untranslatable_condition(directive));
     }
     let condition = read_condition(request, directive, &words)?;
-    // An `if` runs before `auth_request`.
+    // nginx evaluates `if` before `auth_request`, so a variable assigned by `auth_request_set` is still empty and this condition is false.
     if request.awaits_auth_request(&condition.variable)
         && !condition.is_negated
-        && !condition.test.accepts("")
+        && !condition.predicate.accepts("")
     {
         return Ok(vec![Outcome::Continues(request.clone())]);
     }
     // Unknown methods enter the block only if the condition is negated.
     let is_safe_for_unknown_methods = directive.children().iter().all(is_safe_to_skip)
         || (condition.is_negated && only_rejects(request, directive));
-    let known = methods::restrict_to_known(request, [&condition]);
-    let Some(known) = known.filter(|_| !is_safe_for_unknown_methods) else {
+    let known_methods_request = methods::restrict_to_known(request, [&condition]);
+    let Some(known_methods_request) =
+        known_methods_request.filter(|_| !is_safe_for_unknown_methods)
+    else {
         return split_by_condition(request, directive, &condition)
             .or_else(|reason| uri_redirect::split(request, directive, &condition).ok_or(reason));
     };
-    let mut outcomes = split_by_condition(&known, directive, &condition)?;
-    let text =
-        "this `if` also matches longer method names, which a route cannot list: write `^(…)$`";
+    let mut outcomes = split_by_condition(&known_methods_request, directive, &condition)?;
+    let text = "this `if` also matches longer method names, which routes cannot express: anchor the regex with `^(…)$`";
     let mut others = request.clone();
     others.label.push_str(" other methods");
     outcomes.push(Outcome::ended(
@@ -195,7 +196,7 @@ fn read_condition(
     } else {
         (variable, value)
     };
-    let test = match operator.trim_start_matches('!') {
+    let predicate = match operator.trim_start_matches('!') {
         "=" => Some(Predicate::Equals(request.constant(directive, value)?)),
         "~" => Expression::from_pcre(value, false).map(Predicate::Matches),
         "~*" => Expression::from_pcre(value, true).map(Predicate::Matches),
@@ -203,7 +204,7 @@ fn read_condition(
     };
     Ok(Condition {
         variable: variable_name(variable),
-        test: test.ok_or_else(|| untranslatable_condition(directive))?,
+        predicate: predicate.ok_or_else(|| untranslatable_condition(directive))?,
         is_negated: operator.starts_with('!'),
     })
 }
@@ -225,7 +226,7 @@ fn only_chooses_upstream(
     condition: &Condition,
 ) -> bool {
     let tests_presence =
-        matches!(condition.test, Predicate::IsSet) && condition.variable.starts_with("arg_");
+        matches!(condition.predicate, Predicate::IsSet) && condition.variable.starts_with("arg_");
     let is_choice = |child: &Directive| match child.name.as_str() {
         "proxy_pass" => true,
         "break" => request.script.is_empty(),
@@ -251,12 +252,12 @@ fn split_by_condition<'a>(
     {
         variable.insert_str(0, super::conditions::DECODED);
     }
-    for mut case in steps::cases(request, directive, &variable, &condition.test)? {
+    for mut case in steps::cases(request, directive, &variable, &condition.predicate)? {
         if let Some(reason) = case.request.selection.inexact_condition(&request.selection)
             && !directive.children().iter().all(is_safe_to_skip)
             && !only_chooses_upstream(request, directive, condition)
         {
-            let text = format!("the condition of `if` has no translation: {reason}");
+            let text = format!("the condition of `if` cannot be translated: {reason}");
             return Err(ImportWarning::blocking(&directive.source_pos, text));
         }
         if case.is_match != condition.is_negated {
@@ -280,13 +281,13 @@ fn enter_branch<'a>(request: &mut SymbolicRequest<'a>, branch: &'a Directive) {
 }
 
 /// Translates a test for the requested file, or for a fixed file such as a maintenance page.
-fn by_file<'a>(
+fn split_by_file_test<'a>(
     request: &SymbolicRequest<'a>,
     directive: &'a Directive,
     operator: &str,
     file: &str,
 ) -> Option<Vec<SymbolicRequest<'a>>> {
-    let mut after = request.clone();
+    let mut next_request = request.clone();
     if let Some(suffix) = file.strip_prefix("$request_filename") {
         let has_only = |names: &[&str]| {
             directive
@@ -302,46 +303,52 @@ fn by_file<'a>(
             .file_lookup
             .as_ref()
             .and_then(|lookup| lookup.location);
-        let is_back = first_location.is_some_and(|first| std::ptr::eq(first, request.block()));
-        if is_back && request.path.constant().is_some() && has_only(&["break", "rewrite"]) {
-            return Some(vec![after]);
+        let reentered_location =
+            first_location.is_some_and(|first| std::ptr::eq(first, request.block()));
+        if reentered_location
+            && request.path.constant().is_some()
+            && has_only(&["break", "rewrite"])
+        {
+            return Some(vec![next_request]);
         }
         match (operator, suffix) {
-            ("!-f" | "!-e", "") if request.script.is_empty() => enter_branch(&mut after, directive),
+            ("!-f" | "!-e", "") if request.script.is_empty() => {
+                enter_branch(&mut next_request, directive)
+            }
             ("-f" | "-e", "") if has_only(&["break", "expires", "add_header"]) => {}
             ("-f", _) if file_tests::serves_tested_file(request, directive, suffix) => {
-                after.tested_files.push(format!("$uri{suffix}"));
-                if let Some(lookup) = &mut after.file_lookup {
-                    lookup.tested_files.clone_from(&after.tested_files);
+                next_request.tested_files.push(format!("$uri{suffix}"));
+                if let Some(lookup) = &mut next_request.file_lookup {
+                    lookup.tested_files.clone_from(&next_request.tested_files);
                 }
-                return Some(vec![after]);
+                return Some(vec![next_request]);
             }
             ("-f", ".html" | "/index.html") if has_only(&["break", "rewrite"]) => {
-                after.warnings.push(ImportWarning::note(
+                next_request.warnings.push(ImportWarning::note(
                     &directive.source_pos,
-                    "this `if` is left out: use `try_files` of `files`",
+                    "this `if` is omitted: use `try_files` in `files`",
                 ));
-                return Some(vec![after]);
+                return Some(vec![next_request]);
             }
             _ => return None,
         }
-        after.tested_files.push("$uri".to_owned());
+        next_request.tested_files.push("$uri".to_owned());
         let mut lookup = request.clone();
-        lookup.tested_files.clone_from(&after.tested_files);
+        lookup.tested_files.clone_from(&next_request.tested_files);
         lookup.dirs_count_as_missing = operator == "!-f";
-        after.file_lookup = Some(Box::new(lookup));
-        after.passed_scopes.push(request.scope.clone());
-        return Some(vec![after]);
+        next_request.file_lookup = Some(Box::new(lookup));
+        next_request.checked_scopes.push(request.scope.clone());
+        return Some(vec![next_request]);
     }
     let file = request.constant(directive, file).ok()?;
     if !matches!(operator, "-f" | "-e") || Path::new(&file).exists() {
         return None;
     }
-    let text = "this `if` is left out: its file does not exist now, and DGate will not look for it";
-    after
+    let text = "this `if` is omitted: the tested file does not exist, and DGate does not check for it at run time";
+    next_request
         .warnings
         .push(ImportWarning::note(&directive.source_pos, text));
-    Some(vec![after])
+    Some(vec![next_request])
 }
 
 /// Returns the `error_page` that redirects this `return` to a named location.
@@ -368,9 +375,9 @@ fn run_return<'a>(
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let status = directive.arg(0).parse::<u16>().ok();
     if let Some(page) = return_handler(&request, directive) {
-        let mut passed = request;
-        passed.needs_location = false;
-        return steps::internal_redirect(passed, page);
+        let mut redirected_request = request;
+        redirected_request.needs_location = false;
+        return steps::internal_redirect(redirected_request, page);
     }
     let redirect = |status, url| {
         handlers::redirect(
@@ -385,12 +392,12 @@ fn run_return<'a>(
         Some(status @ (301..=303 | 307 | 308)) if !directive.arg(1).is_empty() => {
             redirect(status, directive.arg(1))
         }
-        // nginx closes the connection.
+        // For 444, nginx closes the connection without a response. The closest equivalent is 403.
         Some(444) => handlers::status(&request, 403),
         Some(status @ 200..600) => handlers::text(&request, directive, status),
         Some(_) => Err(ImportWarning::blocking(
             &directive.source_pos,
-            "the status of `return` has no translation",
+            "the status of `return` cannot be translated",
         )),
     };
     Ok(vec![Outcome::ended(request, action)])
@@ -401,11 +408,11 @@ fn run_rewrite<'a>(
     directive: &'a Directive,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let Some(regex) = Expression::from_pcre(directive.arg(0), false) else {
-        let text = "the regular expression of `rewrite` has no translation";
+        let text = "the regular expression of `rewrite` cannot be translated";
         return Err(ImportWarning::blocking(&directive.source_pos, text));
     };
-    if let Some(after) = super::repeated_prefix::remove(request, directive, &regex) {
-        return Ok(vec![Outcome::Continues(after)]);
+    if let Some(next_request) = super::repeated_prefix::remove(request, directive, &regex) {
+        return Ok(vec![Outcome::Continues(next_request)]);
     }
     let mut outcomes = Vec::new();
     for mut case in steps::cases(
@@ -457,8 +464,8 @@ fn rewrite<'a>(
         .iter()
         .any(|start| replacement.starts_with(start));
     if is_url || matches!(flag, "permanent" | "redirect") {
-        let mark = if query.pieces().is_empty() { "" } else { "?" };
-        let url = path.followed_by(&mark.into()).followed_by(&query);
+        let query_prefix = if query.pieces().is_empty() { "" } else { "?" };
+        let url = path.followed_by(&query_prefix.into()).followed_by(&query);
         let status = if flag == "permanent" { 301 } else { 302 };
         let action = handlers::redirect(&request, directive, status, &url);
         return Ok(Outcome::ended(request, action));

@@ -7,7 +7,7 @@ use super::pcre;
 use super::scope::Scope;
 use super::selection::Selection;
 use super::selection_index::SelectionIndex;
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use crate::draft::ImportWarning;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -37,7 +37,7 @@ impl<'a> Server<'a> {
             warnings: Vec::new(),
         };
         server.read_listeners()?;
-        for directive in named(block.children(), "server_name") {
+        for directive in directives_named(block.children(), "server_name") {
             for name in &directive.args {
                 server.add_name(directive, name);
             }
@@ -54,15 +54,15 @@ impl<'a> Server<'a> {
                 is_default: false,
             });
         }
-        for listen in named(self.block.children(), "listen") {
+        for listen in directives_named(self.block.children(), "listen") {
             if listen.arg(0).starts_with("unix:") {
-                let text = "`listen` on a unix socket is left out";
+                let text = "`listen` on a unix socket is omitted";
                 self.warnings
                     .push(ImportWarning::note(&listen.source_pos, text));
                 continue;
             }
             self.listeners.push(Listener {
-                address: address_of(listen)?,
+                address: listen_address(listen)?,
                 has_tls: has_tls || listen.has_arg("ssl") || listen.has_arg("quic"),
                 is_default: listen.has_arg("default_server") || listen.has_arg("default"),
             });
@@ -72,7 +72,7 @@ impl<'a> Server<'a> {
 
     fn add_name(&mut self, directive: &Directive, name: &str) {
         if name.eq_ignore_ascii_case("$hostname") {
-            let text = "`$hostname` in `server_name` becomes the name of this machine: change `hosts` for another one";
+            let text = "`$hostname` in `server_name` was replaced with this machine's host name: edit `hosts` if you deploy elsewhere";
             self.warnings
                 .push(ImportWarning::note(&directive.source_pos, text));
             let system = rustix::system::uname();
@@ -85,7 +85,7 @@ impl<'a> Server<'a> {
             return;
         }
         if name.contains('$') && !name.starts_with('~') {
-            let text = "a name with a variable in `server_name` is left out, because nginx takes it literally";
+            let text = "a name with a variable in `server_name` is omitted, because nginx takes it literally";
             self.warnings
                 .push(ImportWarning::note(&directive.source_pos, text));
             return;
@@ -93,14 +93,14 @@ impl<'a> Server<'a> {
         let hosts = Host::from_server_name(name);
         // Requests for an untranslatable name must not fall through to another server.
         let hosts = hosts.unwrap_or_else(|| {
-            let text = "a name of `server_name` has no translation";
+            let text = "a `server_name` pattern cannot be translated";
             self.warnings
                 .push(ImportWarning::blocking(&directive.source_pos, text));
-            let wider = name.strip_prefix('~').and_then(|regex| {
+            let superset_regex = name.strip_prefix('~').and_then(|regex| {
                 Expression::from_source(&pcre::widened(regex))
                     .or_else(|| Expression::from_source("."))
             });
-            vec![wider.map_or(Host::Any, Host::Regex)]
+            vec![superset_regex.map_or(Host::Any, Host::Regex)]
         });
         self.add_hosts(hosts);
     }
@@ -115,7 +115,7 @@ impl<'a> Server<'a> {
 
     /// Finds the named location, such as `location @app`.
     pub(super) fn named_location(&self, name: &str) -> Option<&'a Directive> {
-        named(self.block.children(), "location").find(|location| location.arg(0) == name)
+        directives_named(self.block.children(), "location").find(|location| location.arg(0) == name)
     }
 
     /// The value of `$server_name`.
@@ -153,20 +153,20 @@ impl<'a> Server<'a> {
 
     /// Returns whether this server accepts connections to `address` or its IPv4/IPv6 counterpart.
     fn listens_on(&self, address: SocketAddr) -> bool {
-        let mut own = self.listeners.iter().map(|listener| listener.address);
-        own.any(|own| {
-            let both_are_local = own.ip().is_loopback() && address.ip().is_loopback();
+        let mut bound_address = self.listeners.iter().map(|listener| listener.address);
+        bound_address.any(|bound_address| {
+            let both_are_local = bound_address.ip().is_loopback() && address.ip().is_loopback();
             // A wildcard listener does not receive addresses that another server binds explicitly.
             // Loopback is allowed anyway because it exposes the server to no new clients.
-            let is_included = own.ip().is_unspecified()
+            let is_included = bound_address.ip().is_unspecified()
                 && (address.ip().is_unspecified() || address.ip().is_loopback());
-            let has_ip = is_included || own.ip() == address.ip() || both_are_local;
-            has_ip && own.port() == address.port()
+            let has_ip = is_included || bound_address.ip() == address.ip() || both_are_local;
+            has_ip && bound_address.port() == address.port()
         })
     }
 }
 
-pub(super) fn address_of(listen: &Directive) -> Result<SocketAddr, String> {
+pub(super) fn listen_address(listen: &Directive) -> Result<SocketAddr, String> {
     let text = listen.arg(0).replace('*', "0.0.0.0");
     let text = text.replace("localhost", "127.0.0.1");
     let spellings = [format!("0.0.0.0:{text}"), format!("{text}:80"), text];
@@ -181,16 +181,17 @@ pub(super) fn address_of(listen: &Directive) -> Result<SocketAddr, String> {
 pub(super) fn format_addresses(addresses: &BTreeSet<SocketAddr>) -> Vec<String> {
     let is_included = |address: &SocketAddr| {
         addresses.iter().any(|wide| {
-            let is_alike = wide.port() == address.port() && wide.is_ipv4() == address.is_ipv4();
-            is_alike && wide != address && wide.ip().is_unspecified()
+            let same_port_and_family =
+                wide.port() == address.port() && wide.is_ipv4() == address.is_ipv4();
+            same_port_and_family && wide != address && wide.ip().is_unspecified()
         })
     };
     let text = |address: &SocketAddr| match address.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => format!(":{}", address.port()),
         _ => address.to_string(),
     };
-    let needed = addresses.iter().filter(|address| !is_included(address));
-    needed.map(text).collect()
+    let distinct_addresses = addresses.iter().filter(|address| !is_included(address));
+    distinct_addresses.map(text).collect()
 }
 
 /// Enables TLS for every server on a port where any server uses `ssl`, as nginx does.
@@ -207,12 +208,12 @@ pub(super) fn deny_address_bound_servers(servers: &mut [Server<'_>]) {
     let addresses = BTreeSet::from_iter(listeners.map(|listener| listener.address));
     for server in servers {
         let ports = server.ports();
-        let mut neighbours = addresses
+        let mut same_port_addresses = addresses
             .iter()
             .filter(|address| ports.contains(&address.port()));
-        if neighbours.any(|address| !server.listens_on(*address)) {
+        if same_port_addresses.any(|address| !server.listens_on(*address)) {
             let listen = server.block.child("listen").unwrap_or(server.block);
-            let text = "`listen` gives this server only some of the addresses of its port: use `clients` or another port";
+            let text = "`listen` binds this server to specific addresses on a shared port, which routes cannot express: use `clients` or another port";
             server
                 .warnings
                 .push(ImportWarning::blocking(&listen.source_pos, text));
@@ -222,10 +223,11 @@ pub(super) fn deny_address_bound_servers(servers: &mut [Server<'_>]) {
 
 /// Returns the index of the server that handles unknown hosts on a port.
 pub(super) fn default_server(servers: &[Server<'_>], port: u16) -> Option<usize> {
-    let first = |must_be_marked: bool| {
+    let first = |requires_default_flag: bool| {
         servers.iter().position(|server| {
             let mut listeners = server.listeners.iter();
-            listeners.any(|on| on.address.port() == port && (on.is_default || !must_be_marked))
+            listeners
+                .any(|on| on.address.port() == port && (on.is_default || !requires_default_flag))
         })
     };
     first(true).or_else(|| first(false))
@@ -240,38 +242,42 @@ pub(super) struct Site {
 /// Returns the sites in nginx's precedence order. A server is split into several sites only if that
 /// order requires it.
 pub(super) fn sites(servers: &[Server<'_>]) -> Vec<Site> {
-    let mut names = single_names(servers);
+    let mut names = one_site_per_name(servers);
     names.sort_by_key(|site| site.selection.hosts.first().map(Host::rank_in_nginx));
-    let mut weakest_first: Vec<Site> = Vec::new();
+    let mut ascending_sites: Vec<Site> = Vec::new();
     let mut index = SelectionIndex::default();
-    let mut strongest_of_server = BTreeMap::<_, usize>::new();
+    let mut top_site_by_server = BTreeMap::<_, usize>::new();
     for name in names.into_iter().rev() {
         let server = (name.server, name.selection.ports.clone());
         // Merge the name into the server's existing site, unless a higher-precedence site would
         // then shadow it.
-        let joined = strongest_of_server.get(&server).copied().filter(|own| {
-            let mut others = index.candidates(&name.selection).into_iter();
-            !others.any(|other| {
-                other > *own && weakest_first[other].selection.overlaps(&name.selection)
-            })
-        });
-        let position = joined.unwrap_or(weakest_first.len());
+        let merge_position = top_site_by_server
+            .get(&server)
+            .copied()
+            .filter(|site_position| {
+                let mut others = index.candidates(&name.selection).into_iter();
+                !others.any(|other| {
+                    other > *site_position
+                        && ascending_sites[other].selection.overlaps(&name.selection)
+                })
+            });
+        let position = merge_position.unwrap_or(ascending_sites.len());
         index.insert(position, &name.selection);
-        strongest_of_server.insert(server, position);
-        match weakest_first.get_mut(position) {
+        top_site_by_server.insert(server, position);
+        match ascending_sites.get_mut(position) {
             Some(site) => _ = site.selection.hosts.splice(..0, name.selection.hosts),
-            None => weakest_first.push(name),
+            None => ascending_sites.push(name),
         }
     }
-    weakest_first.reverse();
-    weakest_first
+    ascending_sites.reverse();
+    ascending_sites
 }
 
-fn single_names(servers: &[Server<'_>]) -> Vec<Site> {
-    let mut taken = BTreeSet::new();
+fn one_site_per_name(servers: &[Server<'_>]) -> Vec<Site> {
+    let mut used_names = BTreeSet::new();
     let mut names = Vec::new();
     let mut add = |server: usize, host: &Host, mut ports: BTreeSet<u16>| {
-        ports.retain(|port| taken.insert((host.pattern(), *port)));
+        ports.retain(|port| used_names.insert((host.pattern(), *port)));
         if !ports.is_empty() {
             let selection = Selection::new(vec![host.clone()], ports);
             names.push(Site { server, selection });

@@ -15,17 +15,17 @@ pub(super) fn root_or_alias<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Dir
 }
 
 /// Finds the location that declares this `alias`.
-pub(super) fn owner_of<'a>(
+pub(super) fn alias_location<'a>(
     request: &SymbolicRequest<'a>,
     alias: &Directive,
 ) -> Option<&'a Directive> {
     let blocks = request.locations.iter().flat_map(|entry| &entry.blocks);
-    let has_it = |block: &&Directive| {
+    let declares_alias = |block: &&Directive| {
         block
             .child("alias")
-            .is_some_and(|own| std::ptr::eq(own, alias))
+            .is_some_and(|block_alias| std::ptr::eq(block_alias, alias))
     };
-    blocks.copied().find(has_it)
+    blocks.copied().find(declares_alias)
 }
 
 /// Returns the `try_files` entries except the final fallback.
@@ -59,20 +59,21 @@ pub(super) fn resolve_file_path(
         return Ok(Some((root.trim_end_matches('/').to_owned(), path.clone())));
     }
     let untranslatable =
-        || ImportWarning::blocking(&directive.source_pos, "`alias` has no translation here");
-    let owner = owner_of(request, directive).ok_or_else(untranslatable)?;
-    let (modifier, matched) = modifier_and_path(owner);
+        || ImportWarning::blocking(&directive.source_pos, "`alias` cannot be translated here");
+    let owner = alias_location(request, directive).ok_or_else(untranslatable)?;
+    let (modifier, location_path) = modifier_and_path(owner);
     let alias = request.expand(directive, directive.arg(0))?;
     let (dir, _) = alias.start().rsplit_once('/').ok_or_else(untranslatable)?;
-    let mut below = alias.after(dir.len()).ok_or_else(untranslatable)?;
+    let mut relative_path = alias.after(dir.len()).ok_or_else(untranslatable)?;
     if !modifier.starts_with('~') {
-        below = below.followed_by(&path.after(matched.len()).ok_or_else(untranslatable)?);
+        relative_path =
+            relative_path.followed_by(&path.after(location_path.len()).ok_or_else(untranslatable)?);
     }
     Ok(Some((
         absolute(&format!("{dir}/"))
             .trim_end_matches('/')
             .to_owned(),
-        below,
+        relative_path,
     )))
 }
 
@@ -101,7 +102,7 @@ pub(super) fn config(
     };
     let base = action.set_path(&path, paths);
     let base = base.ok_or_else(|| {
-        ImportWarning::blocking(source_pos, "the path of the file has no translation")
+        ImportWarning::blocking(source_pos, "the path of the file cannot be translated")
     })?;
     if alias_lacks_separator(request) {
         action.normalize_path();
@@ -109,9 +110,9 @@ pub(super) fn config(
     let resolved = TriedFiles::new(request, tried);
     let root = format!("{dir}{}{base}", resolved.dir);
     let mut config = json!({"root": if root.is_empty() { "/" } else { &root }, "strict": true});
-    let names_file = |path: &str| path.contains('.') && !path.ends_with('/');
-    let is_one_file = matches!(paths, Paths::Exact(path) if names_file(path))
-        || (tried.is_empty() && path.constant().is_some_and(names_file));
+    let looks_like_file = |path: &str| path.contains('.') && !path.ends_with('/');
+    let is_one_file = matches!(paths, Paths::Exact(path) if looks_like_file(path))
+        || (tried.is_empty() && path.constant().is_some_and(looks_like_file));
     let skips_folders =
         tries_in_order && !tried.is_empty() && !tried.iter().any(|file| file.ends_with('/'));
     if !is_one_file && !skips_folders {
@@ -148,7 +149,7 @@ fn alias_lacks_separator(request: &SymbolicRequest<'_>) -> bool {
     let Some(alias) = root_or_alias(request).filter(|found| found.name == "alias") else {
         return false;
     };
-    let Some(owner) = owner_of(request, alias) else {
+    let Some(owner) = alias_location(request, alias) else {
         return false;
     };
     let (modifier, prefix) = modifier_and_path(owner);
@@ -168,7 +169,7 @@ fn has_listing(request: &SymbolicRequest<'_>, index: &[String], action: &mut Act
         return false;
     }
     if index != super::index_files::configured_names(request) {
-        let text = "`autoindex` is left out, because it would also list the folders whose `index` is left out";
+        let text = "`autoindex` is omitted, because it would also list the folders whose `index` is omitted";
         action
             .warnings
             .push(ImportWarning::note(&directive.source_pos, text));
@@ -197,19 +198,19 @@ fn add_tried_files(
     }
     let has = |entry: &str| files.iter().any(|file| file == entry);
     if files.is_empty() {
-        let text = "`try_files` names no file below the root";
+        let text = "`try_files` does not reference any file under the root";
         return Err(ImportWarning::blocking(&directive.source_pos, text));
     }
     // nginx applies the same `try_files` to the index file, so it is not found without `$uri`.
     if has("$uri/") && !has("$uri") {
         let text =
-            "all folders get 403, because `try_files` lacks `$uri`, which their index files need";
+            "all directory requests return 403, because index files require `$uri` in `try_files`";
         action
             .warnings
             .push(ImportWarning::note(&directive.source_pos, text));
         config["index"] = json!([]);
     }
-    let has_lost_index = has("$uri/") && config["index"] == json!([]);
+    let index_was_omitted = has("$uri/") && config["index"] == json!([]);
     if !has("$uri/") {
         config["index"] = json!([]);
     }
@@ -218,11 +219,11 @@ fn add_tried_files(
     if ends_with_page && files.len() > 1 && directive.has_arg("=404") {
         config["fallback"] = json!(files.pop());
     }
-    let has_others = files
+    let has_custom_entries = files
         .iter()
         .any(|file| !matches!(file.as_str(), "$uri" | "$uri/"));
     // With `try_files`, a missing file gets 404 for every method.
-    if has_others || has_lost_index || directive.has_arg("=404") {
+    if has_custom_entries || index_was_omitted || directive.has_arg("=404") {
         config["try_files"] = json!(files);
     }
     Ok(())
@@ -239,7 +240,7 @@ fn tried_file(
         let text = "`$host` in `try_files` is translated only for the exact names in `server_name`";
         return Err(text.to_owned());
     }
-    let untranslatable = || format!("`{file}` in `try_files` has no translation");
+    let untranslatable = || format!("`{file}` in `try_files` cannot be translated");
     if file.contains('$') {
         let has_only_uri = file.contains("$uri") && file.matches('$').count() == 1;
         if !has_only_uri {
@@ -258,15 +259,16 @@ fn tried_file(
         .flatten();
     let (dir, path) = on_disk.ok_or_else(untranslatable)?;
     let path = format!("{dir}{}", path.constant().ok_or_else(untranslatable)?);
-    let below = path.strip_prefix(root.trim_end_matches('/'));
-    let below = below.filter(|below| below.starts_with('/') && !below.contains("/."));
-    let below = below.ok_or_else(untranslatable)?.replace("//", "/");
-    let index = if below.ends_with('/') {
+    let relative_path = path.strip_prefix(root.trim_end_matches('/'));
+    let relative_path = relative_path
+        .filter(|relative_path| relative_path.starts_with('/') && !relative_path.contains("/."));
+    let relative_path = relative_path.ok_or_else(untranslatable)?.replace("//", "/");
+    let index = if relative_path.ends_with('/') {
         "index.html"
     } else {
         ""
     };
-    Ok(Some(format!("{below}{index}")))
+    Ok(Some(format!("{relative_path}{index}")))
 }
 
 /// Whether `try_files` looks for a fixed page, as in `try_files /maintenance.html @app`. A name
@@ -314,7 +316,7 @@ pub(super) fn remove_needless_settings(config: &mut Value) {
     let tried = config["try_files"].as_array().into_iter().flatten();
     let tried = Vec::from_iter(tried.filter_map(Value::as_str));
     let is_default = matches!(tried[..], [] | ["$uri"] | ["$uri", "$uri/"]);
-    let has_plain_entries =
+    let all_entries_use_uri =
         tried.contains(&"$uri") && tried.iter().all(|file| file.contains("$uri"));
     // Without `strict`, the fallback is not served for missing assets such as images.
     let falls_back_to_page = config["fallback"]
@@ -322,7 +324,7 @@ pub(super) fn remove_needless_settings(config: &mut Value) {
         .is_none_or(|file| file.ends_with(".html"));
     if let Some(fields) = config.as_object_mut()
         && falls_back_to_page
-        && (is_default || has_plain_entries)
+        && (is_default || all_entries_use_uri)
     {
         fields.remove("strict");
         if is_default {
@@ -343,17 +345,17 @@ pub(super) fn remove_queries_from_file_names(block: &mut [Directive]) {
         }
         for file in directive.args.iter_mut().rev().skip(1) {
             let mut rest = file.as_str();
-            let mut kept = String::new();
+            let mut file_name = String::new();
             while let Some((before, name, after)) = split_at_variable(rest) {
                 let is_query = matches!(name, "is_args" | "args" | "query_string");
-                kept.push_str(if is_query {
+                file_name.push_str(if is_query {
                     before
                 } else {
                     &rest[..rest.len() - after.len()]
                 });
                 rest = after;
             }
-            *file = kept + rest;
+            *file = file_name + rest;
         }
     }
 }

@@ -9,7 +9,9 @@ use super::paths::Paths;
 use super::predicate::Predicate;
 use super::symbolic_request::{SymbolicRequest, variables_in};
 use super::syntax::Directive;
-use super::template::{Piece, Template, captures_in_new_path, captures_in_paths, captures_in_text};
+use super::template::{
+    Piece, Template, captures_in_paths, captures_in_rewritten_path, captures_in_text,
+};
 use super::{directives, handlers};
 use crate::draft::ImportWarning;
 use crate::regex::escape;
@@ -62,9 +64,9 @@ pub(super) fn choose_location<'a>(
     let mut outcomes = Vec::new();
     for entry in request.locations {
         for part in entry.within(&request.selection.paths) {
-            let mut inside = request.clone();
-            inside.selection.paths = part.paths.clone();
-            outcomes.extend(enter(inside, &part));
+            let mut location_request = request.clone();
+            location_request.selection.paths = part.paths.clone();
+            outcomes.extend(enter(location_request, &part));
         }
         if entry.paths.covers(&request.selection.paths) {
             break;
@@ -77,7 +79,7 @@ fn choose_for_new_path<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let path = request.path.for_paths(&request.selection.paths);
-    let possible = match path.constant() {
+    let possible_paths = match path.constant() {
         Some(path) => Paths::Exact(path.to_owned()),
         None if path.start().is_empty() => Paths::all(),
         None => Paths::Prefix(path.start().to_owned()),
@@ -88,7 +90,7 @@ fn choose_for_new_path<'a>(
     for entry in request
         .locations
         .iter()
-        .filter(|entry| entry.paths.overlaps(&possible))
+        .filter(|entry| entry.paths.overlaps(&possible_paths))
     {
         let mut blocks = entry.blocks.iter();
         if blocks.any(|block| {
@@ -98,11 +100,12 @@ fn choose_for_new_path<'a>(
         }) {
             continue;
         }
-        if entry.paths.covers(&possible) {
+        if entry.paths.covers(&possible_paths) {
             outcomes.extend(enter(request.clone(), entry));
             return Ok(outcomes);
         }
-        let Some(paths) = paths_that_lead_to(&entry.paths, &path, &request.selection.paths) else {
+        let Some(paths) = paths_rewritten_into(&entry.paths, &path, &request.selection.paths)
+        else {
             break;
         };
         let mut part = request.clone();
@@ -115,7 +118,7 @@ fn choose_for_new_path<'a>(
 
 /// Returns the subset of `current` that is rewritten into `target`. `new_path` must be a literal
 /// followed by the rest of the original path.
-fn paths_that_lead_to(target: &Paths, new_path: &Template, current: &Paths) -> Option<Paths> {
+fn paths_rewritten_into(target: &Paths, new_path: &Template, current: &Paths) -> Option<Paths> {
     let [Piece::Text(start), rest] = new_path.pieces() else {
         return None;
     };
@@ -168,9 +171,9 @@ fn enter<'a>(mut request: SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Vec
             return vec![Outcome::ended(request, Err(warning.clone()))];
         }
         LocationKind::SlashRedirect => {
-            let is_for_sent_path = request.redirects == 0;
+            let is_original_path = request.redirects == 0;
             let action = handlers::slash_redirect(&request).map(|action| Action {
-                adds_slash: is_for_sent_path,
+                adds_slash: is_original_path,
                 ..action
             });
             return vec![Outcome::ended(request, action)];
@@ -180,14 +183,14 @@ fn enter<'a>(mut request: SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Vec
         .blocks
         .iter()
         .copied()
-        .filter_map(locations::expression_of)
+        .filter_map(locations::location_regex)
     {
         let captures = match request.path.constant() {
             Some(path) => captures_in_text(&regex, path),
             None if request.path == Template::path() => {
                 captures_in_paths(&regex, &request.selection.paths)
             }
-            None => captures_in_new_path(&regex, &request.path).unwrap_or_default(),
+            None => captures_in_rewritten_path(&regex, &request.path).unwrap_or_default(),
         };
         request.set_captures(&regex, captures);
     }
@@ -302,11 +305,11 @@ pub(super) fn cases<'a>(
     request: &SymbolicRequest<'a>,
     directive: &Directive,
     variable: &str,
-    test: &Predicate,
+    predicate: &Predicate,
 ) -> Result<Vec<Case<'a>>, ImportWarning> {
-    conditions::split(request, variable, test).ok_or_else(|| {
+    conditions::split(request, variable, predicate).ok_or_else(|| {
         let text = format!(
-            "the condition of `{}` on `${variable}` has no translation here",
+            "the condition of `{}` on `${variable}` cannot be translated here",
             directive.name
         );
         ImportWarning::blocking(&directive.source_pos, text)

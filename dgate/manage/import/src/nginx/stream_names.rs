@@ -85,17 +85,17 @@ pub(super) fn destinations<'a>(
 
 /// Returns whether two patterns overlap and DGate ranks them differently from nginx.
 fn changes_order(earlier: &Host, later: &Host) -> bool {
-    let share_name = match (earlier, later) {
+    let patterns_overlap = match (earlier, later) {
         (Host::Regex(left), Host::Regex(right)) => {
             super::expression::any_string_matches("", &[left, right], &[])
         }
         _ => earlier.overlaps(later),
     };
-    let in_nginx = earlier
+    let nginx_order = earlier
         .rank_in_nginx()
         .cmp(&later.rank_in_nginx())
         .then(std::cmp::Ordering::Less);
-    share_name && in_nginx != earlier.rank_in_dgate().cmp(&later.rank_in_dgate())
+    patterns_overlap && nginx_order != earlier.rank_in_dgate().cmp(&later.rank_in_dgate())
 }
 
 fn fixed_target(directive: &Directive) -> Option<&str> {
@@ -115,7 +115,7 @@ pub(super) fn add_domain(
     let omission_warning = |reason: &str| {
         ImportWarning::note(
             &server.source_pos,
-            format!("this stream with TLS is left out: {reason}"),
+            format!("this stream with TLS is omitted: {reason}"),
         )
     };
     let mut domain = listeners::certificate(scope, dir)
@@ -134,18 +134,18 @@ pub(super) fn add_domain(
         .any(|other| other.get("mtls").is_some())
     {
         return Err(omission_warning(
-            "its domain could take hosts from one that requires client certificates",
+            "its domain could override a domain that requires client certificates",
         ));
     }
     // Streams and HTTPS share domains, so there can be only one catch-all certificate.
     let domains = draft
         .all(Kind::Domain)
         .filter(|other| other["patterns"] == json!(["*"]));
-    let is_for_all = domains
+    let can_be_catch_all = domains
         .chain(proxy.get("tls"))
         .all(|other| other["cert_file"] == domain["cert_file"]);
     let hosts = match server.child("server_name") {
-        _ if is_for_all => vec!["*".to_owned()],
+        _ if can_be_catch_all => vec!["*".to_owned()],
         Some(names) => names
             .args
             .iter()
@@ -160,20 +160,24 @@ pub(super) fn add_domain(
             "add the host of its certificate as `server_name`, and import again",
         ));
     }
-    let taken = Vec::from_iter(
+    let used_patterns = Vec::from_iter(
         draft
             .all(Kind::Domain)
             .filter_map(|other| other["patterns"].as_array())
             .flatten(),
     );
-    let patterns = Vec::from_iter(hosts.iter().filter(|host| !taken.contains(&&json!(host))));
+    let patterns = Vec::from_iter(
+        hosts
+            .iter()
+            .filter(|host| !used_patterns.contains(&&json!(host))),
+    );
     if !patterns.is_empty() {
         domain["patterns"] = json!(patterns);
         domain["name"] = json!(draft.reserve_name(Kind::Domain, "streams"));
         draft.add(
             Kind::Domain,
             domain,
-            Vec::from_iter(listeners::note_about_renewal(scope)),
+            Vec::from_iter(listeners::renewal_warning(scope)),
         );
     }
     Ok(hosts)

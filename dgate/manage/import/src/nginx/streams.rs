@@ -4,7 +4,7 @@
 use super::networks::{self, AddressRules};
 use super::scope::Scope;
 use super::stream_names::{self, Destination};
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::{servers, units, upstreams};
 use crate::draft::{Draft, ImportWarning, Kind};
 use serde_json::{Value, json};
@@ -28,9 +28,9 @@ pub(super) fn add(
 ) -> Result<BTreeSet<SocketAddr>, String> {
     let mut all_addresses = BTreeSet::new();
     let shared_ports = shared_ports(block);
-    for server in named(block.children(), "server") {
+    for server in directives_named(block.children(), "server") {
         if !tcp_ports(server).is_disjoint(&shared_ports) {
-            let text = "this stream is left out: another stream uses its port, and DGate cannot distinguish them by address";
+            let text = "this stream is omitted: another stream uses its port, and DGate cannot distinguish them by address";
             draft
                 .warnings
                 .push(ImportWarning::note(&server.source_pos, text));
@@ -40,9 +40,9 @@ pub(super) fn add(
             draft.warnings.push(warning);
             continue;
         }
-        let listens = named(server.children(), "listen");
+        let listens = directives_named(server.children(), "listen");
         let addresses = listens
-            .map(servers::address_of)
+            .map(servers::listen_address)
             .collect::<Result<Vec<_>, _>>()?;
         match add_stream(block, server, &addresses, dir, proxy, draft) {
             Ok(()) => all_addresses.extend(addresses),
@@ -53,20 +53,21 @@ pub(super) fn add(
 }
 
 fn tcp_ports(server: &Directive) -> BTreeSet<u16> {
-    let listens = named(server.children(), "listen").filter(|listen| !listen.has_arg("udp"));
-    let addresses = listens.filter_map(|listen| servers::address_of(listen).ok());
+    let listens =
+        directives_named(server.children(), "listen").filter(|listen| !listen.has_arg("udp"));
+    let addresses = listens.filter_map(|listen| servers::listen_address(listen).ok());
     addresses.map(|address| address.port()).collect()
 }
 
 fn shared_ports(block: &Directive) -> BTreeSet<u16> {
     let mut seen = BTreeSet::new();
-    let ports = named(block.children(), "server").flat_map(tcp_ports);
+    let ports = directives_named(block.children(), "server").flat_map(tcp_ports);
     ports.filter(|port| !seen.insert(*port)).collect()
 }
 
 fn omission_warning(directive: &Directive) -> ImportWarning {
     let text = format!(
-        "`{}` has no translation here, so its stream is left out",
+        "`{}` cannot be translated here, so its stream is omitted",
         directive.name
     );
     ImportWarning::note(&directive.source_pos, text)
@@ -116,7 +117,7 @@ fn add_stream(
         if clients.is_empty() {
             return Err(ImportWarning::note(
                 &server.source_pos,
-                "this stream denies all clients, so it is left out",
+                "this stream denies all clients, so it is omitted",
             ));
         }
         stream["clients"] = json!(networks::to_strings(&clients));
@@ -124,7 +125,7 @@ fn add_stream(
     if let Some(time) = scope.value("proxy_timeout").and_then(units::milliseconds) {
         stream["idle_timeout"] = json!(units::duration(time));
     }
-    let listens = named(server.children(), "listen").zip(addresses);
+    let listens = directives_named(server.children(), "listen").zip(addresses);
     let tls_ports = BTreeSet::from_iter(
         listens
             .filter(|(listen, _)| listen.has_arg("ssl"))

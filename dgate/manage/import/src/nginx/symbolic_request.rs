@@ -38,7 +38,7 @@ pub(super) struct HttpContext<'a> {
 
 impl<'a> HttpContext<'a> {
     /// Returns the `map` or `geo` block that defines a variable.
-    pub(super) fn map_of(&self, variable: &str) -> Option<&'a Directive> {
+    pub(super) fn find_map_block(&self, variable: &str) -> Option<&'a Directive> {
         self.maps.get(variable).copied()
     }
 }
@@ -83,7 +83,7 @@ pub(super) struct SymbolicRequest<'a> {
     pub(super) separate_dirs: Option<Vec<super::paths::Paths>>,
     pub(super) redirects: usize,
     /// The scopes that checked access and then redirected the request internally.
-    pub(super) passed_scopes: Vec<Scope<'a>>,
+    pub(super) checked_scopes: Vec<Scope<'a>>,
     /// The scopes of the locations selected by path. Each enforces its body size limit.
     pub(super) entered_scopes: Vec<Scope<'a>>,
     /// The request state at the file lookup that fell back to the current location.
@@ -138,7 +138,7 @@ impl<'a> SymbolicRequest<'a> {
             is_split_by_host: false,
             separate_dirs: None,
             redirects: 0,
-            passed_scopes: Vec::new(),
+            checked_scopes: Vec::new(),
             entered_scopes: Vec::new(),
             file_lookup: None,
             tested_files: Vec::new(),
@@ -193,7 +193,7 @@ impl<'a> SymbolicRequest<'a> {
         while let Some((before, name, after)) = split_at_variable(rest) {
             let value = self.variable(&variable_name(name));
             let Some(value) = value.filter(|_| template.size() < MAX_VALUE_SIZE) else {
-                let text = format!("`${name}` in `{}` has no translation", directive.name);
+                let text = format!("`${name}` in `{}` cannot be translated", directive.name);
                 return Err(ImportWarning::blocking(&directive.source_pos, text));
             };
             template = template.followed_by(&before.into()).followed_by(&value);
@@ -236,10 +236,10 @@ impl<'a> SymbolicRequest<'a> {
             // DGate omits the `?` if the query is empty.
             "is_args" => return Some("?".into()),
             "request_uri" => {
-                let mark = Piece::Text("?".to_owned());
+                let question_mark = Piece::Text("?".to_owned());
                 return Some(Template::from_iter([
                     Piece::PathAfter(0),
-                    mark,
+                    question_mark,
                     Piece::Query,
                 ]));
             }
@@ -270,14 +270,15 @@ impl<'a> SymbolicRequest<'a> {
     /// have run yet.
     pub(super) fn awaits_auth_request(&self, name: &str) -> bool {
         let assigned = &self.http.assigned;
-        let is_named = self
+        let is_named_location = self
             .location
             .is_some_and(|location| location.arg(0).starts_with('@'));
-        let is_first = self.redirects == 0 && !is_named && self.scope.get("internal").is_none();
-        is_first
+        let is_first_location =
+            self.redirects == 0 && !is_named_location && self.scope.get("internal").is_none();
+        is_first_location
             && assigned.by_auth_request.contains(name)
             && !assigned.by_set.contains(name)
-            && self.http.map_of(name).is_none()
+            && self.http.find_map_block(name).is_none()
             && variables::placeholder(name).is_none()
     }
 
@@ -294,7 +295,7 @@ impl<'a> SymbolicRequest<'a> {
         }
         // A group in `server_name` may have the same name.
         !has_host_groups(self.server)
-            && self.http.map_of(name).is_none()
+            && self.http.find_map_block(name).is_none()
             && variables::placeholder(name).is_none()
     }
 

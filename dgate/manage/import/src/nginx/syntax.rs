@@ -40,7 +40,7 @@ impl Directive {
     }
 }
 
-pub(super) fn named<'a>(
+pub(super) fn directives_named<'a>(
     directives: &'a [Directive],
     name: &'a str,
 ) -> impl Iterator<Item = &'a Directive> {

@@ -120,14 +120,14 @@ impl Template {
     /// Substitutes the part of the path that `paths` determines. For a prefix, only the remainder
     /// stays symbolic.
     pub(super) fn for_paths(&self, paths: &Paths) -> Self {
-        let restrict_to_known =
+        let literal_suffix =
             |text: &str, skipped: usize| Some(Piece::Text(text.get(skipped..)?.to_owned()));
         let resolve = |piece: &Piece| match (piece, paths) {
             (Piece::PathAfter(skipped), Paths::Exact(path)) => {
-                Some(vec![restrict_to_known(path, *skipped)?])
+                Some(vec![literal_suffix(path, *skipped)?])
             }
             (Piece::PathAfter(skipped), Paths::Prefix(prefix)) => Some(vec![
-                restrict_to_known(prefix, *skipped)?,
+                literal_suffix(prefix, *skipped)?,
                 Piece::PathAfter(prefix.len()),
             ]),
             _ => None,
@@ -153,7 +153,7 @@ pub(super) fn captures_in_text(regex: &Expression, text: &str) -> Captures {
 pub(super) fn captures_in_paths(regex: &Expression, paths: &Paths) -> Captures {
     match paths {
         Paths::Exact(path) => captures_in_text(regex, path),
-        Paths::Prefix(prefix) => captures_below(regex, prefix),
+        Paths::Prefix(prefix) => captures_for_prefix(regex, prefix),
         Paths::Regex(pattern) if pattern.origin() == regex.origin() => [None]
             .into_iter()
             .chain(
@@ -161,21 +161,21 @@ pub(super) fn captures_in_paths(regex: &Expression, paths: &Paths) -> Captures {
                     .map(|number| Some(Piece::Group(regex.origin().to_owned(), number).into())),
             )
             .collect(),
-        Paths::Regex(_) => captures_below(regex, "/"),
+        Paths::Regex(_) => captures_for_prefix(regex, "/"),
     }
 }
 
 /// Uses sample paths to find groups that capture a fixed part of the prefix, or the rest of the
 /// path from a fixed offset.
-fn captures_below(regex: &Expression, prefix: &str) -> Captures {
-    let mut rests = vec!["a/B-1.c/", "", "7", "a.b"];
+fn captures_for_prefix(regex: &Expression, prefix: &str) -> Captures {
+    let mut suffixes = vec!["a/B-1.c/", "", "7", "a.b"];
     if !prefix.ends_with('/') {
-        rests.extend(["/", "/a/b"]);
+        suffixes.extend(["/", "/a/b"]);
     }
     // Include the regex's literals in the samples to exercise its optional parts.
     let words = regex.source().split(|ch| "^$()|?*+[]{}\\".contains(ch));
     let words = words.filter(|word| word.contains(char::is_alphanumeric));
-    let mut samples = Vec::from_iter(rests.iter().map(|rest| format!("{prefix}{rest}")));
+    let mut samples = Vec::from_iter(suffixes.iter().map(|rest| format!("{prefix}{rest}")));
     for word in words.map(|word| word.trim_matches('/')) {
         samples.extend(
             ["", "/", "a."].map(|before| format!("{prefix}{before}{word}/a").replace("//", "/")),
@@ -205,16 +205,16 @@ fn captures_below(regex: &Expression, prefix: &str) -> Captures {
 
 /// Returns the captures for a rewritten path, or `None` unless its literal prefix guarantees a
 /// match.
-pub(super) fn captures_in_new_path(regex: &Expression, path: &Template) -> Option<Captures> {
+pub(super) fn captures_in_rewritten_path(regex: &Expression, path: &Template) -> Option<Captures> {
     let start = path.start();
-    let possible = Paths::Prefix(start.to_owned());
-    if !start.starts_with('/') || !Paths::Regex(regex.clone()).covers(&possible) {
+    let possible_paths = Paths::Prefix(start.to_owned());
+    if !start.starts_with('/') || !Paths::Regex(regex.clone()).covers(&possible_paths) {
         return None;
     }
     let in_new_path = |capture: Template| match capture.pieces() {
         [Piece::PathAfter(skipped)] => path.after(*skipped),
         _ => Some(capture),
     };
-    let captures = captures_below(regex, start).into_iter();
+    let captures = captures_for_prefix(regex, start).into_iter();
     Some(captures.map(|capture| in_new_path(capture?)).collect())
 }

@@ -18,12 +18,12 @@ pub(super) fn serve<'a>(
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let last = try_files.args.last().map_or("", String::as_str);
     if finds_nothing(&request) && !last.starts_with('=') {
-        request.passed_scopes.push(request.scope.clone());
+        request.checked_scopes.push(request.scope.clone());
         return steps::internal_redirect(request, try_files);
     }
     let mut action = handlers::upstream(&request, pass)?;
     if !fallback_is_equivalent(&request, last, &action) {
-        let text = "`try_files` beside `proxy_pass` has no translation: nginx proxies only the requests whose file exists. \
+        let text = "`try_files` combined with `proxy_pass` cannot be translated: nginx proxies only the requests whose file exists. \
             To proxy all requests, remove `try_files` and import again";
         action
             .warnings
@@ -46,7 +46,11 @@ fn finds_nothing(request: &SymbolicRequest<'_>) -> bool {
 }
 
 /// Returns whether the named location `last` handles requests the same way as the current block.
-fn fallback_is_equivalent(request: &SymbolicRequest<'_>, last: &str, own: &Action) -> bool {
+fn fallback_is_equivalent(
+    request: &SymbolicRequest<'_>,
+    last: &str,
+    current_action: &Action,
+) -> bool {
     let tried = static_files::tried_files(request).unwrap_or_default();
     let keeps_path = tried
         .iter()
@@ -54,19 +58,22 @@ fn fallback_is_equivalent(request: &SymbolicRequest<'_>, last: &str, own: &Actio
     if !keeps_path || !last.starts_with('@') {
         return false;
     }
-    let Some(named) = page_locations::enter(request, last).filter(page_locations::always_proxies)
+    let Some(fallback_request) =
+        page_locations::enter(request, last).filter(page_locations::always_proxies)
     else {
         return false;
     };
-    let other = named
+    let fallback_action = fallback_request
         .pass_directive()
-        .map(|pass| handlers::upstream(&named, pass));
-    let Some(Ok(mut other)) = other else {
+        .map(|pass| handlers::upstream(&fallback_request, pass));
+    let Some(Ok(mut fallback_action)) = fallback_action else {
         return false;
     };
-    if crate::draft::has_blocking_warning(&other.warnings) {
+    if crate::draft::has_blocking_warning(&fallback_action.warnings) {
         return false;
     }
-    other.warnings.clone_from(&own.warnings);
-    other == *own
+    fallback_action
+        .warnings
+        .clone_from(&current_action.warnings);
+    fallback_action == *current_action
 }

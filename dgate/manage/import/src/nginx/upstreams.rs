@@ -2,7 +2,7 @@
 
 use super::locations::modifier_and_path;
 use super::symbolic_request::SymbolicRequest;
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use super::template::{Piece, Template};
 use crate::draft::ImportWarning;
 use serde_json::{Value, json};
@@ -33,7 +33,8 @@ impl Endpoint {
 }
 
 pub(super) fn find<'a>(directives: &'a [Directive], name: &str) -> Option<&'a Directive> {
-    named(directives, "upstream").find(|upstream| upstream.arg(0).eq_ignore_ascii_case(name))
+    directives_named(directives, "upstream")
+        .find(|upstream| upstream.arg(0).eq_ignore_ascii_case(name))
 }
 
 /// Returns the servers of `upstream`, or `address` if there is no `upstream` block.
@@ -73,7 +74,7 @@ pub(super) fn endpoints(
             is_backup: server.has_arg("backup"),
         }
     };
-    let servers = named(upstream.children(), "server");
+    let servers = directives_named(upstream.children(), "server");
     servers
         .filter(|server| !server.has_arg("down"))
         .map(endpoint)
@@ -93,7 +94,7 @@ pub(super) fn load_balancer(upstream: &Directive, warnings: &mut Vec<ImportWarni
             ("hash", Some(key)) => balancer = json!({"policy": "hash", "on": key}),
             (name, _) => warnings.push(ImportWarning::note(
                 &directive.source_pos,
-                format!("`{name}` is left out"),
+                format!("`{name}` is omitted"),
             )),
         }
     }

@@ -28,13 +28,13 @@ pub(super) fn split<'a>(
         return None;
     }
     let mut outcomes = Vec::new();
-    for case in steps::cases(request, block, conditions::RAW_PATH, &condition.test).ok()? {
+    for case in steps::cases(request, block, conditions::RAW_PATH, &condition.predicate).ok()? {
         let mut request = case.request;
         if !case.is_match {
             outcomes.push(Outcome::Continues(request));
             continue;
         }
-        let text = "this `if` tests only the path now: a request with a query is redirected too, and keeps it";
+        let text = "this `if` now tests only the path: requests with a query string are also redirected, and the query is preserved";
         request
             .warnings
             .push(ImportWarning::note(&block.source_pos, text));
@@ -48,14 +48,17 @@ pub(super) fn split<'a>(
 }
 
 fn tests_whole_path(condition: &Condition) -> bool {
-    let Predicate::Matches(regex) = &condition.test else {
+    let Predicate::Matches(regex) = &condition.predicate else {
         return false;
     };
     let source = regex.source().trim_start_matches("(?i)");
-    let names_query =
+    let mentions_query =
         source.contains(['=', '&', '%']) || source.contains(r"\?") || source.contains("[?]");
-    let is_whole = source.starts_with('^') && source.ends_with('$');
-    condition.variable == "request_uri" && !condition.is_negated && is_whole && !names_query
+    let is_fully_anchored = source.starts_with('^') && source.ends_with('$');
+    condition.variable == "request_uri"
+        && !condition.is_negated
+        && is_fully_anchored
+        && !mentions_query
 }
 
 /// Whether the URL's path ends with a capture group. This excludes login redirects, which have a

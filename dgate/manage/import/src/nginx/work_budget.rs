@@ -3,7 +3,7 @@
 //! One unit is roughly one automaton step or one comparison of two request sets. Once the budget is
 //! exhausted, comparisons return early and the result must be discarded.
 
-use super::syntax::{Directive, named};
+use super::syntax::{Directive, directives_named};
 use std::cell::Cell;
 
 /// The work budget of one translation, which amounts to a few seconds.
@@ -55,7 +55,7 @@ pub(super) fn check(block: &Directive) -> Result<(), String> {
 /// Rejects an oversized configuration before translation starts.
 pub(super) fn check_counts(block: &[Directive]) -> Result<(), String> {
     for (name, limit) in MAX_COUNTS {
-        if let Some(Directive { source_pos, .. }) = named(block, name).nth(limit) {
+        if let Some(Directive { source_pos, .. }) = directives_named(block, name).nth(limit) {
             return Err(format!(
                 "{source_pos}: a block can have at most {limit} `{name}` directives: import one part at a time"
             ));

@@ -4,7 +4,7 @@ use super::scope::Scope;
 use super::syntax::Directive;
 use std::collections::BTreeMap;
 
-pub(super) fn burst_of(limit: &Directive) -> u32 {
+pub(super) fn burst_size(limit: &Directive) -> u32 {
     limit
         .option("burst")
         .and_then(|burst| burst.parse().ok())
@@ -22,7 +22,7 @@ pub(super) fn largest_bursts(http: &[Directive]) -> BTreeMap<&str, u32> {
             let largest = by_zone
                 .entry(directive.option("zone").unwrap_or_default())
                 .or_insert(0);
-            *largest = burst_of(directive).max(*largest);
+            *largest = burst_size(directive).max(*largest);
         }
     }
     by_zone

@@ -25,7 +25,7 @@ const MAX_BYTES: u64 = 512 * 1024 * 1024;
 /// The number of documents requested per page.
 const PAGE_SIZE: usize = 1000;
 
-const HINT: &str = "use the address of the Admin API of DGate 1 or 2, such as http://127.0.0.1:9080; credentials go into --auth or --key";
+const HINT: &str = "use the Admin API address of DGate 1 or 2, such as http://127.0.0.1:9080; pass credentials with --auth or --key";
 
 /// An Admin API client for DGate 1 or 2.
 pub(crate) struct OldGateway {
@@ -82,7 +82,7 @@ impl OldGateway {
 
     /// Reads everything, and translates it to a bundle.
     pub(crate) fn read(&self, notes: &mut Notes) -> Result<Value, Failure> {
-        let (namespaces, origin) = self.list("namespace")?;
+        let (namespaces, version) = self.list("namespace")?;
         let mut old = json!({"namespaces": namespaces});
         for (kind, _) in KINDS
             .iter()
@@ -98,10 +98,10 @@ impl OldGateway {
         }
         let mut documents = Vec::new();
         for collection in one_or_many(&old["collections"]) {
-            if origin == OldVersion::One && collection["visibility"] == "private" {
+            if version == OldVersion::One && collection["visibility"] == "private" {
                 notes.add(&label("collection", collection), "its documents are left out: the old gateway does not list documents in a private collection")
             } else {
-                documents.extend(self.documents(collection, origin, notes)?)
+                documents.extend(self.documents(collection, version, notes)?)
             }
         }
         old["documents"] = documents.into();
@@ -111,20 +111,20 @@ impl OldGateway {
                 "left out: the old gateway does not expose secrets; set it with `dgate put secret`",
             );
         }
-        if origin == OldVersion::One && one_or_many(&old["domains"]).len() > 1 {
+        if version == OldVersion::One && one_or_many(&old["domains"]).len() > 1 {
             notes.access(
                 "domains",
                 "version 1 does not expose `priority`: set it where patterns overlap",
             );
         }
         notes.access("settings", "the Admin API does not show allow lists and authentication: `dgate import FILE` translates them");
-        bundle(&old, origin, &[], notes).map_err(|error| Failure::new(&self.base, error, HINT))
+        bundle(&old, version, &[], notes).map_err(|error| Failure::new(&self.base, error, HINT))
     }
 
     fn documents(
         &self,
         collection: &Value,
-        origin: OldVersion,
+        version: OldVersion,
         notes: &mut Notes,
     ) -> Result<Vec<Value>, Failure> {
         let namespace = encoded(&collection["namespace"]);
@@ -134,7 +134,7 @@ impl OldGateway {
         let mut start = 0;
         loop {
             // Version 1 swaps the two parameters.
-            let range = if origin == OldVersion::One {
+            let range = if version == OldVersion::One {
                 format!("limit={start}&offset={PAGE_SIZE}")
             } else {
                 format!("limit={PAGE_SIZE}&offset={start}")
@@ -174,7 +174,7 @@ impl OldGateway {
         status: u16,
         mut body: Value,
     ) -> Result<(Vec<Value>, OldVersion), Failure> {
-        let origin = if body["success"].is_null() {
+        let version = if body["success"].is_null() {
             OldVersion::One
         } else {
             OldVersion::Two
@@ -184,12 +184,12 @@ impl OldGateway {
             status,
             take(&mut body, "data").or_else(|| take(&mut body, "documents")),
         ) {
-            (200, Some(Value::Array(all))) => Ok((all, origin)),
-            (200, Some(Value::Null)) if body["success"] != false => Ok((Vec::new(), origin)),
-            (200, None) if is_empty => Ok((Vec::new(), origin)),
+            (200, Some(Value::Array(all))) => Ok((all, version)),
+            (200, Some(Value::Null)) if body["success"] != false => Ok((Vec::new(), version)),
+            (200, None) if is_empty => Ok((Vec::new(), version)),
             (200, _) => Err(self.failure(
                 path,
-                "the response is not a list of DGate 1 or 2; for this version, use `dgate export`",
+                "the response is not a DGate 1 or 2 resource list; for the current version, use `dgate export`",
             )),
             (500.., _) => Err(Failure::new(
                 format!("GET {}/api/v1/{path}", self.base),
@@ -202,7 +202,7 @@ impl OldGateway {
 
     /// Sends a request and returns the status and JSON body, which is null if it cannot be parsed.
     fn get(&self, path: &str) -> Result<(u16, Value), Failure> {
-        let failed = |error| match error {
+        let to_failure = |error| match error {
             ureq::Error::BodyExceedsLimit(_) => self.failure(path, "the responses exceed 512MiB"),
             error => self.failure(path, &error.to_string()),
         };
@@ -210,9 +210,9 @@ impl OldGateway {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        let mut response = request.call().map_err(failed)?;
+        let mut response = request.call().map_err(to_failure)?;
         let body = response.body_mut().with_config().limit(self.budget.get());
-        let body = body.read_to_vec().map_err(failed)?;
+        let body = body.read_to_vec().map_err(to_failure)?;
         self.budget
             .set(self.budget.get().saturating_sub(body.len() as u64));
         Ok((

@@ -66,7 +66,7 @@ pub(crate) fn file(
     if !old.is_object() {
         return Err("a configuration must be a map of fields".into());
     }
-    let origin = origin.unwrap_or_else(|| guess_origin(old, notes));
+    let origin = origin.unwrap_or_else(|| detect_version(old, notes));
     let mut new = translate(old, &[SETTINGS], "", notes);
     // Fields that need more than a rename are stored under temporary names that start with `_`.
     let mut take_temporary = |name| take(&mut new, name).unwrap_or_default();
@@ -175,7 +175,7 @@ fn note_unknown_kinds(resources: &Value, notes: &mut Notes) {
         .extend(unknown.map(|(field, _)| format!("proxy.init_resources.{field}")));
 }
 
-fn guess_origin(old: &Value, notes: &mut Notes) -> OldVersion {
+fn detect_version(old: &Value, notes: &mut Notes) -> OldVersion {
     // Ignore module source code and documents, which may contain arbitrary strings.
     let lists = &old["proxy"]["init_resources"];
     let modules = one_or_many(&lists["modules"])

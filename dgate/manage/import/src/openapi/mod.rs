@@ -170,14 +170,14 @@ impl Translation<'_> {
             return Err(self.document.error(path.span, "a path must begin with `/`"));
         }
         let Some(referred) = self.document.resolve(item)? else {
-            let text = format!("`{}` is left out: its `$ref` cannot be followed", path.text);
+            let text = format!("`{}` is omitted: its `$ref` cannot be followed", path.text);
             self.draft
                 .warnings
                 .push(ImportWarning::note(&source_pos, text));
             return Ok(());
         };
         let Some(template) = paths::Template::parse(&path.text) else {
-            let text = format!("`{}` is left out: the path is invalid", path.text);
+            let text = format!("`{}` is omitted: the path is invalid", path.text);
             self.draft
                 .warnings
                 .push(ImportWarning::note(&source_pos, text));
@@ -220,7 +220,7 @@ impl Translation<'_> {
         let identity = (method.clone(), template.shape.clone());
         if let Some(line) = self.route_lines.get(&identity) {
             let text = format!(
-                "`{method} {}` is left out: the operation in line {line} gets the same requests",
+                "`{method} {}` is omitted: the operation in line {line} gets the same requests",
                 template.pattern
             );
             self.draft

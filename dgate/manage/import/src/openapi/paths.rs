@@ -12,12 +12,12 @@ pub(super) struct Template {
 }
 
 impl Template {
-    pub(super) fn parse(written: &str) -> Option<Self> {
-        let path = written.split(['?', '#']).next()?.trim_end();
+    pub(super) fn parse(source: &str) -> Option<Self> {
+        let path = source.split(['?', '#']).next()?.trim_end();
         let mut template = Self {
             pattern: String::new(),
             shape: String::new(),
-            had_query: written.contains(['?', '#']),
+            had_query: source.contains(['?', '#']),
         };
         let mut names = Vec::new();
         // `{?page}` is an RFC 6570 query expansion.
@@ -52,11 +52,11 @@ impl Template {
     }
 }
 
-fn unused_name(written: &str, used: &[String]) -> String {
-    let is_other = |ch: char| !ch.is_ascii_alphanumeric() && !matches!(ch, '_' | '-');
-    let stem = match written.trim_matches(is_other) {
+fn unused_name(source: &str, used: &[String]) -> String {
+    let is_invalid_char = |ch: char| !ch.is_ascii_alphanumeric() && !matches!(ch, '_' | '-');
+    let stem = match source.trim_matches(is_invalid_char) {
         "" => "value".to_owned(),
-        name => name.replace(is_other, "_"),
+        name => name.replace(is_invalid_char, "_"),
     };
     let mut name = stem.clone();
     let mut number = 1;

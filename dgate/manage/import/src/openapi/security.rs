@@ -86,7 +86,7 @@ pub(super) fn other_gateway_warnings(
             continue;
         }
         let text = format!(
-            "`{}` is for another gateway, and has no translation",
+            "`{}` is for another gateway, and cannot be translated",
             key.text
         );
         let warning = ImportWarning::blocking(&document.source_pos(key.span), text);

@@ -54,14 +54,14 @@ impl<'a> Servers<'a> {
         owners: &[&Node],
         draft: &mut Draft,
     ) -> Result<String, String> {
-        let own_server = owners.iter().find_map(|owner| first_server(owner));
-        let url = self.url(own_server)?;
+        let override_server = owners.iter().find_map(|owner| first_server(owner));
+        let url = self.url(override_server)?;
         if let Some(name) = self.names.get(&url) {
             return Ok(name.clone());
         }
         let title = self.document.root.at("/info/title").and_then(Node::as_str);
         let address = url.split_once("://").map_or("", |(_, address)| address);
-        let title = title.filter(|title| own_server.is_none() && title.is_ascii());
+        let title = title.filter(|title| override_server.is_none() && title.is_ascii());
         let preferred_name = title.unwrap_or(address);
         let name = draft.reserve_name(Kind::Service, preferred_name);
         let mut service = json!({"name": name, "urls": [url]});
@@ -79,10 +79,12 @@ impl<'a> Servers<'a> {
         Ok(name)
     }
 
-    fn url(&self, own_server: Option<&Node>) -> Result<String, String> {
+    fn url(&self, override_server: Option<&Node>) -> Result<String, String> {
         let root = self.document.root;
         let main_server = first_server(root);
-        let own = own_server.map(|server| self.read(server)).transpose()?;
+        let override_url = override_server
+            .map(|server| self.read(server))
+            .transpose()?;
         let main = match main_server.map(|server| self.read(server)) {
             Some(Ok(url)) => url,
             Some(Err(error)) if self.upstream.as_ref().is_none_or(|url| url.path.is_empty()) => {
@@ -93,19 +95,21 @@ impl<'a> Servers<'a> {
         if let Some(Url {
             origin: Some(origin),
             path,
-        }) = &own
+        }) = &override_url
             && Some(origin) != main.origin.as_ref()
         {
             return Ok(format!("{origin}{path}"));
         }
         let upstream = self.upstream.as_ref();
         let Some(origin) = upstream.unwrap_or(&main).origin.as_ref() else {
-            let span = own_server
+            let span = override_server
                 .or(main_server)
                 .map_or(root.span, |server| server.span);
             return Err(self.document.error(span, &format!("the first server is missing, or its URL has no `http://` or `https://`: {UPSTREAM_HINT}")));
         };
-        let with_path = own.as_ref().or(upstream.filter(|url| !url.path.is_empty()));
+        let with_path = override_url
+            .as_ref()
+            .or(upstream.filter(|url| !url.path.is_empty()));
         Ok(format!("{origin}{}", with_path.unwrap_or(&main).path))
     }
 

@@ -57,7 +57,7 @@ fn the_first_of_two_equivalent_paths_wins() {
     );
     assert_eq!(names, ["show-pet", "put-a-name", "preflights-app"]);
     assert!(
-        output.contains("api.yaml:5: `GET /a/{name}` is left out"),
+        output.contains("api.yaml:5: `GET /a/{name}` is omitted"),
         "{output}"
     );
 }

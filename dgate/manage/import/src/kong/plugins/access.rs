@@ -9,7 +9,7 @@ pub(super) fn acl(translator: &mut PluginTranslator) -> Result<(), String> {
     translator.check_fields("allow deny whitelist blacklist hide_groups_header include_consumer_groups always_use_authenticated_groups");
     for field in ["include_consumer_groups", "always_use_authenticated_groups"] {
         if translator.config.flag(field, false)? {
-            translator.fail_closed(field, &format!("`{field}` has no translation"));
+            translator.fail_closed(field, &format!("`{field}` cannot be translated"));
         }
     }
     let config = lists(translator, group_name)?;
@@ -58,13 +58,13 @@ fn lists(translator: &PluginTranslator, convert: fn(&str) -> String) -> Result<V
 pub(super) fn request_validator(translator: &mut PluginTranslator) -> Result<(), String> {
     translator.check_fields("body_schema version allowed_content_types verbose_response content_type_parameter_validation");
     let Some(text) = translator.config.string("body_schema")? else {
-        translator.fail_closed("body_schema", "only a `body_schema` has a translation");
+        translator.fail_closed("body_schema", "only `body_schema` is supported");
         return Ok(());
     };
     if translator.config.string("version")? != Some("draft4") {
         translator.fail_closed(
             "version",
-            "only a schema with `version: draft4` has a translation",
+            "only schemas with `version: draft4` are supported",
         );
         return Ok(());
     }

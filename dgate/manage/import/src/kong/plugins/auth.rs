@@ -23,7 +23,10 @@ pub(super) fn key_auth(translator: &mut PluginTranslator) -> Result<(), String> 
         ),
     }
     if translator.config.flag("key_in_body", false)? {
-        translator.note("key_in_body", "a key in the body gets 401");
+        translator.note(
+            "key_in_body",
+            "keys in the request body are not supported and are rejected with 401",
+        );
     }
     translator.add("key-auth", config);
     Ok(())
@@ -66,11 +69,11 @@ pub(super) fn hmac_auth(translator: &mut PluginTranslator) -> Result<(), String>
         .iter()
         .all(is_always_signed)
     {
-        translator.fail_closed("enforce_headers", "`enforce_headers` has no translation");
+        translator.fail_closed("enforce_headers", "`enforce_headers` cannot be translated");
     }
     translator.note(
         "",
-        "`Authorization: hmac` gets 401, so clients must sign as in RFC 9421",
+        "`Authorization: hmac` is rejected with 401: clients must use RFC 9421 signatures",
     );
     translator.add("hmac-auth", config);
     Ok(())
@@ -103,7 +106,7 @@ pub(super) fn jwt(translator: &mut PluginTranslator) -> Result<(), String> {
     {
         translator.fail_closed(
             "maximum_expiration",
-            "`maximum_expiration` has no translation",
+            "`maximum_expiration` cannot be translated",
         );
     }
     if translator.config.flag("secret_is_base64", false)?
@@ -168,7 +171,7 @@ fn common_config(translator: &mut PluginTranslator) -> Result<Value, String> {
     let Some(anonymous) = translator.config.string("anonymous")? else {
         return Ok(config);
     };
-    match translator.declared.position("consumer", anonymous) {
+    match translator.kong_config.position("consumer", anonymous) {
         Some(position) => {
             config["anonymous"] = json!(translator.consumers.all[position].name);
             translator.out.anonymous = Some(position);
@@ -179,7 +182,7 @@ fn common_config(translator: &mut PluginTranslator) -> Result<Value, String> {
         }
         None => translator.note(
             "anonymous",
-            "`anonymous` is left out: the consumer is not in this file",
+            "`anonymous` is omitted: the consumer is not in this file",
         ),
     }
     Ok(config)

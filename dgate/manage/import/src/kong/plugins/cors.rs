@@ -75,21 +75,21 @@ fn origins(
     translator: &mut PluginTranslator,
     has_credentials: bool,
 ) -> Result<Vec<String>, String> {
-    let written = translator.config.strings("origins")?;
-    if written.is_empty() || written.iter().any(|origin| origin == "*") {
+    let configured_origins = translator.config.strings("origins")?;
+    if configured_origins.is_empty() || configured_origins.iter().any(|origin| origin == "*") {
         // With credentials, Kong echoes the request's origin.
         let all = if has_credentials { "/.*/" } else { "*" };
         return Ok(vec![all.to_owned()]);
     }
     let mut origins = Vec::new();
-    for text in &written {
+    for text in &configured_origins {
         match origin(text) {
             Some(origin) if origins.contains(&origin) => {}
             Some(origin) => origins.push(origin),
             None => translator.note(
                 "origins",
                 &format!(
-                    "`{text}` is left out: it is neither an origin nor a valid regular expression"
+                    "`{text}` is omitted: it is neither an origin nor a valid regular expression"
                 ),
             ),
         }
@@ -107,9 +107,9 @@ fn origin(text: &str) -> Option<String> {
     if text == "null" {
         return Some("/null/".to_owned());
     }
-    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || ".:/-".contains(ch);
-    if text.chars().all(is_plain) {
-        return plain_origin(text);
+    let is_literal_char = |ch: char| ch.is_ascii_alphanumeric() || ".:/-".contains(ch);
+    if text.chars().all(is_literal_char) {
+        return normalize_origin(text);
     }
     let inner = regex::enclosed(text.trim_start_matches('^').trim_end_matches('$'));
     // Without a colon, Kong compares only the host.
@@ -121,7 +121,7 @@ fn origin(text: &str) -> Option<String> {
     Matcher::parse(&pattern).is_ok().then_some(pattern)
 }
 
-fn plain_origin(text: &str) -> Option<String> {
+fn normalize_origin(text: &str) -> Option<String> {
     let (scheme, rest) = text.split_once("://")?;
     let authority = rest.split('/').next()?;
     let default_port = if scheme == "https" { ":443" } else { ":80" };

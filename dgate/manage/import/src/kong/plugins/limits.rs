@@ -98,7 +98,7 @@ pub(super) fn advanced_rate(translator: &mut PluginTranslator) -> Result<(), Str
     if translator.config.flag("enforce_consumer_groups", false)? {
         translator.fail_closed(
             "enforce_consumer_groups",
-            "`enforce_consumer_groups` has no translation",
+            "`enforce_consumer_groups` cannot be translated",
         );
     }
     let sizes = translator.config.numbers("window_size")?;
@@ -161,7 +161,7 @@ fn set_limit(
         }
         _ => translator.fail_closed(
             key_field,
-            &format!("`{key_field}: {key}` has no translation"),
+            &format!("`{key_field}: {key}` cannot be translated"),
         ),
     }
     if matches!(config.string(store_field)?, Some("cluster" | "redis")) {

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const FIELDS: &str = "name instance_name config _config enabled protocols run_on service route consumer consumer_group partials";
 
 /// Plugins that are safe to omit because they neither reject requests nor hide data.
-const HARMLESS: &str = "file-log http-log tcp-log udp-log syslog loggly kafka-log statsd statsd-advanced datadog prometheus \
+const OMITTABLE_PLUGINS: &str = "file-log http-log tcp-log udp-log syslog loggly kafka-log statsd statsd-advanced datadog prometheus \
     zipkin opentelemetry app-dynamics moesif acme grpc-web grpc-gateway session proxy-cache-advanced";
 
 /// A hint for untranslated plugins used with `jwt`. Kong's `jwt` cannot forward claims, so custom
@@ -46,7 +46,7 @@ pub(super) struct Translation {
 struct PluginTranslator<'a> {
     name: &'a str,
     config: &'a Entity,
-    declared: &'a KongConfig,
+    kong_config: &'a KongConfig,
     consumers: &'a Consumers,
     out: Translation,
 }
@@ -80,12 +80,12 @@ fn find_translation(name: &str) -> Option<(u32, Translate)> {
 
 pub(super) fn translate(
     plugin: &Plugin,
-    declared: &KongConfig,
+    kong_config: &KongConfig,
     consumers: &Consumers,
 ) -> Result<Translation, String> {
     let name = plugin.name.as_str();
     let Some((priority, translate)) = find_translation(name) else {
-        let warnings = vec![unsupported_plugin_warning(plugin, declared)];
+        let warnings = vec![unsupported_plugin_warning(plugin, kong_config)];
         return Ok(Translation {
             warnings,
             ..Translation::default()
@@ -102,14 +102,14 @@ pub(super) fn translate(
     let mut translator = PluginTranslator {
         name,
         config: &plugin.config,
-        declared,
+        kong_config,
         consumers,
         out,
     };
     translate(&mut translator)?;
     let mut translation = translator.out;
     let protocols = plugin.entity.strings("protocols")?;
-    let has = |wanted: &str| protocols.iter().any(|protocol| protocol == wanted);
+    let has = |scheme: &str| protocols.iter().any(|protocol| protocol == scheme);
     let runs_for_all = protocols.is_empty() || has("http") && has("https");
     if !runs_for_all {
         translation.warnings.push(
@@ -126,26 +126,27 @@ pub(super) fn translate(
 
 pub(super) fn is_harmless(plugin: &Plugin) -> bool {
     let is_lua = matches!(plugin.name.as_str(), "pre-function" | "post-function");
-    has_word(HARMLESS, &plugin.name) || is_lua && plugin.config.fields().all(|phase| phase == "log")
+    has_word(OMITTABLE_PLUGINS, &plugin.name)
+        || is_lua && plugin.config.fields().all(|phase| phase == "log")
 }
 
-fn unsupported_plugin_warning(plugin: &Plugin, declared: &KongConfig) -> ImportWarning {
+fn unsupported_plugin_warning(plugin: &Plugin, kong_config: &KongConfig) -> ImportWarning {
     let advice = match plugin.name.as_str() {
         "prometheus" => ": the Admin API has `/metrics`",
         "zipkin" | "opentelemetry" => ": see `telemetry`",
         "acme" => ": see `proxy.tls.acme`",
-        "grpc-web" => ": see `grpc_web` of a service",
+        "grpc-web" => ": see the service's `grpc_web`",
         "openid-connect" | "oidc" | "jwt-keycloak" => ": see the plugins `oidc` and `jwt`",
-        "mtls-auth" => ": see `mtls` of a domain",
-        "pre-function" | "post-function" => ": write a module for its Lua",
+        "mtls-auth" => ": see the domain's `mtls`",
+        "pre-function" | "post-function" => ": port its Lua code to a module",
         name if name.ends_with("-log") => ": DGate has an access log",
         _ => "",
     };
-    let mut text = format!("the plugin `{}` has no translation{advice}", plugin.name);
+    let mut text = format!("the plugin `{}` cannot be translated{advice}", plugin.name);
     if is_harmless(plugin) {
         return plugin.entity.note("name", text);
     }
-    if declared.plugins.iter().any(|other| other.name == "jwt") {
+    if kong_config.plugins.iter().any(|other| other.name == "jwt") {
         text.push_str(CLAIMS_ADVICE);
     }
     plugin.entity.blocking_warning("name", text)
@@ -153,27 +154,27 @@ fn unsupported_plugin_warning(plugin: &Plugin, declared: &KongConfig) -> ImportW
 
 fn consumer_scope_warning(plugin: &Plugin) -> ImportWarning {
     let name = plugin.name.as_str();
-    let is_for_one = !plugin.scope.is_for_group;
+    let is_single_consumer = !plugin.scope.is_for_group;
     let note = |text: &str| {
         plugin
             .entity
             .note("name", format!("`{name}` on a consumer {text}"))
     };
     match name {
-        "rate-limiting" | "rate-limiting-advanced" if is_for_one => note(
-            "has become a number in its `metadata`. It overrides a per-consumer limit and shares its counter; other limits still apply",
+        "rate-limiting" | "rate-limiting-advanced" if is_single_consumer => note(
+            "was converted to a limit in its `metadata`. It overrides a per-consumer limit and shares its counter; other limits still apply",
         ),
-        "request-termination" if is_for_one => {
-            note("has become a group that `acl` denies with 403")
+        "request-termination" if is_single_consumer => {
+            note("was converted to a group that `acl` denies with 403")
         }
         "ip-restriction" => plugin.entity.blocking_warning(
             "name",
-            "`ip-restriction` on a consumer has no translation: add a route with `clients`, and let `acl` deny the consumer on the others",
+            "`ip-restriction` on a consumer cannot be translated: add a route with `clients`, and let `acl` deny the consumer on the others",
         ),
-        "correlation-id" | "cors" | "proxy-cache" => note("is left out"),
+        "correlation-id" | "cors" | "proxy-cache" => note("is omitted"),
         _ => plugin.entity.blocking_warning(
             "name",
-            format!("`{name}` on a consumer or group has no translation"),
+            format!("`{name}` on a consumer or group cannot be translated"),
         ),
     }
 }

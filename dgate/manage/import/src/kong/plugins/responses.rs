@@ -94,7 +94,7 @@ pub(super) fn cache(translator: &mut PluginTranslator) -> Result<(), String> {
     if !methods.is_empty() && !methods.iter().any(|method| method == "GET") {
         translator.note(
             "request_method",
-            "it is left out, because only responses to GET can be stored",
+            "it is omitted, because only responses to GET can be stored",
         );
         return Ok(());
     }

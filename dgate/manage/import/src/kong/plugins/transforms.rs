@@ -42,7 +42,7 @@ pub(super) fn request(translator: &mut PluginTranslator) -> Result<(), String> {
             |path: &String| path.starts_with(['/', '{']) && !path.contains(['?', '#', '*', ' ']);
         translator.out.upstream_path = with_placeholders(uri).filter(is_path);
         if translator.out.upstream_path.is_none() {
-            translator.fail_closed("replace", "this `uri` has no translation");
+            translator.fail_closed("replace", "this `uri` cannot be translated");
         }
     }
     let changes_body = |operation: &str| !config[operation]["json"].is_null();
@@ -123,7 +123,7 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
     if part == "headers" && is_connection_header(name) {
         return translator.note(
             operation,
-            &format!("`{name}` is left out: it belongs to the connection"),
+            &format!("`{name}` is omitted: connection-level headers cannot be modified"),
         );
     }
     if part == "headers" && is_request && lower == "host" {
@@ -138,7 +138,7 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
     let value = value_of(item, is_request).filter(|_| !has_nested_fields);
     let Some(value) = value else {
         let text = format!(
-            "`{}`: what `{operation}` does with `{name}` has no translation",
+            "`{}`: the `{operation}` operation on `{name}` cannot be translated",
             translator.name
         );
         return translator
@@ -161,7 +161,7 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
     if !config[operation][part][&key].is_null() {
         return translator.note(
             operation,
-            &format!("`{operation}` has only the first value for `{name}`"),
+            &format!("`{operation}` uses only the first value for `{name}`"),
         );
     }
     if is_request && item.value.contains("$(") {

@@ -44,13 +44,13 @@ pub(super) struct Services {
 }
 
 impl Services {
-    pub(super) fn read(declared: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
+    pub(super) fn read(kong_config: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
         let mut all = Vec::new();
-        for entity in &declared.services {
-            let service = Service::read(entity, declared, draft)?;
+        for entity in &kong_config.services {
+            let service = Service::read(entity, kong_config, draft)?;
             if !service.is_enabled {
                 let text = format!(
-                    "the service `{}` is left out with its routes: it is not enabled",
+                    "the service `{}` is not enabled, so it and its routes are omitted",
                     service.name
                 );
                 draft.warnings.push(entity.note("enabled", text));
@@ -63,7 +63,7 @@ impl Services {
 
     pub(super) fn finish(self, draft: &mut Draft) {
         for service in self.all.iter().filter(|service| service.is_enabled) {
-            let fields_of = |name: &str, path: &str| {
+            let service_fields = |name: &str, path: &str| {
                 let mut fields = service.settings.clone();
                 fields["name"] = json!(name);
                 fields["urls"] = json!(service.urls(path));
@@ -74,10 +74,10 @@ impl Services {
                 );
                 fields
             };
-            let fields = fields_of(&service.name, service.path.trim_end_matches('/'));
+            let fields = service_fields(&service.name, service.path.trim_end_matches('/'));
             draft.add(Kind::Service, fields, service.warnings.clone());
             if let Some(name) = &service.root_name {
-                draft.add(Kind::Service, fields_of(name, ""), Vec::new());
+                draft.add(Kind::Service, service_fields(name, ""), Vec::new());
             }
         }
     }
@@ -103,7 +103,7 @@ impl Service {
             .clone()
     }
 
-    fn read(entity: &Entity, declared: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
+    fn read(entity: &Entity, kong_config: &KongConfig, draft: &mut Draft) -> Result<Self, String> {
         let address = Address::read(entity)?;
         let preferred_name = entity.string("name")?.unwrap_or(&address.host);
         let mut service = Self {
@@ -117,8 +117,8 @@ impl Service {
             endpoints: Vec::new(),
             settings: json!({}),
         };
-        let upstream = declared.position("upstream", &address.host);
-        let upstream = upstream.map(|position| &declared.upstreams[position]);
+        let upstream = kong_config.position("upstream", &address.host);
+        let upstream = upstream.map(|position| &kong_config.upstreams[position]);
         match upstream {
             Some(upstream) => upstream::apply(upstream, &address, &mut service)?,
             None => service.endpoints.push(Endpoint {
@@ -132,7 +132,7 @@ impl Service {
         }
         if matches!(address.protocol.as_str(), "tls" | "udp") {
             let text = format!(
-                "a service cannot have the protocol `{}`: use `tcp://` if appropriate",
+                "unsupported service protocol `{}`: use `tcp://` if appropriate",
                 address.protocol
             );
             service
@@ -140,13 +140,13 @@ impl Service {
                 .push(entity.blocking_warning("protocol", text));
         }
         if address.scheme() == "https" {
-            service.read_tls(entity, upstream, declared)?;
+            service.read_tls(entity, upstream, kong_config)?;
         }
         service.read_timeouts(entity)?;
         Ok(service)
     }
 
-    /// Translates retries and timeouts, omitting Kong's default values.
+    /// Translates retries and timeouts, omitting Kong's defaults (5 retries and 60 seconds). Retries are capped at 100.
     fn read_timeouts(&mut self, entity: &Entity) -> Result<(), String> {
         if let Some(retries) = entity.amount("retries")?.filter(|retries| *retries != 5) {
             let attempts = retries
@@ -168,16 +168,16 @@ impl Service {
         &mut self,
         entity: &Entity,
         upstream: Option<&ParentEntity>,
-        declared: &KongConfig,
+        kong_config: &KongConfig,
     ) -> Result<(), String> {
         let owner = match upstream {
             Some(upstream) if !entity.has("client_certificate") => &upstream.entity,
             _ => entity,
         };
         if let Some(position) =
-            declared.resolve_reference(owner, "client_certificate", "certificate")?
+            kong_config.resolve_reference(owner, "client_certificate", "certificate")?
         {
-            let certificate = &declared.certificates[position].entity;
+            let certificate = &kong_config.certificates[position].entity;
             self.settings["tls"]["client_cert"] = json!(certificate.required_string("cert")?);
             self.settings["tls"]["client_key"] = json!(certificate.required_string("key")?);
         }
@@ -192,12 +192,12 @@ impl Service {
             if entity.has("tls_verify") || !is_public {
                 self.settings["tls"]["skip_verify"] = json!(true);
             } else {
-                let text = "unlike Kong, DGate verifies the certificate of the upstream: see `tls` of a service";
+                let text = "unlike Kong, DGate verifies the upstream's certificate: see the service's `tls` setting";
                 self.warnings.push(entity.note("url", text));
             }
             return Ok(());
         }
-        let mut trusted = Vec::new();
+        let mut ca_certificates = Vec::new();
         for id in entity.strings("ca_certificates")? {
             let has_id = |authority: &&Entity| authority.string("id") == Ok(Some(&id));
             let missing = || {
@@ -206,37 +206,37 @@ impl Service {
                     "refers to a certificate that is not in this file",
                 )
             };
-            let authority = declared
+            let authority = kong_config
                 .authorities
                 .iter()
                 .find(has_id)
                 .ok_or_else(missing)?;
-            trusted.push(authority.required_string("cert")?);
+            ca_certificates.push(authority.required_string("cert")?);
         }
-        if !trusted.is_empty() {
-            self.settings["tls"]["ca_cert"] = json!(trusted.join("\n"));
+        if !ca_certificates.is_empty() {
+            self.settings["tls"]["ca_cert"] = json!(ca_certificates.join("\n"));
         }
         Ok(())
     }
 
     fn urls(&self, path: &str) -> Vec<Value> {
         let first_weight = self.endpoints.first().map_or(0, |first| first.weight);
-        let are_equal = first_weight > 0
+        let has_equal_weights = first_weight > 0
             && self
                 .endpoints
                 .iter()
                 .all(|endpoint| endpoint.weight == first_weight);
-        let url_of = |endpoint: &Endpoint| {
+        let endpoint_json = |endpoint: &Endpoint| {
             let url = format!("{}{path}", endpoint.origin);
             if endpoint.is_backup {
-                json!({"url": url, "weight": if are_equal { 1 } else { endpoint.weight }, "backup": true})
-            } else if are_equal {
+                json!({"url": url, "weight": if has_equal_weights { 1 } else { endpoint.weight }, "backup": true})
+            } else if has_equal_weights {
                 json!(url)
             } else {
                 json!({"url": url, "weight": endpoint.weight})
             }
         };
-        self.endpoints.iter().map(url_of).collect()
+        self.endpoints.iter().map(endpoint_json).collect()
     }
 }
 

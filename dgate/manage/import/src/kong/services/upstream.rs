@@ -34,13 +34,13 @@ pub(super) fn apply(
     {
         service.warnings.push(entity.note(
             "hash_fallback",
-            "`hash_fallback` is left out: a request without the key goes to any endpoint",
+            "`hash_fallback` is omitted: a request without the key goes to any endpoint",
         ));
     }
     if entity.string("hash_on")? == Some("uri_capture") {
         service.warnings.push(entity.note(
             "hash_on",
-            "`hash_on: uri_capture` has become the whole path",
+            "`hash_on: uri_capture` was converted to a hash of the entire path",
         ));
     }
     let checks = entity.child("healthchecks")?;
@@ -109,13 +109,14 @@ fn active_check(active: &Entity, service: &mut Service) -> Result<Option<Value>,
         return Ok(Some(check));
     }
     if active.string("type")? == Some("tcp") {
-        service.warnings.push(active.note("type", "the active check of type `tcp` is left out: DGate skips an endpoint that refuses connections anyway"));
+        service.warnings.push(active.note("type", "the active check of type `tcp` is omitted: DGate skips an endpoint that refuses connections anyway"));
         return Ok(None);
     }
     if active.has("headers") {
-        service
-            .warnings
-            .push(active.note("headers", "the active check sends no `headers`"));
+        service.warnings.push(active.note(
+            "headers",
+            "`headers` is not supported in active health checks",
+        ));
     }
     if let Some(path) = active.string("http_path")?.filter(|path| *path != "/") {
         check["path"] = json!(path);
