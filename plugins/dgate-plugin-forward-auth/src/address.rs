@@ -14,7 +14,7 @@ pub(crate) fn split(address: &str, setup: &Setup) -> Result<(String, Uri), Field
     };
     // Existing configurations may use this deprecated form, which refers to a socket in the root
     // directory.
-    let detail = format!("a Unix socket in `address` is deprecated: use a URL such as `{EXAMPLE}`");
+    let detail = format!("`address` names a Unix socket: use a URL such as `{EXAMPLE}`");
     setup.warn_outdated("/address", &detail);
     let url = parse(&format!("http://{socket_and_path}"))?;
     let endpoint = url.origin().replacen("http", "unix", 1);
