@@ -80,7 +80,7 @@ async fn main() -> ExitCode {
 
 /// Initializes logging. Like the gateway, a long-running controller logs JSON unless stderr is a
 /// terminal.
-fn start_log(is_command: bool) {
+fn start_log(runs_once: bool) {
     let filter = EnvFilter::try_from_default_env();
     let is_terminal = std::io::stderr().is_terminal();
     let log = tracing_subscriber::fmt()
@@ -88,7 +88,7 @@ fn start_log(is_command: bool) {
         .with_writer(std::io::stderr)
         .with_ansi(is_terminal)
         .with_target(false);
-    if is_command {
+    if runs_once {
         log.without_time().init();
     } else if is_terminal {
         log.init();

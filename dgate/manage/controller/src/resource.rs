@@ -201,9 +201,9 @@ pub(crate) struct DesiredResource {
 
 impl DesiredResource {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let [own, theirs] = [&self.resource, &other.resource];
-        let is_equal = Arc::ptr_eq(own, theirs)
-            || (own.fingerprint == theirs.fingerprint && own.dependencies == theirs.dependencies);
+        let [left, right] = [&self.resource, &other.resource];
+        let is_equal = Arc::ptr_eq(left, right)
+            || (left.fingerprint == right.fingerprint && left.dependencies == right.dependencies);
         is_equal && self.priority == other.priority
     }
 }

@@ -1,8 +1,8 @@
-//! Keeps the gateway's last good state for objects whose inputs cannot be read, while all other
-//! changes are applied.
+//! Keeps the gateway's last good state for objects whose inputs cannot be read, while all other changes are applied.
 //!
-//! A restarted controller has no earlier translation, so it recognizes the resources to keep by
-//! their tags.
+//! An *input* is an object that a translation reads, such as the Secret with an Ingress's passwords. If the API server temporarily fails to return that Secret, applying the incomplete translation would break a working route. The Ingress is therefore *frozen*: its gateway resources are neither updated nor deleted until the Secret can be read again.
+//!
+//! A restarted controller has no earlier translation, so it relies on the resources' *input tags*, which record the inputs and the object version that each resource was built from.
 
 use super::change::Change;
 use crate::resource::{ResourceKey, SourceId, is_input_tag};
@@ -33,17 +33,16 @@ impl StoredResource {
 /// The sources whose resources must stay in the gateway.
 #[derive(Default, PartialEq)]
 pub(crate) struct Hold {
-    /// Objects with an incomplete translation, each with the tags of its unavailable inputs. If the
-    /// gateway has all these tags, it serves the same version of the object with those inputs, so
-    /// its resources are frozen. Otherwise the translation is applied, which fails closed: a new
-    /// restriction must not leave an earlier public route in place.
+    /// Objects with an incomplete translation, each with the tags of its unavailable inputs.
+    ///
+    /// If the gateway has all these tags, it already serves this version of the object, so the object is frozen. Otherwise the object may have gained a restriction, and freezing it could leave a route public. The incomplete translation is then applied, which makes its routes fail closed.
     pub(crate) objects: HashMap<SourceId, Vec<String>>,
     /// Inputs, such as TLS Secrets, whose resources can be updated but not deleted.
     pub(crate) inputs: HashSet<SourceId>,
 }
 
 impl Hold {
-    /// Removes the items that would modify held resources from a change.
+    /// Removes the writes and deletions that would affect frozen objects, and the deletions of resources that belong to `inputs`.
     pub(super) fn restrict(
         &self,
         change: &mut Change,
@@ -56,27 +55,27 @@ impl Hold {
             .values()
             .flat_map(|resource| resource.input_tags.iter())
             .collect();
-        let mut frozen = HashSet::new();
-        for (source, awaited) in &self.objects {
-            if awaited.iter().all(|tag| stored_tags.contains(tag)) {
-                frozen.insert(*source);
+        let mut frozen_sources = HashSet::new();
+        for (source, required_tags) in &self.objects {
+            if required_tags.iter().all(|tag| stored_tags.contains(tag)) {
+                frozen_sources.insert(*source);
             }
         }
         change
             .puts
-            .retain(|put| !frozen.contains(&put.desired.resource.source));
+            .retain(|put| !frozen_sources.contains(&put.desired.resource.source));
         change.deletions.retain(|key| {
-            // The references of a frozen route are unknown.
-            let may_be_referenced = !frozen.is_empty()
+            // The controller does not know which secrets, services and modules a frozen route references, so it deletes none of them while any object is frozen.
+            let may_be_referenced = !frozen_sources.is_empty()
                 && matches!(key.kind, Kind::Secret | Kind::Service | Kind::Module);
-            let is_held = stored.get(key).is_some_and(|resource| {
+            let must_remain = stored.get(key).is_some_and(|resource| {
                 // A frozen route would become public without the domain that validates its clients.
-                let may_protect = resource.has_mtls && !frozen.is_empty();
-                may_protect
-                    || frozen.contains(&resource.source)
+                let may_protect_frozen_route = resource.has_mtls && !frozen_sources.is_empty();
+                may_protect_frozen_route
+                    || frozen_sources.contains(&resource.source)
                     || self.inputs.contains(&resource.source)
             });
-            !may_be_referenced && !is_held
+            !may_be_referenced && !must_remain
         });
     }
 }

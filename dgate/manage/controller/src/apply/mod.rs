@@ -125,8 +125,9 @@ impl Applier {
         let interval = MAX_RESYNC_INTERVAL.min(RESYNC_INTERVAL_PER_RESOURCE * count);
         let needs_resync =
             observed.has_external_changes && observed.listed_at.elapsed() >= interval;
-        let retries = self.plan.has_rejections() && self.retried_at.elapsed() >= RETRY_INTERVAL;
-        if retries {
+        let should_retry =
+            self.plan.has_rejections() && self.retried_at.elapsed() >= RETRY_INTERVAL;
+        if should_retry {
             self.plan.clear_rejections();
             self.retried_at = Instant::now();
         }

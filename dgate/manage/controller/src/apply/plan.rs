@@ -224,7 +224,7 @@ impl Plan {
             Item::Put(put) => put,
             Item::Deletion(key) => {
                 tracing::warn!(
-                    "the {} `{}` stays in the gateway: {reason}",
+                    "cannot delete the {} `{}` from the gateway: {reason}",
                     key.kind.singular(),
                     key.name
                 );

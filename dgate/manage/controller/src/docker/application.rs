@@ -82,17 +82,17 @@ fn replica_group_key(container: &Container) -> Vec<&str> {
     if let (Some(project), Some(service)) = (container.label(PROJECT), container.label(SERVICE)) {
         return vec![project, service];
     }
-    let own: Vec<_> = container
+    let label_parts: Vec<_> = container
         .routing_labels()
         .flat_map(|(name, value)| [name.as_str(), value.as_str()])
         .collect();
-    let names_routes = own.iter().any(|text| {
+    let declares_routes = label_parts.iter().any(|text| {
         [".hosts", ".paths", ".rule"]
             .iter()
             .any(|end| text.ends_with(end))
     });
-    if names_routes {
-        own
+    if declares_routes {
+        label_parts
     } else {
         vec![&container.name]
     }
@@ -180,7 +180,7 @@ impl Application<'_> {
 
     fn address(&self, replica: &Container, label: Option<&str>) -> Result<IpAddr, String> {
         let owner = self.network_owner(replica);
-        let own_networks = self.own_container().map(|own| &own.networks);
+        let own_networks = self.own_container().map(|controller| &controller.networks);
         if owner.network_mode == "host" {
             let host = own_networks
                 .into_iter()
@@ -196,29 +196,30 @@ impl Application<'_> {
         // Compose names a network `PROJECT_NETWORK`.
         let with_project =
             |name: &str| format!("{}_{name}", replica.label(PROJECT).unwrap_or_default());
-        let named = |requested: &str| {
+        let find_network = |requested: &str| {
             addresses
                 .iter()
                 .find(|(name, _)| *name == requested || *name == with_project(requested))
         };
-        let shared = || {
-            addresses
-                .iter()
-                .find(|(name, _)| own_networks.is_some_and(|own| own.contains_key(*name)))
+        let shared_network = || {
+            addresses.iter().find(|(name, _)| {
+                own_networks
+                    .is_some_and(|controller_networks| controller_networks.contains_key(*name))
+            })
         };
-        let chosen = label
-            .and_then(named)
-            .or_else(|| named(self.settings.network.as_deref()?))
-            .or_else(shared);
+        let selected_network = label
+            .and_then(find_network)
+            .or_else(|| find_network(self.settings.network.as_deref()?))
+            .or_else(shared_network);
         match (chosen, &addresses[..]) {
             (Some((_, address)), _) | (None, [(_, address)]) => Ok(*address),
             (None, []) => {
-                Err("it has no address: connect it to a network of the gateway".to_owned())
+                Err("it has no IP address: connect it to one of the gateway's networks".to_owned())
             }
             (None, _) => {
                 let names: Vec<_> = addresses.iter().map(|(name, _)| *name).collect();
                 Err(format!(
-                    "it has the networks {}: select the gateway's network with `--network` or the `dgate.network` label",
+                    "it is attached to several networks ({}): select the gateway's network with `--network` or the `dgate.network` label",
                     names.join(", ")
                 ))
             }
@@ -241,10 +242,10 @@ impl Application<'_> {
     fn own_container(&self) -> Option<&Container> {
         const SHORT_ID: usize = 12;
         let hostname = &self.settings.hostname;
-        let own = self
+        let controller = self
             .all
             .iter()
             .find(|container| hostname.len() >= SHORT_ID && container.id.starts_with(hostname))?;
-        Some(self.network_owner(own))
+        Some(self.network_owner(controller))
     }
 }

@@ -85,14 +85,14 @@ impl Declaration {
                 )
             }
             ("https", "") => {
-                self.wants_https = text.parse().map_err(|_| "write `true` or `false`")?
+                self.wants_https = text.parse().map_err(|_| "expected `true` or `false`")?
             }
             ("network", "") => {}
             ("route", field) => self.set_route_field("", field, text)?,
             ("routes", rest) => {
                 let (route, field) = rest
                     .split_once('.')
-                    .ok_or("write `dgate.routes.NAME.FIELD`")?;
+                    .ok_or("expected `dgate.routes.NAME.FIELD`")?;
                 self.set_route_field(route, field, text)?;
             }
             ("service", field) => {
@@ -103,7 +103,7 @@ impl Declaration {
                 .any(|word| name.to_ascii_lowercase().contains(word)) =>
             {
                 return Err(
-                    "it is unknown, and may restrict access: write `dgate.route.FIELD`".to_owned(),
+                    "it is unknown and may restrict access: use `dgate.route.FIELD`".to_owned(),
                 );
             }
             _ => self.warnings.push(format!(
@@ -127,7 +127,7 @@ impl Declaration {
             let name = entry["name"].as_str().unwrap_or_default();
             if let Some(file) = plugin_files::referenced_by(name, &entry["config"]).first() {
                 return Err(format!(
-                    "labels cannot name a file of the gateway: remove {}",
+                    "labels cannot reference files on the gateway: remove {}",
                     file.field
                 ));
             }
@@ -155,7 +155,7 @@ fn set_field(fields: &mut Value, name: &str, text: &str, schema: &Value) -> Resu
         || name.split('.').count() > MAX_NAME_PARTS
     {
         return Err(
-            "name a field of the resource. The controller sets `name`, `namespace` and `urls`"
+            "expected a resource field other than `name`, `namespace` and `urls`, which the controller sets"
                 .to_owned(),
         );
     }
@@ -167,7 +167,7 @@ fn set_field(fields: &mut Value, name: &str, text: &str, schema: &Value) -> Resu
         let value = node.to_json();
         if value.to_string().len() > text.len() * MAX_GROWTH {
             return Err(format!(
-                "its aliases make it more than {MAX_GROWTH} times as large: write it without them"
+                "YAML aliases expand the value more than {MAX_GROWTH} times: remove the aliases"
             ));
         }
         value

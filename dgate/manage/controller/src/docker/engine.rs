@@ -35,7 +35,7 @@ impl Engine {
     pub(super) fn new(socket: String) -> Result<Self, String> {
         let scheme = socket.split_once("://").map(|(scheme, _)| scheme);
         if !matches!(scheme, None | Some("unix" | "tcp")) {
-            return Err("--socket or DOCKER_HOST: write a path, `unix://PATH`, or `tcp://HOST:PORT` without TLS".to_owned());
+            return Err("--socket or DOCKER_HOST: expected a path, `unix://PATH`, or `tcp://HOST:PORT` without TLS".to_owned());
         }
         Ok(Self { socket })
     }
@@ -80,7 +80,7 @@ impl Engine {
         let mut exchange = self.get(&path).await?;
         let status = exchange.response.status();
         if status != StatusCode::OK {
-            return Err(self.failure(format_args!("it returns {status} for its events")));
+            return Err(self.failure(format_args!("the events endpoint returned {status}")));
         }
         changed.notify_one();
         while let Some(Ok(frame)) = exchange.response.body_mut().frame().await {
@@ -115,12 +115,12 @@ impl Engine {
         match exchange.response.status() {
             StatusCode::OK => {}
             StatusCode::NOT_FOUND => return Ok(None),
-            status => return Err(self.failure(format_args!("it returns {status} for {path}"))),
+            status => return Err(self.failure(format_args!("received status {status} for {path}"))),
         }
         let body = Limited::new(exchange.response.body_mut(), MAX_RESPONSE).collect();
         let body = tokio::time::timeout(TIMEOUT, body)
             .await
-            .map_err(|_| self.failure("it does not respond"))?;
+            .map_err(|_| self.failure("the request timed out"))?;
         let bytes = body.map_err(|error| self.failure(error))?.to_bytes();
         serde_json::from_slice(&bytes)
             .map_err(|error| self.failure(format_args!("{path}: {error}")))
@@ -128,7 +128,7 @@ impl Engine {
 
     async fn get(&self, path: &str) -> Result<Exchange, String> {
         let result = tokio::time::timeout(TIMEOUT, self.connect_and_send(path)).await;
-        let result = result.map_err(|_| self.failure("it does not respond"))?;
+        let result = result.map_err(|_| self.failure("the request timed out"))?;
         result.map_err(|error| {
             self.failure(format_args!(
                 "{error}; check --socket, and that this user may open it"

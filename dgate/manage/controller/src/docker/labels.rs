@@ -101,7 +101,7 @@ fn ignored_middlewares_error(application: &Application<'_>) -> Option<String> {
         label.starts_with("traefik.") && label.to_ascii_lowercase().ends_with(".middlewares")
     })?;
     Some(format!(
-        "`{label}` has no effect beside labels of DGate: replace it with `dgate.route.plugins`"
+        "`{label}` has no effect when DGate labels are present: replace it with `dgate.route.plugins`"
     ))
 }
 
@@ -138,20 +138,20 @@ fn single_routes(application: &Application<'_>, declaration: &mut Declaration) -
             ));
             break;
         }
-        let mut shared = declared.clone();
-        shared["hosts"] = Value::Null;
-        shared["paths"] = Value::Null;
-        bytes += hosts.len() * paths.len() * shared.to_string().len();
+        let mut common_fields = declared.clone();
+        common_fields["hosts"] = Value::Null;
+        common_fields["paths"] = Value::Null;
+        bytes += hosts.len() * paths.len() * common_fields.to_string().len();
         if bytes > MAX_ROUTE_BYTES {
             declaration.errors.push(format!("its routes exceed {} MiB in total: use fewer hosts and paths, or move plugins to `dgate.service.plugins`", MAX_ROUTE_BYTES >> 20));
-            shared = json!({});
+            common_fields = json!({});
         }
         for (host, path) in hosts
             .iter()
             .flat_map(|host| paths.iter().map(move |path| (host, path)))
         {
             let host = host.as_deref().map(normalize_host_pattern);
-            let mut fields = shared.clone();
+            let mut fields = common_fields.clone();
             fields["hosts"] = json!(Vec::from_iter(&host));
             fields["paths"] = json!([path.as_deref().unwrap_or("/**")]);
             let key = application.key(Kind::Route, name, &json!([host, path]));
@@ -244,30 +244,30 @@ fn to_resource(
 ) -> Arc<Resource> {
     let mut fields = route.fields.clone();
     let Some(service) = service else {
-        let mut closed = application
+        let mut fail_closed_fields = application
             .resource(route.key.clone(), fields, Vec::new())
             .match_fields();
-        closed.insert("plugins".to_owned(), json!([fixed_status(500)]));
-        return application.resource(route.key.clone(), closed.into(), Vec::new());
+        fail_closed_fields.insert("plugins".to_owned(), json!([fixed_status(500)]));
+        return application.resource(route.key.clone(), fail_closed_fields.into(), Vec::new());
     };
     if fields.get("service").is_none() {
         fields["service"] = json!(*service.name);
     }
     // Depend on every sibling route that may overlap, so that this route never serves the requests
     // of a rejected one. A route with an invalid host may overlap any other.
-    let is_plain = |host: &String| {
+    let is_literal_host = |host: &String| {
         host.chars()
             .all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-')
     };
-    let differs = |other: &SingleRoute| {
+    let has_disjoint_host = |other: &SingleRoute| {
         other.host != route.host
             && [&other.host, &route.host]
                 .iter()
-                .all(|host| host.as_ref().is_some_and(is_plain))
+                .all(|host| host.as_ref().is_some_and(is_literal_host))
     };
     let others = all
         .iter()
-        .filter(|other| other.key != route.key && !differs(other));
+        .filter(|other| other.key != route.key && !has_disjoint_host(other));
     let dependencies = others
         .map(|other| &other.key)
         .chain([service])

@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
 }
 
 fn parse_entry_point(text: &str) -> Result<(String, u16), &'static str> {
-    const INVALID: &str = "write a name and a port, such as `internal=8081`";
+    const INVALID: &str = "expected a name and a port, such as `internal=8081`";
     let (name, port) = text.split_once('=').ok_or(INVALID)?;
     Ok((
         name.to_ascii_lowercase(),
@@ -91,7 +91,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), String> {
         controller.read_containers().await?;
         if controller.fetch_gateway_settings().await.is_err() {
             tracing::info!(
-                "without the gateway, the ports of listeners and the domains for automatic certificates are left out"
+                "the gateway is unreachable, so listener ports and domains for automatic certificates are omitted"
             );
         }
         print(&controller.applier.to_yaml())?;

@@ -183,10 +183,10 @@ impl Controller {
             self.fetch_gateway_settings().await?;
         }
         let translated = self.state.translate(READ_WAIT).await;
-        let applies = self.gateway == GatewayMode::Single
+        let should_apply = self.gateway == GatewayMode::Single
             || self.holds_lease()
             || (self.settings.is_read_only && self.leads_cluster);
-        let result = if applies {
+        let result = if should_apply {
             self.apply(is_tick).await
         } else {
             self.stand_by(is_tick).await
@@ -194,7 +194,7 @@ impl Controller {
         self.candidate.is_eligible.send_replace(result.is_ok());
         result.map_err(|error| self.reset_gateway_state(&error))?;
         self.start_debounce(translated);
-        self.is_applied = applies;
+        self.is_applied = should_apply;
         Ok(())
     }
 

@@ -156,11 +156,11 @@ impl Lease {
 
     fn renewed(&self, spec: &Value) -> Value {
         let now = json!(format!("{:.6}", Timestamp::now()));
-        let is_own = spec["holderIdentity"] == *self.identity;
+        let is_holder = spec["holderIdentity"] == *self.identity;
         json!({
             "holderIdentity": self.identity,
             "leaseDurationSeconds": DURATION.as_secs(),
-            "acquireTime": if is_own { &spec["acquireTime"] } else { &now },
+            "acquireTime": if is_holder { &spec["acquireTime"] } else { &now },
             "renewTime": now,
         })
     }

@@ -90,8 +90,8 @@ async fn run_once(
     mut updates: Receiver<Update>,
     mut settings: Settings,
 ) -> Result<(), String> {
-    let prints = arguments.options.print;
-    if !prints {
+    let is_print_mode = arguments.options.print;
+    if !is_print_mode {
         let gateway_status = state.applier.admin.gateway_status().await?;
         settings.listeners = Some(listeners_by_port(&gateway_status.listeners));
     }
@@ -105,7 +105,7 @@ async fn run_once(
     state.use_settings(settings);
     state.translate(Duration::MAX).await;
     let read_failure = state.fetcher.failure();
-    if prints {
+    if is_print_mode {
         print(&state.applier.to_yaml())?;
     } else {
         state
@@ -118,10 +118,10 @@ async fn run_once(
     if let Some(cause) = read_failure {
         return Err(cause);
     }
-    if prints && arguments.ingress_nginx {
+    if is_print_mode && arguments.ingress_nginx {
         nginx_config_map::report(client, arguments.nginx_configmap.as_ref()).await;
     }
-    if prints && !failing.is_empty() {
+    if is_print_mode && !failing.is_empty() {
         return Err(format!(
             "these objects would refuse requests, for the reasons above: {}",
             failing.join(", ")

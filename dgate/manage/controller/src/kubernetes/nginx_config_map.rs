@@ -14,10 +14,10 @@ const CHART_LABELS: &str = "app.kubernetes.io/name in (ingress-nginx,rke2-ingres
 const UNCHECKED: &str =
     "so its global restrictions are not checked: name it with --nginx-configmap NAMESPACE/NAME";
 
-pub(super) async fn report(client: Client, named: Option<&ObjectKey>) {
-    match find(client, named).await {
+pub(super) async fn report(client: Client, explicit_key: Option<&ObjectKey>) {
+    match find(client, explicit_key).await {
         Ok(found) if found.is_empty() => {
-            let location = named
+            let location = explicit_key
                 .map(|key| format!(" at {}/{}", key.namespace, key.name))
                 .unwrap_or_default();
             tracing::warn!("found no ConfigMap of ingress-nginx{location}, {UNCHECKED}");
@@ -31,10 +31,10 @@ pub(super) async fn report(client: Client, named: Option<&ObjectKey>) {
 
 async fn find(
     client: Client,
-    named: Option<&ObjectKey>,
+    explicit_key: Option<&ObjectKey>,
 ) -> Result<Vec<DynamicObject>, RequestError> {
     let resource = api_resource(ObjectKind::ConfigMap, "v1");
-    if let Some(key) = named {
+    if let Some(key) = explicit_key {
         let api: Api<DynamicObject> = Api::namespaced_with(client, &key.namespace, &resource);
         return Ok(Vec::from_iter(request(api.get_opt(&key.name)).await?));
     }

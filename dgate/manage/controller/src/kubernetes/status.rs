@@ -89,20 +89,20 @@ impl StatusWriter<'_> {
         parent: &Value,
     ) -> Value {
         let status = if is_true { "True" } else { "False" };
-        let earlier = items(&parent["conditions"])
-            .find(|earlier| earlier["type"] == kind && earlier["status"] == status);
-        let since = earlier.and_then(|earlier| earlier["lastTransitionTime"].as_str());
+        let previous = items(&parent["conditions"])
+            .find(|previous| previous["type"] == kind && previous["status"] == status);
+        let transition_time = previous.and_then(|previous| previous["lastTransitionTime"].as_str());
         json!({
             "type": kind,
             "status": status,
             "reason": if cause.reason.is_empty() { kind } else { cause.reason },
             "message": shortened(&cause.message),
             "observedGeneration": self.generation,
-            "lastTransitionTime": since.unwrap_or(self.now),
+            "lastTransitionTime": transition_time.unwrap_or(self.now),
         })
     }
 
-    fn addresses_of<'v>(&'v self, verdict: &'v GatewayVerdict) -> &'v [String] {
+    fn gateway_addresses<'v>(&'v self, verdict: &'v GatewayVerdict) -> &'v [String] {
         verdict
             .dedicated_addresses
             .as_deref()
@@ -119,8 +119,8 @@ impl StatusWriter<'_> {
         if let Some(failure) = self.translator.service_failure(self.key) {
             programmed = Some(Fault::new("Invalid", failure));
         }
-        if programmed.is_none() && self.addresses_of(verdict).is_empty() {
-            let message = "there is no address yet: check the load balancer of the Service, and `--publish-service` of the controller";
+        if programmed.is_none() && self.gateway_addresses(verdict).is_empty() {
+            let message = "no address has been assigned yet: check the Service's load balancer and the controller's `--publish-service`";
             programmed = Some(Fault::new(Fault::NO_ADDRESS, message));
         }
         vec![accepted, self.condition("Programmed", &programmed, current)]
@@ -141,7 +141,7 @@ impl StatusWriter<'_> {
                 current,
             ));
         }
-        let addresses = self.addresses_of(verdict).iter().map(|value| json!({"type": if is_ip(value) { "IPAddress" } else { "Hostname" }, "value": value}));
+        let addresses = self.gateway_addresses(verdict).iter().map(|value| json!({"type": if is_ip(value) { "IPAddress" } else { "Hostname" }, "value": value}));
         let extended = Relation::Extends {
             gateway: self.key.clone(),
         };
@@ -166,31 +166,36 @@ impl StatusWriter<'_> {
     }
 
     fn listener(&self, listener: &ListenerVerdict, gateway: &Value) -> Value {
-        let earlier =
-            items(&gateway["listeners"]).find(|earlier| earlier["name"] == *listener.name);
-        let earlier = earlier.unwrap_or(&Value::Null);
+        let previous =
+            items(&gateway["listeners"]).find(|previous| previous["name"] == *listener.name);
+        let previous = previous.unwrap_or(&Value::Null);
         let attached = Relation::Attached {
             parent: self.key.clone(),
             listener: listener.name.clone(),
         };
         let mut conditions = vec![
-            self.condition("Accepted", &listener.accepted, earlier),
-            self.condition("Programmed", &listener.programmed, earlier),
-            self.condition("ResolvedRefs", &listener.resolved, earlier),
+            self.condition("Accepted", &listener.accepted, previous),
+            self.condition("Programmed", &listener.programmed, previous),
+            self.condition("ResolvedRefs", &listener.resolved, previous),
         ];
         if let Some(conflict) = listener
             .accepted
             .as_ref()
             .filter(|fault| fault.is_conflict())
         {
-            conditions.push(self.explicit_condition("Conflicted", true, conflict, earlier));
+            conditions.push(self.explicit_condition("Conflicted", true, conflict, previous));
         }
         if listener.overlaps {
             let cause = Fault::new(
                 "OverlappingHostnames",
                 "another listener on this port has overlapping hosts: a client that uses one connection for both gets 421",
             );
-            conditions.push(self.explicit_condition("OverlappingTLSConfig", true, &cause, earlier));
+            conditions.push(self.explicit_condition(
+                "OverlappingTLSConfig",
+                true,
+                &cause,
+                previous,
+            ));
         }
         let kinds = listener
             .kinds
@@ -216,15 +221,15 @@ impl StatusWriter<'_> {
         }
         let mut entries = ParentStatuses::new(&current["parents"], "parentRef");
         for parent in &verdict.parents {
-            let earlier = entries.earlier(&parent.reference);
+            let previous = entries.previous(&parent.reference);
             let unusable = supported.clone().filter(|_| !verdict.has_supported_rule);
             let accepted = parent.accepted.clone().or(unusable);
             let mut conditions = vec![
-                self.condition("Accepted", &accepted, earlier),
-                self.condition("ResolvedRefs", &resolved, earlier),
+                self.condition("Accepted", &accepted, previous),
+                self.condition("ResolvedRefs", &resolved, previous),
             ];
             if let (None, Some(fault)) = (&accepted, &supported) {
-                conditions.push(self.explicit_condition("PartiallyInvalid", true, fault, earlier));
+                conditions.push(self.explicit_condition("PartiallyInvalid", true, fault, previous));
             }
             entries.add(&parent.reference, conditions);
         }
@@ -246,9 +251,9 @@ impl StatusWriter<'_> {
                 name: gateway.name.clone(),
                 ..Reference::default()
             };
-            let earlier = entries.earlier(&reference);
-            let accepted = self.condition("Accepted", &verdict.accepted, earlier);
-            let resolved = self.condition("ResolvedRefs", &verdict.resolved, earlier);
+            let previous = entries.previous(&reference);
+            let accepted = self.condition("Accepted", &verdict.accepted, previous);
+            let resolved = self.condition("ResolvedRefs", &verdict.resolved, previous);
             entries.add(&reference, vec![accepted, resolved]);
         }
         let mut ancestors = entries.merge(|reference| self.may_be_served_elsewhere(reference));
@@ -276,16 +281,16 @@ struct ParentStatuses<'e> {
     current: &'e Value,
     /// The field of an entry that names its Gateway.
     field: &'static str,
-    own: Vec<Value>,
+    updated_entries: Vec<Value>,
 }
 
 impl<'e> ParentStatuses<'e> {
     fn new(current: &'e Value, field: &'static str) -> Self {
-        let own = Vec::new();
+        let updated_entries = Vec::new();
         Self {
             current,
             field,
-            own,
+            updated_entries,
         }
     }
 
@@ -297,18 +302,18 @@ impl<'e> ParentStatuses<'e> {
         Reference::deserialize(&entry[self.field]).ok()
     }
 
-    fn earlier(&self, reference: &Reference) -> &'e Value {
+    fn previous(&self, reference: &Reference) -> &'e Value {
         let desired = reference_json(reference);
         let is_same = |entry: &&Value| {
             self.own_reference(entry)
-                .is_some_and(|own| reference_json(&own) == desired)
+                .is_some_and(|entry_reference| reference_json(&entry_reference) == desired)
         };
         items(self.current).find(is_same).unwrap_or(&Value::Null)
     }
 
     fn add(&mut self, reference: &Reference, conditions: Vec<Value>) {
         let entry = json!({self.field: reference_json(reference), "controllerName": CONTROLLER_NAME, "conditions": conditions});
-        self.own.push(entry);
+        self.updated_entries.push(entry);
     }
 
     /// Returns the updated list. An entry with this controller's name that was not added again is
@@ -321,13 +326,17 @@ impl<'e> ParentStatuses<'e> {
                 continue;
             };
             let desired = reference_json(&reference);
-            match self.own.iter().position(|own| own[self.field] == desired) {
-                Some(index) => merged.push(self.own.remove(index)),
+            match self
+                .updated_entries
+                .iter()
+                .position(|updated| updated[self.field] == desired)
+            {
+                Some(index) => merged.push(self.updated_entries.remove(index)),
                 None if should_retain(&reference) => merged.push(entry.clone()),
                 None => {}
             }
         }
-        merged.extend(self.own);
+        merged.extend(self.updated_entries);
         merged
     }
 }

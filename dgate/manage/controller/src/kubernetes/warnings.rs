@@ -25,12 +25,12 @@ pub(super) fn for_object(
     let Some(translation) = translator.translation(key) else {
         return BTreeSet::new();
     };
-    let own = translation
+    let translation_warnings = translation
         .warnings
         .iter()
         .chain(translator.conflicts(key))
         .chain(translator.service_failure(key));
-    let mut warnings: BTreeSet<_> = own.cloned().collect();
+    let mut warnings: BTreeSet<_> = translation_warnings.cloned().collect();
     warnings.extend(
         translation
             .keys()

@@ -100,7 +100,7 @@ async fn invalid_labels_fail_closed() {
         ("dgate.route.plugins=[key-auth", "dgate.route.plugins"),
         (
             "dgate.route.plugins=[{name: files, config: {root: /etc}}]",
-            "cannot name a file",
+            "cannot reference files",
         ),
         ("dgate.route.namespace=other", "dgate.route.namespace"),
         (
@@ -110,7 +110,7 @@ async fn invalid_labels_fail_closed() {
         ("dgate.route.tags=[{a: b}]", "rejected"),
         (
             "traefik.http.routers.web.middlewares=login",
-            "beside labels of DGate",
+            "when DGate labels are present",
         ),
         (
             "dgate.routes.admin.paths=/admin/**\ndgate.routes.admin.clients=office\ndgate.routes.open.paths=/admin/x/y",

@@ -65,7 +65,7 @@ impl<'d> Definitions<'d> {
         let has_common_router = self
             .routers
             .iter()
-            .any(|(name, own)| other.routers.get(name) == Some(own));
+            .any(|(name, definition)| other.routers.get(name) == Some(definition));
         let project = self.application.project();
         let only_adds_endpoints = !other.routers.is_empty()
             && other
@@ -83,9 +83,11 @@ impl<'d> Definitions<'d> {
 
 /// Whether every name that appears in both maps has the same definition.
 fn are_consistent(first: &BTreeMap<String, Options>, other: &BTreeMap<String, Options>) -> bool {
-    first
-        .iter()
-        .all(|(name, own)| other.get(name).is_none_or(|theirs| theirs == own))
+    first.iter().all(|(name, definition)| {
+        other
+            .get(name)
+            .is_none_or(|other_definition| other_definition == definition)
+    })
 }
 
 /// Everything that the labels of a container can refer to.
@@ -126,15 +128,15 @@ impl<'c> Catalog<'c> {
 
     pub(super) fn middleware(
         &self,
-        user: &'c Definitions<'c>,
+        referrer: &'c Definitions<'c>,
         reference: &str,
     ) -> Result<&'c Options, String> {
         if let Some(name) = reference.strip_suffix("@file") {
             return self.files.middleware(&name.to_ascii_lowercase());
         }
         let name = docker_provider_name(reference, "middleware")?;
-        if let Some(own) = user.middlewares.get(&name) {
-            return Ok(own);
+        if let Some(definition) = referrer.middlewares.get(&name) {
+            return Ok(definition);
         }
         let mut owners = self
             .middlewares

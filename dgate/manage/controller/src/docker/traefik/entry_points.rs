@@ -30,11 +30,17 @@ impl Scheme {
 /// priorities.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tier {
+    /// The redirect enabled by `--traefik-redirect-to-https`, which overrides all routers.
     EntryPointRedirect,
+    /// A router on one of its own entry points.
     Direct,
+    /// A TLS router on a plaintext listener, for requests that a trusted proxy reports as HTTPS.
     TlsRouterBehindProxy,
+    /// A plaintext router, for requests that a trusted proxy reports as HTTPS.
     PlainRouterBehindProxy,
+    /// The redirect for HTTP requests that match only a TLS router.
     RedirectToHttps,
+    /// The 404 response for methods that no router accepts.
     Fallback,
 }
 
@@ -78,13 +84,13 @@ pub(super) struct Selection {
     /// Whether the router uses the conventional HTTPS entry point.
     pub(super) has_websecure: bool,
     /// The ports of the router's other entry points.
-    others: BTreeSet<u16>,
+    other_ports: BTreeSet<u16>,
 }
 
 #[derive(Default)]
 pub(in crate::docker) struct EntryPoints {
     /// The ports from `--traefik-entrypoint`, keyed by lowercase name.
-    named: BTreeMap<String, u16>,
+    mapped_ports: BTreeMap<String, u16>,
     /// The gateway's listeners by port. Empty until the gateway's status has been fetched.
     listeners: BTreeMap<u16, Scheme>,
     has_unix_socket: bool,
@@ -93,18 +99,24 @@ pub(in crate::docker) struct EntryPoints {
 }
 
 impl EntryPoints {
-    pub(in crate::docker) fn new(named: Vec<(String, u16)>, redirects_to_https: bool) -> Self {
+    pub(in crate::docker) fn new(
+        mapped_ports: Vec<(String, u16)>,
+        redirects_to_https: bool,
+    ) -> Self {
         Self {
-            named: named.into_iter().collect(),
+            mapped_ports: mapped_ports.into_iter().collect(),
             redirects_to_https,
             ..Self::default()
         }
     }
 
-    pub(in crate::docker) fn set_listeners(&mut self, open: &[OpenListener]) {
+    pub(in crate::docker) fn set_listeners(&mut self, open_listeners: &[OpenListener]) {
         self.listeners.clear();
         self.has_unix_socket = false;
-        for listener in open.iter().filter(|listener| listener.role == "proxy") {
+        for listener in open_listeners
+            .iter()
+            .filter(|listener| listener.role == "proxy")
+        {
             let scheme = if listener.tls {
                 Scheme::Https
             } else {
@@ -122,19 +134,19 @@ impl EntryPoints {
     /// Returns the ports for `web` or `websecure`. Prefers explicitly mapped ports, then the
     /// scheme's unmapped listeners, then all of the scheme's listeners.
     fn default_ports(&self, scheme: Scheme) -> BTreeSet<u16> {
-        let named = self
-            .named
+        let mapped_ports = self
+            .mapped_ports
             .iter()
             .filter(|(name, _)| conventional_scheme(name) == Some(scheme));
-        let named: BTreeSet<_> = named.map(|(_, port)| *port).collect();
+        let mapped_ports: BTreeSet<_> = mapped_ports.map(|(_, port)| *port).collect();
         let all: BTreeSet<_> = self
             .listeners
             .keys()
             .copied()
             .filter(|port| self.listeners[port] == scheme)
             .collect();
-        let unnamed = &all - &self.named.values().copied().collect();
-        [named, unnamed, all]
+        let unmapped_ports = &all - &self.mapped_ports.values().copied().collect();
+        [mapped_ports, unmapped_ports, all]
             .into_iter()
             .find(|ports| !ports.is_empty())
             .unwrap_or_default()
@@ -146,11 +158,11 @@ impl EntryPoints {
         if names.is_empty() {
             selection.has_web = true;
             selection.has_websecure = true;
-            selection.others.extend(self.named.values());
+            selection.other_ports.extend(self.mapped_ports.values());
         }
         for name in names {
             let name = name.to_ascii_lowercase();
-            match (conventional_scheme(&name), self.named.get(&name)) {
+            match (conventional_scheme(&name), self.mapped_ports.get(&name)) {
                 (_, Some(port))
                     if !self.listeners.is_empty() && !self.listeners.contains_key(port) =>
                 {
@@ -160,10 +172,10 @@ impl EntryPoints {
                 }
                 (Some(Scheme::Http), _) => selection.has_web = true,
                 (Some(Scheme::Https), _) => selection.has_websecure = true,
-                (None, Some(port)) => selection.others.extend([port]),
+                (None, Some(port)) => selection.other_ports.extend([port]),
                 (None, None) => {
                     return Err(format!(
-                        "the entry point `{name}` may restrict access: name its listener with `--traefik-entrypoint {name}=PORT`"
+                        "the entry point `{name}` may restrict access: map it to a listener with `--traefik-entrypoint {name}=PORT`"
                     ));
                 }
             }
@@ -171,9 +183,9 @@ impl EntryPoints {
         if has_tls {
             selection.has_websecure |= std::mem::take(&mut selection.has_web);
             selection
-                .others
+                .other_ports
                 .retain(|port| self.listeners.get(port) != Some(&Scheme::Http));
-            if !selection.has_websecure && selection.others.is_empty() {
+            if !selection.has_websecure && selection.other_ports.is_empty() {
                 return Err(
                     "it sets `tls`, but none of its listeners uses TLS: correct `--traefik-entrypoint`"
                         .to_owned(),
@@ -193,55 +205,62 @@ impl EntryPoints {
         let http = Some(Scheme::Http);
         let https = Some(Scheme::Https);
         // A Unix socket has no port, so match on the scheme instead.
-        let matches_by_scheme = self.has_unix_socket && self.named.is_empty();
-        let plain = if matches_by_scheme {
+        let matches_by_scheme = self.has_unix_socket && self.mapped_ports.is_empty();
+        let plaintext_ports = if matches_by_scheme {
             BTreeSet::new()
         } else {
             web.clone()
         };
-        let has_plain = matches_by_scheme || !web.is_empty() || self.listeners.is_empty();
-        let has_own_tls = !websecure.is_empty() && !matches_by_scheme;
+        let has_plaintext_listener =
+            matches_by_scheme || !web.is_empty() || self.listeners.is_empty();
+        let has_tls_listener = !websecure.is_empty() && !matches_by_scheme;
 
         let mut bindings = Vec::new();
-        let is_on_web = selection.has_web || !selection.others.is_disjoint(&web);
-        if self.redirects_to_https && has_plain && is_on_web {
-            bindings.push(Binding::new(&plain, http, Tier::EntryPointRedirect));
+        let is_on_web = selection.has_web || !selection.other_ports.is_disjoint(&web);
+        if self.redirects_to_https && has_plaintext_listener && is_on_web {
+            bindings.push(Binding::new(
+                &plaintext_ports,
+                http,
+                Tier::EntryPointRedirect,
+            ));
         }
-        let mut own_ports = selection.others.clone();
+        let mut direct_ports = selection.other_ports.clone();
         match (selection.has_web, selection.has_websecure) {
-            (true, true) if self.named.is_empty() => {
+            (true, true) if self.mapped_ports.is_empty() => {
                 bindings.extend(for_both_schemes(&BTreeSet::new(), scheme_handling));
             }
-            (true, true) => own_ports.extend(web.union(&websecure)),
-            (true, false) if has_own_tls && scheme_handling != SchemeHandling::OnlyRedirects => {
-                own_ports.extend(&web)
+            (true, true) => direct_ports.extend(web.union(&websecure)),
+            (true, false)
+                if has_tls_listener && scheme_handling != SchemeHandling::OnlyRedirects =>
+            {
+                direct_ports.extend(&web)
             }
-            (true, false) if has_plain => {
-                bindings.push(Binding::new(&plain, http, Tier::Direct));
+            (true, false) if has_plaintext_listener => {
+                bindings.push(Binding::new(&plaintext_ports, http, Tier::Direct));
                 if !web.is_empty() || websecure.is_empty() {
                     bindings.push(Binding::new(&web, https, Tier::PlainRouterBehindProxy));
                 }
             }
             (false, true) => {
-                own_ports.extend(&websecure);
-                if has_plain {
-                    let tier = if has_own_tls {
+                direct_ports.extend(&websecure);
+                if has_plaintext_listener {
+                    let tier = if has_tls_listener {
                         Tier::TlsRouterBehindProxy
                     } else {
                         Tier::Direct
                     };
-                    bindings.push(Binding::new(&plain, https, tier));
-                    bindings.push(Binding::new(&plain, http, Tier::RedirectToHttps));
+                    bindings.push(Binding::new(&plaintext_ports, https, tier));
+                    bindings.push(Binding::new(&plaintext_ports, http, Tier::RedirectToHttps));
                 }
             }
             // The router's entry point is an alias for a `websecure` listener.
-            (false, false) if has_plain && !own_ports.is_disjoint(&websecure) => {
-                bindings.push(Binding::new(&plain, http, Tier::RedirectToHttps));
+            (false, false) if has_plaintext_listener && !direct_ports.is_disjoint(&websecure) => {
+                bindings.push(Binding::new(&plaintext_ports, http, Tier::RedirectToHttps));
             }
             (_, false) => {}
         }
-        if !own_ports.is_empty() {
-            bindings.extend(for_both_schemes(&own_ports, scheme_handling));
+        if !direct_ports.is_empty() {
+            bindings.extend(for_both_schemes(&direct_ports, scheme_handling));
         }
         bindings
     }

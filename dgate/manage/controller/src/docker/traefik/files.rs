@@ -188,7 +188,7 @@ impl Files {
             let routers = file
                 .dynamic
                 .has_routers
-                .then_some("its routers are not read: write them as routes of the gateway");
+                .then_some("its routers are not read: define them as gateway routes");
             let problem = file.error.as_deref().or(routers)?;
             Some(format!("file {}: {problem}", path.display()))
         })
@@ -199,7 +199,7 @@ impl DynamicConfig {
     fn parse(text: &str, path: &Path) -> Result<Self, String> {
         let format = Format::from_path(path).unwrap_or(Format::Yaml);
         let root = parse(text, format).map_err(|errors| {
-            let described = errors.iter().take(1).map(|error| match error.span {
+            let messages = errors.iter().take(1).map(|error| match error.span {
                 Some(span) => format!("line {}: {}", span.line, error.detail),
                 None => error.detail.clone(),
             });
@@ -208,7 +208,7 @@ impl DynamicConfig {
             } else {
                 ""
             };
-            described.collect::<String>() + hint
+            messages.collect::<String>() + hint
         })?;
         let root = root.to_json();
         let http = field(&root, "http");
@@ -226,7 +226,7 @@ impl DynamicConfig {
 fn field<'v>(map: &'v Value, name: &str) -> &'v Value {
     let mut fields = map.as_object().into_iter().flatten();
     fields
-        .find(|(own, _)| own.eq_ignore_ascii_case(name))
+        .find(|(key, _)| key.eq_ignore_ascii_case(name))
         .map_or(&Value::Null, |(_, value)| value)
 }
 
@@ -264,7 +264,7 @@ fn read_tree(path: &Path, contents: &mut BTreeMap<PathBuf, Content>) {
         if contents.len() >= MAX_FILES {
             contents.insert(
                 path.to_owned(),
-                Err(format!("only {MAX_FILES} files are read")),
+                Err(format!("too many files (the limit is {MAX_FILES})")),
             );
             return;
         }

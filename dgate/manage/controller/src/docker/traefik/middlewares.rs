@@ -144,10 +144,10 @@ impl<'r> StackBuilder<'r> {
             let mut options = options.clone();
             let first = options.names().next().unwrap_or_default();
             let kind = first.split('.').next().unwrap_or_default().to_owned();
-            let mut own = options.take_nested(&kind);
-            let switch = options.take(&kind);
+            let mut kind_options = options.take_nested(&kind);
+            let enabled_flag = options.take(&kind);
             if kind == "chain" {
-                let mut members = own.take_list("middlewares");
+                let mut members = kind_options.take_list("middlewares");
                 if name.ends_with("@file") {
                     for member in members.iter_mut().filter(|member| !member.contains('@')) {
                         member.push_str("@file");
@@ -156,8 +156,8 @@ impl<'r> StackBuilder<'r> {
                 self.add_all(&members)?;
             }
             let result = self
-                .add(name, &kind, &mut own, switch.as_deref())
-                .and(own.finish())
+                .add(name, &kind, &mut kind_options, enabled_flag.as_deref())
+                .and(kind_options.finish())
                 .and(options.finish());
             result.map_err(|cause| format!("of its middleware `{name}`: {cause}"))?;
         }
@@ -169,7 +169,7 @@ impl<'r> StackBuilder<'r> {
         name: &str,
         kind: &str,
         options: &mut Options,
-        switch: Option<&str>,
+        enabled_flag: Option<&str>,
     ) -> Result<(), String> {
         match kind {
             "chain" => {}
@@ -205,9 +205,9 @@ impl<'r> StackBuilder<'r> {
             "forwardauth" => self.forward_auth(options)?,
             "ipallowlist" | "ipwhitelist" => self.allow_list(options)?,
             "headers" => self.headers(options)?,
-            "compress" if switch.and_then(parse_flag) == Some(false) => {}
+            "compress" if enabled_flag.and_then(parse_flag) == Some(false) => {}
             "compress" => {
-                // Its options only tune it.
+                // The options of `compress` do not affect access control, so they are ignored.
                 *options = Options::default();
                 self.push(plugin("compress", json!({})));
             }
@@ -287,12 +287,12 @@ impl<'r> StackBuilder<'r> {
 
     fn basic_auth(&mut self, name: &str, options: &mut Options) -> Result<(), String> {
         self.stack.begin_auth();
-        let listed = options.take_list("users");
+        let inline_users = options.take_list("users");
         let mut lines = match options.take("usersfile") {
             Some(path) => self.catalog.files.users(&path)?,
             None => Vec::new(),
         };
-        lines.extend(listed.iter().map(String::as_str));
+        lines.extend(inline_users.iter().map(String::as_str));
         // If a user appears more than once, the last entry wins.
         let by_user: BTreeMap<_, _> = lines
             .into_iter()
@@ -300,7 +300,7 @@ impl<'r> StackBuilder<'r> {
             .collect();
         let users = Vec::from_iter(by_user.into_values()).join("\n");
         if users.is_empty() {
-            return Err("it has no user: add one to `users` or `usersfile`".to_owned());
+            return Err("no users are defined: add one to `users` or `usersfile`".to_owned());
         }
         self.definitions.budget.spend(users.len())?;
         let application = self.definitions.application;
@@ -331,9 +331,9 @@ impl<'r> StackBuilder<'r> {
             "upstream_headers": options.take_list("authresponseheaders"),
             "client_headers": if passes_cookies { vec!["Set-Cookie"] } else { Vec::new() },
         });
-        let sent = options.take_list("authrequestheaders");
-        if !sent.is_empty() {
-            config["request_headers"] = json!(sent);
+        let request_headers = options.take_list("authrequestheaders");
+        if !request_headers.is_empty() {
+            config["request_headers"] = json!(request_headers);
         }
         // `proxy.trusted_proxies` replaces `trustforwardheader`, and the gateway has its own size
         // limits.

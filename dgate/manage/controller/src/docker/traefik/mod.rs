@@ -114,7 +114,7 @@ fn container_routes(
     if definitions.has_streams() {
         application.warn(
             translation,
-            "the labels for TCP and UDP are not supported: make a stream instead",
+            "TCP and UDP labels are not supported: create a stream instead",
         );
     }
     translate_routers(definitions, routers, translation).unwrap_or_else(|cause| {

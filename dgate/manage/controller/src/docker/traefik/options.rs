@@ -135,11 +135,11 @@ impl Options {
     /// Removes the options nested under `name`, and returns them without that prefix.
     pub(super) fn take_nested(&mut self, name: &str) -> Self {
         let prefix = format!("{name}.");
-        let below = self
+        let nested_options = self
             .0
             .extract_if(.., |option, _| option.starts_with(&prefix));
         Self(
-            below
+            nested_options
                 .map(|(option, value)| (option[prefix.len()..].to_owned(), value))
                 .collect(),
         )

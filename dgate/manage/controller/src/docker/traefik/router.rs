@@ -121,11 +121,12 @@ impl<'r> Router<'r> {
         if let Err(cause) = &self.alternatives {
             return Some(cause.clone());
         }
-        let mut for_many_hosts = self
+        let mut without_exact_host = self
             .alternatives()
             .iter()
             .filter(|alternative| alternative.exact_host().is_none());
-        let matcher = for_many_hosts.find_map(|alternative| alternative.unsupported.as_ref())?;
+        let matcher =
+            without_exact_host.find_map(|alternative| alternative.unsupported.as_ref())?;
         let middlewares = self.options.clone().take_list("middlewares");
         let only_redirects = middlewares.iter().all(|name| {
             let options = self.catalog.middleware(self.definitions, name);
@@ -184,11 +185,11 @@ impl<'r> Router<'r> {
                 .iter()
                 .filter(|binding| allows_scheme(alternative, binding))
             {
-                let open = target.map_err(String::clone).and_then(|target| {
+                let binding_routes = target.map_err(String::clone).and_then(|target| {
                     self.serving_routes(alternative, binding, target, translation)
                 });
-                match open {
-                    Ok(open) => routes.extend(open),
+                match binding_routes {
+                    Ok(binding_routes) => routes.extend(binding_routes),
                     Err(cause) => {
                         self.definitions.budget.spend(cause.len())?;
                         self.warn(translation, &format!("answers 500, because {cause}"));
@@ -240,25 +241,25 @@ impl<'r> Router<'r> {
         options.take_nested("observability");
         options.finish()?;
 
-        let mut reader = StackBuilder::new(self.definitions, self.catalog, self.name);
-        let http = reader.read(&middlewares, Scheme::Http);
-        let https = reader.read(&middlewares, Scheme::Https);
+        let mut builder = StackBuilder::new(self.definitions, self.catalog, self.name);
+        let http = builder.read(&middlewares, Scheme::Http);
+        let https = builder.read(&middlewares, Scheme::Https);
         if let (Err(cause), Err(_)) = (&http, &https) {
             return Err(cause.clone());
         }
-        for warning in &reader.warnings {
+        for warning in &builder.warnings {
             self.warn(translation, warning);
         }
-        let secrets = reader
+        let secrets = builder
             .secrets
             .iter()
             .map(|secret| secret.key.clone())
             .collect();
-        for secret in reader.secrets {
+        for secret in builder.secrets {
             self.definitions.application.add(translation, secret);
         }
-        let forwarding = https.iter().chain(&http).find(|stack| !stack.redirects);
-        let overrides = forwarding
+        let forwarding_stack = https.iter().chain(&http).find(|stack| !stack.redirects);
+        let overrides = forwarding_stack
             .map(|stack| stack.service.clone())
             .unwrap_or_default();
         let service = self.definitions.add_service(
@@ -290,7 +291,7 @@ impl<'r> Router<'r> {
                 .is_ok_and(|listeners| listeners.has_websecure);
         if serves_https && let Some(file) = self.catalog.files.unreadable_tls_file() {
             return Err(format!(
-                "{} cannot be read, and may request client certificates: correct it",
+                "{} cannot be read and may request client certificates: fix the file",
                 file.display()
             ));
         }
@@ -300,7 +301,7 @@ impl<'r> Router<'r> {
             )),
             _ if name == "default" => Ok(()),
             None => Err(format!(
-                "the `tls.options` `{name}` may request client certificates: name their file in `--traefik-file`"
+                "the `tls.options` `{name}` may request client certificates: pass their file to `--traefik-file`"
             )),
             Some(_) => {
                 self.warn(

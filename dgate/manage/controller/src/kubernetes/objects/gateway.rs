@@ -197,8 +197,8 @@ impl Reference {
             && self.kind.as_deref().unwrap_or(kind) == kind
     }
 
-    pub(crate) fn namespace_or<'r>(&'r self, own: &'r str) -> &'r str {
-        self.namespace.as_deref().unwrap_or(own)
+    pub(crate) fn namespace_or<'r>(&'r self, default_namespace: &'r str) -> &'r str {
+        self.namespace.as_deref().unwrap_or(default_namespace)
     }
 }
 

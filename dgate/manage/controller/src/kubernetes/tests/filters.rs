@@ -82,15 +82,15 @@ async fn an_invalid_or_forbidden_filter_affects_only_its_rule() {
         ),
         (
             "{plugins: [{name: files, config: {root: /etc}}]}",
-            "cannot name a file",
+            "cannot reference files",
         ),
         (
             "{plugins: [{name: basic-auth, config: {users_file: /etc/passwd}}]}",
-            "cannot name a file",
+            "cannot reference files",
         ),
         (
             "{plugins: [{name: mirror, config: {service: any}}]}",
-            "cannot have the plugin `mirror`",
+            "the plugin `mirror` is not allowed",
         ),
         (
             "{plugins: [{name: mock, config: {body: '${secret:keys}'}}]}",

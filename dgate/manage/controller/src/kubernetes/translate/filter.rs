@@ -32,7 +32,7 @@ pub(super) fn add(
         .any(|allowed| allowed == namespace)
     {
         return Err(format!(
-            "{key} is not allowed: add its namespace to `--extensions` of the controller (`controller.extensions` in the Helm chart)"
+            "{key} is not allowed: add its namespace to the controller's `--extensions` (`controller.extensions` in the Helm chart)"
         ));
     }
     let result = match view.spec(&key) {
@@ -69,15 +69,15 @@ impl FilterTranslator<'_> {
 
     fn add_plugin(&mut self, filter: &Filter, mut entry: Value) -> Result<(), String> {
         let name = plugin_name(&entry);
-        let name = name.ok_or("write the name of a plugin, or `{name: NAME, config: {…}}`")?;
+        let name = name.ok_or("expected the name of a plugin, or `{name: NAME, config: {…}}`")?;
         if PLUGINS_WITH_SERVICES.contains(&name) {
             return Err(format!(
-                "a Filter cannot have the plugin `{name}`: use `backendRefs` or `RequestMirror` of an HTTPRoute"
+                "the plugin `{name}` is not allowed in a Filter: use an HTTPRoute's `backendRefs` or `RequestMirror`"
             ));
         }
         if let Some(file) = plugin_files::referenced_by(name, &entry["config"]).first() {
             return Err(format!(
-                "a Filter cannot name a file of the gateway: remove {}",
+                "a Filter cannot reference files on the gateway: remove {}",
                 file.field
             ));
         }
@@ -129,7 +129,7 @@ impl FilterTranslator<'_> {
         let mut replaced = pieces.next().unwrap_or_default().to_owned();
         for piece in pieces {
             let syntax_hint =
-                "write `${secret:NAME/KEY}` for an entry of a Secret in this namespace";
+                "expected `${secret:NAME/KEY}` for an entry of a Secret in this namespace";
             let (reference, rest) = piece.split_once('}').ok_or(syntax_hint)?;
             let (name, entry) = reference.split_once('/').ok_or(syntax_hint)?;
             replaced += &secret_reference(&self.add_secret(name, entry)?);

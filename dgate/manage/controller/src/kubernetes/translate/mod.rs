@@ -204,10 +204,10 @@ impl Translator {
         let source = |key: &ObjectKey| SourceId::new(&key.to_source());
         let mut hold = Hold::default();
         for (key, translation) in &self.translations {
-            let is_incomplete = !translation.awaited_tags.is_empty();
+            let is_incomplete = !translation.unavailable_input_tags.is_empty();
             if is_incomplete {
                 hold.objects
-                    .insert(source(key), translation.awaited_tags.clone());
+                    .insert(source(key), translation.unavailable_input_tags.clone());
             }
             let inputs = translation
                 .references

@@ -77,7 +77,7 @@ pub(crate) struct ObjectTranslation {
     /// Whether a rule or a host has no route, so its requests get 404 or reach another backend.
     pub(crate) has_dropped_rule: bool,
     /// The tags of the inputs that its routes depend on, but that the API server has not returned.
-    pub(super) awaited_tags: Vec<String>,
+    pub(super) unavailable_input_tags: Vec<String>,
     pub(super) created: i64,
     pub(super) routes: Vec<UnrankedRoute>,
     pub(super) streams: Vec<Stream>,
@@ -192,7 +192,7 @@ impl<'s> TranslationBuilder<'s> {
             ]);
             let tag = input_tag(input.readable(), &identity);
             if self.view.is_unavailable(&input) {
-                self.translation.awaited_tags.push(tag);
+                self.translation.unavailable_input_tags.push(tag);
             } else {
                 tags.push(tag);
             }

@@ -166,7 +166,7 @@ fn listeners_for<'p>(
     });
     if listeners.is_empty() {
         let message =
-            format!("no listener of {key} has this kind and this namespace in `allowedRoutes`");
+            format!("no listener of {key} allows this route kind and namespace in `allowedRoutes`");
         return Err(Fault::new("NotAllowedByListeners", message));
     }
     listeners.retain(|listener| !common_hosts(route, &listener.spec).is_empty());

@@ -38,7 +38,7 @@ fn policies<'s>(view: &StoreView<'s>, namespace: &str, service: &str) -> Vec<Pol
             created: object.created,
         }));
     }
-    policies.sort_by_key(|attached| (attached.section.is_none(), attached.created));
+    policies.sort_by_key(|policy_target| (policy_target.section.is_none(), policy_target.created));
     policies
 }
 
@@ -48,8 +48,8 @@ pub(super) fn policies_for_port<'s>(
     target: &Target,
 ) -> Vec<PolicyTarget<'s>> {
     let mut policies = policies(view, &target.service.namespace, &target.service.name);
-    policies.retain(|attached| {
-        attached
+    policies.retain(|policy_target| {
+        policy_target
             .section
             .is_none_or(|section| section == target.port_name)
     });
@@ -82,7 +82,7 @@ fn conflict(builder: &TranslationBuilder<'_>, target: &Reference) -> Option<Faul
     let policies = policies(&builder.view, &builder.key.namespace, &target.name);
     let winner = policies
         .iter()
-        .find(|attached| attached.section == target.section_name.as_deref())?
+        .find(|policy_target| policy_target.section == target.section_name.as_deref())?
         .key;
     (winner != builder.key).then(|| {
         Fault::new(

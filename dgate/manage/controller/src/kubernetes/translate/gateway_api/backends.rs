@@ -24,8 +24,8 @@ pub(super) fn target(
         reference.namespace_or(&builder.key.namespace),
         &reference.name,
     );
-    let granted = builder.view.check_grant(builder.key, &key);
-    granted.map_err(|cause| Fault::new("RefNotPermitted", cause))?;
+    let grant_check = builder.view.check_grant(builder.key, &key);
+    grant_check.map_err(|cause| Fault::new("RefNotPermitted", cause))?;
     let port = PortReference {
         name: None,
         number: reference.port,
@@ -53,20 +53,24 @@ pub(super) fn http_backend(
 ) -> Result<Backend, Fault> {
     let target = target(builder, reference)?;
     let policies = policies_for_port(&builder.view, &target);
-    for attached in &policies {
+    for policy_target in &policies {
         for gateway in &attachments.gateways {
             builder.add_relation(Relation::Uses {
-                policy: attached.key.clone(),
+                policy: policy_target.key.clone(),
                 gateway: gateway.clone(),
             });
         }
     }
-    if let Some(attached) = policies.first() {
-        let tls = tls_settings(&builder.view, attached.key, &attached.policy.validation);
+    if let Some(policy_target) = policies.first() {
+        let tls = tls_settings(
+            &builder.view,
+            policy_target.key,
+            &policy_target.policy.validation,
+        );
         let invalid = |fault: Fault| {
             Fault::new(
                 "InvalidBackendTLSPolicy",
-                format!("{} is invalid: {}", attached.key, fault.message),
+                format!("{} is invalid: {}", policy_target.key, fault.message),
             )
         };
         let mut tls = tls.map_err(invalid)?;

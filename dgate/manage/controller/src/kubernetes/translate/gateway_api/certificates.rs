@@ -117,7 +117,7 @@ pub(super) fn key_pair<'s>(
         let message = format!("the certificate `{}` is not a Secret", reference.name);
         return Err(Fault::new(invalid, message));
     }
-    let secret = permitted(view, from, ObjectKind::Secret, reference)?;
+    let secret = authorize_reference(view, from, ObjectKind::Secret, reference)?;
     KeyPair::read(view, &secret).map_err(|cause| Fault::new(invalid, cause))
 }
 
@@ -137,7 +137,7 @@ pub(super) fn ca_certificate<'s>(
         );
         return Err(Fault::new(wrong_kind, message));
     };
-    let key = permitted(view, from, kind, reference)?;
+    let key = authorize_reference(view, from, kind, reference)?;
     let invalid = |message: String| Fault::new("InvalidCACertificateRef", message);
     let text = view.text(&key, "ca.crt").map_err(invalid)?;
     let certificates = dgate_core::pem::certificates(text.as_bytes())
@@ -151,7 +151,7 @@ pub(super) fn ca_certificate<'s>(
     Ok(text)
 }
 
-fn permitted(
+fn authorize_reference(
     view: &StoreView<'_>,
     from: &ObjectKey,
     kind: ObjectKind,

@@ -1,4 +1,6 @@
 //! Translates Gateway and ListenerSet listeners into certificates, domains and status conditions.
+//!
+//! A `Condition` such as `accepted` holds the reason for a failure, so `None` means that the condition is true.
 
 use super::certificates::{BackendIdentity, key_pair};
 use super::layout::{Layout, Parent, PlacedListener, names_kind, route_kinds};
@@ -21,13 +23,13 @@ pub(in crate::kubernetes::translate) fn translate_listeners(
     let Some(parent) = layout.parent(&builder.view, builder.key) else {
         return Verdict::Unmanaged;
     };
-    let is_set = builder.key.kind == ObjectKind::ListenerSet;
+    let is_listener_set = builder.key.kind == ObjectKind::ListenerSet;
     let mut listeners = Vec::new();
-    let mut invalid = Vec::new();
+    let mut invalid_names = Vec::new();
     for listener in &parent.listeners {
         let certificates = add_certificates(builder, listener);
-        if listener.accepted().is_some() || (is_set && certificates.is_some()) {
-            invalid.push(listener.spec.name.as_str());
+        if listener.accepted().is_some() || (is_listener_set && certificates.is_some()) {
+            invalid_names.push(listener.spec.name.as_str());
         }
         if let Some(domain) = listener.domain(builder.key) {
             builder.add_resource(&domain);
@@ -35,21 +37,25 @@ pub(in crate::kubernetes::translate) fn translate_listeners(
         isolate(builder, parent, listener);
         listeners.push(listener_verdict(builder, listener, certificates));
     }
-    let message = format!("see the conditions of the listeners {}", invalid.join(", "));
-    let invalid_listeners = (!invalid.is_empty()).then(|| Fault::new("ListenersNotValid", message));
+    let message = format!(
+        "see the conditions of the listeners {}",
+        invalid_names.join(", ")
+    );
+    let invalid_listeners =
+        (!invalid_names.is_empty()).then(|| Fault::new("ListenersNotValid", message));
     let mut accepted = parent.accepted.clone();
     if let Some(fault) = &accepted {
         builder.warn_dropped(format!("nothing is served, because {}", fault.message));
-    } else if invalid.len() == listeners.len() {
+    } else if invalid_names.len() == listeners.len() {
         accepted = invalid_listeners.clone();
     }
-    if is_set && accepted.is_none() {
+    if is_listener_set && accepted.is_none() {
         builder.add_relation(Relation::Extends {
             gateway: parent.gateway.clone(),
         });
     }
     let programmed = match &accepted {
-        Some(fault) if is_set => Some(fault.clone()),
+        Some(fault) if is_listener_set => Some(fault.clone()),
         Some(fault) => Some(Fault::new("Invalid", &fault.message)),
         None => parent.programmed.clone(),
     };
@@ -60,7 +66,7 @@ pub(in crate::kubernetes::translate) fn translate_listeners(
     Verdict::Gateway(Box::new(GatewayVerdict {
         accepted,
         programmed,
-        resolved: unresolved(parent, &listeners),
+        resolved: resolved_refs_condition(parent, &listeners),
         invalid_listeners,
         dedicated_addresses: parent.dedicated_addresses.clone(),
         allows_invalid_clients: checks.any(|check| check.allows_invalid),
@@ -69,7 +75,7 @@ pub(in crate::kubernetes::translate) fn translate_listeners(
 }
 
 /// Computes a Gateway's `ResolvedRefs` condition.
-fn unresolved(parent: &Parent, listeners: &[ListenerVerdict]) -> Condition {
+fn resolved_refs_condition(parent: &Parent, listeners: &[ListenerVerdict]) -> Condition {
     if let BackendIdentity::Invalid(fault) = &parent.identity {
         return Some(fault.clone());
     }
@@ -141,7 +147,7 @@ fn add_certificates(builder: &mut TranslationBuilder<'_>, listener: &PlacedListe
     if references.is_empty() {
         return Some(Fault::new(
             INVALID_CERTIFICATE,
-            "`tls.certificateRefs` is empty: name a Secret",
+            "`tls.certificateRefs` is empty: reference a Secret",
         ));
     }
     let mut first_fault = None;

@@ -70,7 +70,7 @@ impl RuleReader<'_, '_> {
         for filter in rule
             .filters
             .iter()
-            .chain(first_backend_filters.filter(|filter| is_common(rule, filter)))
+            .chain(first_backend_filters.filter(|filter| is_shared_by_backends(rule, filter)))
         {
             self.add_filter(filter, &mut action)?;
         }
@@ -109,7 +109,7 @@ impl RuleReader<'_, '_> {
             .iter()
             .flat_map(|backend| &backend.filters)
         {
-            if changes_only_headers(filter) || is_common(rule, filter) {
+            if changes_only_headers(filter) || is_shared_by_backends(rule, filter) {
                 continue;
             }
             let kind = filter.r#type.as_str();
@@ -185,7 +185,7 @@ impl RuleReader<'_, '_> {
         Ok(())
     }
 
-    /// A mirror that cannot be reached does not affect the requests.
+    /// Adds a request mirror. An invalid mirror backend only causes a warning, because mirroring does not affect responses.
     fn add_mirror(&mut self, mirror: &Mirror, handler: &mut RouteHandler) {
         let backend = match http_backend(
             self.builder,
@@ -240,7 +240,7 @@ impl RuleReader<'_, '_> {
                     for filter in reference
                         .filters
                         .iter()
-                        .filter(|filter| !is_common(rule, filter))
+                        .filter(|filter| !is_shared_by_backends(rule, filter))
                     {
                         add_to_split_backend(filter, &mut share);
                     }
@@ -315,7 +315,7 @@ fn duration(text: &str) -> &str {
 }
 
 /// Whether all backends of a rule have this filter. It then applies to the whole route.
-fn is_common(rule: &Rule, filter: &RouteFilter) -> bool {
+fn is_shared_by_backends(rule: &Rule, filter: &RouteFilter) -> bool {
     rule.backend_refs
         .iter()
         .all(|backend| backend.filters.contains(filter))

@@ -8,7 +8,7 @@ use crate::kubernetes::translate::translation::TranslationBuilder;
 pub(super) const FILTERS: &str = "dgate.io/filters";
 
 /// The supported boolean annotations.
-const FLAGS: [&str; 13] = [
+const BOOLEAN_ANNOTATIONS: [&str; 13] = [
     "auth-always-set-cookie",
     "auth-tls-pass-certificate-to-upstream",
     "canary",
@@ -25,7 +25,7 @@ const FLAGS: [&str; 13] = [
 ];
 
 /// The other supported ingress-nginx annotations.
-const VALUES: [&str; 75] = [
+const VALUE_ANNOTATIONS: [&str; 75] = [
     "affinity",
     "affinity-canary-behavior",
     "allowlist-source-range",
@@ -150,21 +150,27 @@ pub(super) fn check(
             continue;
         }
         let restricts = match name.strip_prefix(NGINX_PREFIX) {
-            Some(short) if VALUES.contains(&short) || REDUNDANT.contains(&short) => continue,
-            Some(short) if FLAGS.contains(&short) => {
-                let message = invalid(short, "write \"true\" or \"false\"");
-                match ingress.nginx_flag(short) {
+            Some(unprefixed_name)
+                if VALUE_ANNOTATIONS.contains(&unprefixed_name)
+                    || REDUNDANT.contains(&unprefixed_name) =>
+            {
+                continue;
+            }
+            Some(unprefixed_name) if BOOLEAN_ANNOTATIONS.contains(&unprefixed_name) => {
+                let message = invalid(unprefixed_name, "expected \"true\" or \"false\"");
+                match ingress.nginx_flag(unprefixed_name) {
                     Some(_) => {}
                     // Served as a regular Ingress, a canary would lack the main Ingress's access
                     // checks.
-                    None if short == "canary" => errors.push(message),
+                    None if unprefixed_name == "canary" => errors.push(message),
                     None => builder.warn(message),
                 }
                 continue;
             }
-            Some(short)
-                if RESTRICTING_FLAGS.contains(&short)
-                    && (ingress.nginx_flag(short) == Some(false) || value.trim() == "off") =>
+            Some(unprefixed_name)
+                if RESTRICTING_FLAGS.contains(&unprefixed_name)
+                    && (ingress.nginx_flag(unprefixed_name) == Some(false)
+                        || value.trim() == "off") =>
             {
                 continue;
             }
@@ -177,16 +183,17 @@ pub(super) fn check(
             }
             // The Ingress's own authentication service overrides the global one.
             Some("enable-global-auth") if ingress.nginx("auth-url").is_some() => continue,
-            Some(short)
-                if short.starts_with("auth-cache-") || short.starts_with("auth-keepalive") =>
+            Some(unprefixed_name)
+                if unprefixed_name.starts_with("auth-cache-")
+                    || unprefixed_name.starts_with("auth-keepalive") =>
             {
                 builder.warn(format!("the annotation `{name}` is ignored: every request is authenticated, using keep-alive connections"));
                 continue;
             }
-            Some(short) => may_restrict(short),
+            Some(unprefixed_name) => may_restrict(unprefixed_name),
             None if name.starts_with("dgate.io/") => true,
             // ingress-nginx ignores the annotations of other controllers too.
-            None if class == Class::DGate && may_restrict_elsewhere(name, value) => true,
+            None if class == Class::DGate && is_foreign_restriction(name, value) => true,
             None => continue,
         };
         if restricts {
@@ -220,7 +227,7 @@ fn may_restrict(name: &str) -> bool {
     name.ends_with("snippet") || name.starts_with("auth-") || RESTRICTING_FLAGS.contains(&name)
 }
 
-fn may_restrict_elsewhere(name: &str, value: &str) -> bool {
+fn is_foreign_restriction(name: &str, value: &str) -> bool {
     let is_default = name.ends_with("allow-http") && value == "true";
     !is_default && FOREIGN_RESTRICTIONS.iter().any(|part| name.contains(part))
 }
@@ -250,7 +257,7 @@ pub(super) fn number_or_warn(
 
 pub(super) fn number(ingress: &Ingress, name: &str) -> Result<Option<u32>, String> {
     let number = ingress.nginx(name).map(str::parse).transpose();
-    number.map_err(|_| invalid(name, "write a whole number without a unit"))
+    number.map_err(|_| invalid(name, "expected an integer without a unit"))
 }
 
 /// Splits a comma-separated list, dropping empty items.

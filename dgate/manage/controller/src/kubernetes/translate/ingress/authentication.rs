@@ -2,7 +2,7 @@
 //! external authentication (`auth-url`).
 
 use super::annotations::{invalid, items, unsupported_snippet};
-use super::rule::{PathRule, referenced};
+use super::rule::{PathRule, resolve_reference};
 use super::snippet::{HeaderChange, Stage};
 use super::{headers, variables};
 use crate::kubernetes::objects::ObjectKind;
@@ -29,7 +29,7 @@ pub(super) fn add_basic_auth(
     if ingress.nginx("auth-type") != Some("basic") {
         return Err(invalid("auth-type", "only `basic` is supported"));
     }
-    let secret = referenced(builder.key, ingress, "auth-secret", ObjectKind::Secret)?;
+    let secret = resolve_reference(builder.key, ingress, "auth-secret", ObjectKind::Secret)?;
     let unusable = |cause: String| invalid("auth-secret", &cause);
     let format = ingress.nginx("auth-secret-type").unwrap_or("auth-file");
     let users = match format {
@@ -48,7 +48,7 @@ pub(super) fn add_basic_auth(
         _ => {
             return Err(invalid(
                 "auth-secret-type",
-                "write `auth-file` or `auth-map`",
+                "expected `auth-file` or `auth-map`",
             ));
         }
     };
@@ -90,7 +90,7 @@ pub(super) fn add_external_auth(
         Some(_) => {
             return Err(invalid(
                 "auth-method",
-                "write a method such as `GET` or `POST`",
+                "expected a method such as `GET` or `POST`",
             ));
         }
     }
@@ -170,7 +170,7 @@ fn auth_request_headers(
         if stage > Stage::ToBackend {
             return Err(unsupported_snippet(
                 "auth-snippet",
-                "it changes the response of the service",
+                "it modifies the authentication service's response",
             ));
         }
         let value = variables::in_header(&value, rule).map_err(|cause| {
@@ -193,7 +193,7 @@ fn sign_in(rule: &PathRule<'_>, url: &str) -> Result<String, String> {
         .iter()
         .any(|start| url.starts_with(start));
     if !has_valid_start || !url.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err("write a URL such as `https://login.example.com/start`".to_owned());
+        return Err("expected a URL such as `https://login.example.com/start`".to_owned());
     }
     Ok(url)
 }

@@ -52,7 +52,7 @@ pub(super) fn settings(
         {
             builder.warn(invalid(
                 "session-cookie-name",
-                "write letters, digits, `-` and `_`",
+                "expected letters, digits, `-` and `_`",
             ));
         }
         let mut cookie = cookie_attributes(builder, ingress);
@@ -72,7 +72,7 @@ pub(super) fn settings(
     match ingress.nginx("load-balance")? {
         "ewma" => return Some(json!({"policy": "peak_ewma"})),
         "round_robin" => {}
-        _ => builder.warn(invalid("load-balance", "write `round_robin` or `ewma`")),
+        _ => builder.warn(invalid("load-balance", "expected `round_robin` or `ewma`")),
     }
     None
 }
@@ -103,7 +103,7 @@ fn cookie_attributes(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) ->
         Some(path) if is_cookie_path(path) => cookie["path"] = json!(path),
         Some(_) => builder.warn(invalid(
             "session-cookie-path",
-            "write a path such as `/shop`",
+            "expected a path such as `/shop`",
         )),
         None => {}
     }
@@ -114,7 +114,7 @@ fn cookie_attributes(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) ->
         Some(domain) if is_name(domain.trim_start_matches('.')) => cookie["domain"] = json!(domain),
         Some(_) => builder.warn(invalid(
             "session-cookie-domain",
-            "write a name such as `example.com`",
+            "expected a name such as `example.com`",
         )),
         None => {}
     }
@@ -126,7 +126,7 @@ fn cookie_attributes(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) ->
         Some(rule @ ("strict" | "lax" | "none")) => cookie["same_site"] = json!(rule),
         Some(_) => builder.warn(invalid(
             "session-cookie-samesite",
-            "write `Strict`, `Lax` or `None`",
+            "expected `Strict`, `Lax` or `None`",
         )),
         None => {}
     }

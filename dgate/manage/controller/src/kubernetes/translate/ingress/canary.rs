@@ -64,32 +64,32 @@ pub(super) fn add(
     let Ok(new_session_rules) = rules(canary.ingress, main_name, &canary_name) else {
         return Ok(());
     };
-    let mut all = Vec::new();
+    let mut split_rules = Vec::new();
     if let Some(cookie) = balancing::session_cookie(rule.ingress) {
         let start = format!("(^|[;,] *){}=", regex::escape(cookie));
         let with_prefix = |prefix: &str| format!(r"/{start}([0-9a-f]+\.)*{prefix}/");
-        all.push(by_header(
+        split_rules.push(by_header(
             "cookie",
             &with_prefix(&balancing::session_prefix(main)),
             main_name,
         ));
         if canary.ingress.nginx("affinity-canary-behavior") != Some("legacy") {
-            all.push(by_header(
+            split_rules.push(by_header(
                 "cookie",
                 &with_prefix(&canary_prefix),
                 &canary_name,
             ));
         }
         // Sessions created by ingress-nginx before the migration stay on the main backend.
-        all.push(by_header(
+        split_rules.push(by_header(
             "cookie",
             &format!(r"/{start}[^;]*\|/"),
             main_name,
         ));
     }
-    all.extend(new_session_rules);
-    if !all.is_empty() && canary_name != main_name {
-        handler.add_plugin("traffic-split", json!({"rules": all}));
+    split_rules.extend(new_session_rules);
+    if !split_rules.is_empty() && canary_name != main_name {
+        handler.add_plugin("traffic-split", json!({"rules": split_rules}));
     }
     Ok(())
 }
@@ -108,9 +108,9 @@ fn oldest_with_path<'s>(
         *other_host == host && other.text() == path.text() && other.path_type == path.path_type
     };
     let found = view.siblings(role, host).filter_map(|sibling| {
-        let (_, same) = sibling.ingress.paths().find(is_same)?;
+        let (_, matching_path) = sibling.ingress.paths().find(is_same)?;
         served_class(view, sibling.ingress)?;
-        Some((sibling, same))
+        Some((sibling, matching_path))
     });
     found.min_by_key(|(sibling, _)| sibling.created)
 }
@@ -119,14 +119,14 @@ fn oldest_with_path<'s>(
 fn rules(ingress: &Ingress, main: &str, canary: &str) -> Result<Vec<Value>, String> {
     if ingress.annotations.contains_key(annotations::FILTERS) {
         return Err(format!(
-            "it has `{}`: move that to the main Ingress",
+            "`{}` is not supported on a canary: move it to the main Ingress",
             annotations::FILTERS
         ));
     }
     let mut rules = Vec::new();
     if let Some(header) = ingress.nginx("canary-by-header") {
         http::HeaderName::try_from(header)
-            .map_err(|_| invalid("canary-by-header", "write the name of a header"))?;
+            .map_err(|_| invalid("canary-by-header", "expected the name of a header"))?;
         if let Some(value) = ingress.nginx("canary-by-header-value") {
             let condition = regex_value(&format!("^{}$", regex::escape(value)));
             let condition = condition
@@ -145,7 +145,7 @@ fn rules(ingress: &Ingress, main: &str, canary: &str) -> Result<Vec<Value>, Stri
         let with_value = |value| {
             let regex = format!("(^|[;,] *){}={value}([;,]|$)", regex::escape(cookie));
             regex_value(&regex)
-                .map_err(|_| invalid("canary-by-cookie", "write the name of a cookie"))
+                .map_err(|_| invalid("canary-by-cookie", "expected the name of a cookie"))
         };
         rules.push(by_header("cookie", &with_value("always")?, canary));
         rules.push(by_header("cookie", &with_value("never")?, main));

@@ -29,12 +29,12 @@ pub(super) fn served_class(view: &StoreView<'_>, ingress: &Ingress) -> Option<Cl
 /// Resolves a class that has no IngressClass object. Uninstalling ingress-nginx deletes its
 /// IngressClass, which must not cause an outage.
 fn without_ingress_class(settings: &Settings, name: &str) -> Option<Class> {
-    let is_named = settings.classes.iter().any(|named| named == name);
+    let is_listed = settings.classes.iter().any(|named| named == name);
     if !settings.serves_nginx_classes {
-        return is_named.then_some(Class::DGate);
+        return is_listed.then_some(Class::DGate);
     }
     let is_implied = settings.classes.is_empty() && name == "nginx";
-    (is_named || is_implied).then_some(Class::Nginx)
+    (is_listed || is_implied).then_some(Class::Nginx)
 }
 
 /// Returns a warning if the Ingress will stop being served once ingress-nginx's IngressClass is

@@ -7,7 +7,7 @@
 
 use super::annotations::{invalid, number};
 use super::hosts;
-use super::rule::{PathRule, referenced};
+use super::rule::{PathRule, resolve_reference};
 use crate::kubernetes::objects::ingress::Ingress;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::translate::handler::RouteHandler;
@@ -191,7 +191,7 @@ fn add_check(key: &ObjectKey, ingress: &Ingress, handler: &mut RouteHandler) -> 
         {
             return Err(invalid(
                 "auth-tls-match-cn",
-                "write a simple regular expression such as `CN=(ann|bob)`",
+                "expected a simple regular expression such as `CN=(ann|bob)`",
             ));
         }
         if Verification::from_ingress(ingress) == Verification::Off {
@@ -226,14 +226,14 @@ pub(super) fn read_ca_cert<'s>(
     ingress: &Ingress,
     annotation: &str,
 ) -> Result<&'s str, String> {
-    let secret = referenced(key, ingress, annotation, ObjectKind::Secret)?;
+    let secret = resolve_reference(key, ingress, annotation, ObjectKind::Secret)?;
     let text = view
         .text(&secret, "ca.crt")
         .map_err(|cause| invalid(annotation, &cause))?;
     if CertificateDer::from_pem_slice(text.as_bytes()).is_err() {
         return Err(invalid(
             annotation,
-            &format!("`ca.crt` of {secret} has no certificate in PEM"),
+            &format!("`ca.crt` in {secret} contains no PEM certificate"),
         ));
     }
     if view

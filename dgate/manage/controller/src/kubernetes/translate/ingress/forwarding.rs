@@ -4,7 +4,7 @@
 use super::annotations::{invalid, number_or_warn};
 use super::class::{Class, served_class};
 use super::client_certificate::read_ca_cert;
-use super::rule::{PathRule, referenced};
+use super::rule::{PathRule, resolve_reference};
 use super::{balancing, response_rewrites, variables};
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, PortReference};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
@@ -46,7 +46,10 @@ pub(super) fn redirect(
             continue;
         };
         if !url.starts_with(['/', '$']) && !url.contains("://") {
-            builder.warn(invalid(name, "write a URL such as `https://example.com/`"));
+            builder.warn(invalid(
+                name,
+                "expected a URL such as `https://example.com/`",
+            ));
             continue;
         }
         let location = variables::in_url(url, |variable| variables::value(rule, variable))
@@ -69,7 +72,7 @@ pub(super) fn add_settings(
         Some(Some(bytes)) => set_max_body(bytes, handler),
         Some(None) => builder.warn(invalid(
             "proxy-body-size",
-            "the default applies until you write a size such as `8m`, or `0`",
+            "expected a size such as `8m`, or `0`; using the default",
         )),
         None => {}
     }
@@ -126,7 +129,7 @@ fn protocol(
         _ => {
             builder.warn(invalid(
                 "backend-protocol",
-                "write HTTP, HTTPS, GRPC or GRPCS",
+                "expected HTTP, HTTPS, GRPC or GRPCS",
             ));
             Ok(None)
         }
@@ -142,7 +145,7 @@ pub(super) fn target(
     let service = backend
         .service
         .as_ref()
-        .ok_or("a backend is a `resource`, and only a `service` is supported")?;
+        .ok_or("`resource` backends are not supported: use a `service`")?;
     let key = ObjectKey::new(ObjectKind::Service, namespace, &service.name);
     let Some(Spec::Service(spec)) = view.spec(&key) else {
         return Err(view.missing(&key));
@@ -186,14 +189,14 @@ pub(super) fn target_or_default(
     rule: &PathRule<'_>,
     handler: &mut RouteHandler,
 ) -> Result<Target, String> {
-    let own = target(
+    let primary_target = target(
         &builder.view,
         &rule.key.namespace,
         rule.ingress,
         rule.backend,
     );
     let Some(name) = rule.ingress.nginx("default-backend") else {
-        return own;
+        return primary_target;
     };
     let fallback = match first_port(
         &builder.view,
@@ -202,11 +205,13 @@ pub(super) fn target_or_default(
         Ok(fallback) => fallback,
         Err(cause) => {
             builder.warn(invalid("default-backend", &cause));
-            return own;
+            return primary_target;
         }
     };
-    match own {
-        Ok(own) if has_endpoints(&builder.view, &own) => return Ok(own),
+    match primary_target {
+        Ok(primary_target) if has_endpoints(&builder.view, &primary_target) => {
+            return Ok(primary_target);
+        }
         Ok(_) => {}
         Err(cause) => builder.warn(format!(
             "`default-backend` gets the requests, because {cause}"
@@ -264,7 +269,7 @@ fn request_buffer(builder: &mut TranslationBuilder<'_>, ingress: &Ingress) -> Op
         ("off", _) => return None,
         ("on", size @ 1..=MAX_REQUEST_BUFFER) => return Some(size),
         ("on", _) => "requests are streamed until you limit `proxy-body-size` to `100m` or less",
-        _ => "write `on` or `off`",
+        _ => "expected `on` or `off`",
     };
     builder.warn(invalid(NAME, advice));
     None
@@ -300,7 +305,7 @@ fn tls_settings(
             target.service.name, target.service.namespace
         ));
     }
-    let secret = referenced(rule.key, ingress, SECRET, ObjectKind::Secret)?;
+    let secret = resolve_reference(rule.key, ingress, SECRET, ObjectKind::Secret)?;
     if view
         .entries(&secret)
         .map_err(|cause| invalid(SECRET, &cause))?

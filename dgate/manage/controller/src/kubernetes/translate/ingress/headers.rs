@@ -2,7 +2,7 @@
 //! ingress-nginx's default HSTS header.
 
 use super::annotations::{invalid, unsupported_snippet};
-use super::rule::{PathRule, referenced};
+use super::rule::{PathRule, resolve_reference};
 use super::snippet::{self, HeaderChange, Stage};
 use super::{hosts, variables};
 use crate::kubernetes::objects::ObjectKind;
@@ -29,16 +29,16 @@ impl HeaderChanges {
         rule: &PathRule<'_>,
         path_groups: usize,
     ) -> Result<Self, String> {
-        let own = from_snippet(rule, "configuration-snippet")?;
+        let ingress_changes = from_snippet(rule, "configuration-snippet")?;
         let mut changes = from_server_snippet(builder, rule)?;
         // An nginx location inherits these directives only if it defines none of the same kind, and
         // ingress-nginx always defines `proxy_set_header`.
         changes.retain(|change| match change.stage {
             Stage::Input | Stage::SetOutput => true,
             Stage::ToBackend => false,
-            Stage::FromBackend | Stage::AppendOutput => {
-                own.iter().all(|other| other.stage != change.stage)
-            }
+            Stage::FromBackend | Stage::AppendOutput => ingress_changes
+                .iter()
+                .all(|other| other.stage != change.stage),
         });
         for (annotation, header) in [
             ("upstream-vhost", "Host"),
@@ -54,7 +54,7 @@ impl HeaderChanges {
                 None => {}
             }
         }
-        changes.extend(own);
+        changes.extend(ingress_changes);
         changes.retain_mut(|change| replace_variables(builder, rule, path_groups, change));
         match from_config_map(builder, rule, "custom-headers", Stage::SetOutput) {
             Ok(custom) => changes.extend(custom.into_iter().map(|change| HeaderChange {
@@ -110,7 +110,7 @@ pub(super) fn from_config_map(
     if rule.ingress.nginx(annotation).is_none() {
         return Ok(Vec::new());
     }
-    let key = referenced(rule.key, rule.ingress, annotation, ObjectKind::ConfigMap)?;
+    let key = resolve_reference(rule.key, rule.ingress, annotation, ObjectKind::ConfigMap)?;
     let unusable = |cause: String| invalid(annotation, &cause);
     let mut changes = Vec::new();
     for (name, value) in builder.view.entries(&key).map_err(unusable)? {
@@ -127,9 +127,9 @@ fn from_server_snippet(
     builder: &mut TranslationBuilder<'_>,
     rule: &PathRule<'_>,
 ) -> Result<Vec<HeaderChange>, String> {
-    let own = from_snippet(rule, "server-snippet")?;
+    let ingress_changes = from_snippet(rule, "server-snippet")?;
     let Some(oldest) = hosts::oldest_with(&builder.view, rule.host, "server-snippet") else {
-        return Ok(own);
+        return Ok(ingress_changes);
     };
     let inherited = from_snippet(
         &PathRule {
@@ -139,13 +139,13 @@ fn from_server_snippet(
         "server-snippet",
     );
     if let Err(cause) = &inherited {
-        // A new Ingress of another team must not take a site down.
+        // Fail closed only if the unsupported snippet is in the same namespace or is at least as old as this Ingress. Otherwise, another team could take this site down by creating an Ingress for the same host.
         if oldest.key.namespace == rule.key.namespace || oldest.created <= builder.object.created {
             return Err(format!("in {}, {cause}", oldest.key));
         }
         builder.warn(format!("the `server-snippet` of {} is not supported, so it does not protect this Ingress of the same host", oldest.key));
     }
-    Ok(inherited.unwrap_or(own))
+    Ok(inherited.unwrap_or(ingress_changes))
 }
 
 /// Converts nginx variables to placeholders. Returns whether to keep the change.
@@ -158,7 +158,7 @@ fn replace_variables(
     let name = &change.name;
     if name.as_str().contains('*') {
         builder.warn(format!(
-            "the headers `{name}` are not changed: list each name"
+            "the header wildcard `{name}` is not supported: list each name"
         ));
         return false;
     }

@@ -97,7 +97,7 @@ fn is_served_directly(view: &StoreView<'_>, host: &str) -> bool {
         ingress.default_backend.is_some()
             || ingress
                 .paths()
-                .any(|(own, path)| own == host && !is_acme_challenge(path))
+                .any(|(rule_host, path)| rule_host == host && !is_acme_challenge(path))
     })
 }
 
@@ -111,7 +111,7 @@ pub(super) fn redirected_name(
         return None;
     }
     let name = match host.strip_prefix("www.") {
-        Some(bare) => bare.to_owned(),
+        Some(apex_domain) => apex_domain.to_owned(),
         None => format!("www.{host}"),
     };
     (!is_served_directly(view, &name)).then_some(name)

@@ -103,7 +103,7 @@ impl<'s> IngressTranslator<'_, 's> {
             // requests if there are no rules.
             if let Some(backend) = &ingress.default_backend {
                 self.add_path(&host, None, backend);
-            } else if !host.is_empty() && ingress.paths().all(|(own, _)| own != host) {
+            } else if !host.is_empty() && ingress.paths().all(|(rule_host, _)| rule_host != host) {
                 self.add_host_without_paths(&host);
             }
             self.add_www_redirect(&host);
@@ -122,7 +122,7 @@ impl<'s> IngressTranslator<'_, 's> {
             return None;
         }
         let mut paths = self.ingress.paths();
-        let (_, root) = paths.find(|(own, path)| *own == host && path.text() == "/")?;
+        let (_, root) = paths.find(|(rule_host, path)| *rule_host == host && path.text() == "/")?;
         Some(root)
     }
 
@@ -235,20 +235,21 @@ impl<'s> IngressTranslator<'_, 's> {
             snippet::parse(self.ingress.nginx(name).unwrap_or_default())
                 .map_err(|cause| annotations::unsupported_snippet(name, &cause))?;
         }
-        let needs_requests = [
+        let http_only_annotations = [
             "auth-type",
             "auth-url",
             "auth-tls-secret",
             "denylist-source-range",
         ]
         .iter();
-        let mut present = needs_requests.filter(|name| self.ingress.nginx(name).is_some());
+        let mut conflicting_annotations =
+            http_only_annotations.filter(|name| self.ingress.nginx(name).is_some());
         let filters = self
             .ingress
             .annotations
             .get(annotations::FILTERS)
             .map(|_| &annotations::FILTERS);
-        if let Some(name) = present.next().or(filters) {
+        if let Some(name) = conflicting_annotations.next().or(filters) {
             return Err(format!(
                 "`{name}` cannot check the encrypted requests of `ssl-passthrough`: remove one of the two"
             ));
@@ -276,7 +277,7 @@ impl<'s> IngressTranslator<'_, 's> {
         if !root.starts_with('/') || root.starts_with("//") || root == "/" {
             return self.builder.warn(annotations::invalid(
                 "app-root",
-                "write a path such as `/app`",
+                "expected a path such as `/app`",
             ));
         }
         // Escape only the path, so that a query or fragment keeps its meaning.

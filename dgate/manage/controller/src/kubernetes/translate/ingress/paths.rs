@@ -110,11 +110,11 @@ impl Location {
             .split('&')
             .filter(|pair| !matches!(*pair, "" | "{request.query}"));
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let added: Map<_, _> = pairs
+        let added_parameters: Map<_, _> = pairs
             .map(|(name, value)| (name.to_owned(), json!(value)))
             .collect();
-        if !added.is_empty() {
-            config["append"] = json!({"query": added});
+        if !added_parameters.is_empty() {
+            config["append"] = json!({"query": added_parameters});
             config["placeholders"] = json!(true);
         }
         if config != json!({}) {
@@ -127,7 +127,7 @@ impl Location {
 /// Names each capturing group after its number, and returns their count. Only named groups are
 /// parameters.
 fn name_groups(regex: &str) -> (String, usize) {
-    let mut named = String::new();
+    let mut named_regex = String::new();
     let mut count = 0;
     let mut is_in_class = false;
     let mut rest = regex;
@@ -143,13 +143,13 @@ fn name_groups(regex: &str) -> (String, usize) {
             Some(start) => {
                 count += 1;
                 length = start;
-                named += &format!("(?<g{count}>");
+                named_regex += &format!("(?<g{count}>");
             }
-            None => named += &rest[..length],
+            None => named_regex += &rest[..length],
         }
         rest = &rest[length..];
     }
-    (named, count)
+    (named_regex, count)
 }
 
 /// The length of `(` or `(?<name>`, if the text starts with a capturing group.

@@ -73,7 +73,7 @@ fn url_replacement(
     let regex = regex.map_err(|_| {
         invalid(
             FROM,
-            "write a regular expression without lookaround or backreferences",
+            "expected a regular expression without lookaround or backreferences",
         )
     })?;
     let to = variables::in_url(to, |name| match name.parse::<usize>() {
@@ -131,7 +131,7 @@ pub(super) fn service_settings(
 fn cookie_replacement(rule: &PathRule<'_>, annotation: &str, value: &str) -> Result<Value, String> {
     let (from, to) = value
         .split_once(char::is_whitespace)
-        .ok_or("write the old value, a space, and the new value")?;
+        .ok_or("expected the old value, a space, and the new value")?;
     let expand = |text: &str| variables::in_url(text, |name| variables::constant(rule, name));
     if from.starts_with('~') {
         return Err(

@@ -30,8 +30,7 @@ impl IngressTranslator<'_, '_> {
         let handlers = self.handlers(rule, Some(&location));
         let restricts_access = self.class == Class::Nginx
             && (handlers.is_err() || annotations::restricts_access(self.ingress));
-        // On such a host, ingress-nginx tries longer paths first, so a public exact path cannot
-        // bypass a protected pattern.
+        // On a host with regular expressions, ingress-nginx tries longer paths first. Rank a public exact path by its length too, so that it cannot bypass a longer, protected pattern.
         if host_has_regex
             && self.class == Class::Nginx
             && path.path_type == PathType::Exact
@@ -104,20 +103,20 @@ impl IngressTranslator<'_, '_> {
         if let Some(port) = self.http_port
             && redirects
         {
-            let plain = Matcher {
+            let http_matcher = Matcher {
                 ports: vec![port],
                 is_plain_http: true,
                 ..matcher.clone()
             };
             let redirect =
                 RouteHandler::default().with_redirect(308, "https://{request.host}{request.uri}");
-            self.builder.add_implied_route(&plain, &redirect);
+            self.builder.add_implied_route(&http_matcher, &redirect);
         }
         let handlers = match handlers {
             Ok(handlers) => handlers,
             Err(cause) => {
-                let closed = self.builder.fail_closed(&cause);
-                return self.builder.add_route(&matcher, &closed);
+                let fail_closed_handler = self.builder.fail_closed(&cause);
+                return self.builder.add_route(&matcher, &fail_closed_handler);
             }
         };
         for (client_group, mut handler) in handlers {
@@ -144,11 +143,13 @@ impl IngressTranslator<'_, '_> {
     /// route that serves both.
     pub(super) fn add_hsts_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
         if self.sends_hsts() {
-            let mut secure = matcher.clone();
-            secure.ports.retain(|port| Some(*port) == self.https_port);
+            let mut https_matcher = matcher.clone();
+            https_matcher
+                .ports
+                .retain(|port| Some(*port) == self.https_port);
             let mut handler = handler.clone();
             headers::add_hsts(&mut handler);
-            self.builder.add_implied_route(&secure, &handler);
+            self.builder.add_implied_route(&https_matcher, &handler);
         }
     }
 

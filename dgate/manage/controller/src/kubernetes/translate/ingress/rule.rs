@@ -35,14 +35,17 @@ pub(super) fn is_acme_challenge(path: &IngressPath) -> bool {
 
 /// Resolves an annotation of the form `NAME` or `NAMESPACE/NAME` to a Secret or ConfigMap in the
 /// Ingress's namespace.
-pub(super) fn referenced(
+pub(super) fn resolve_reference(
     key: &ObjectKey,
     ingress: &Ingress,
     annotation: &str,
     kind: ObjectKind,
 ) -> Result<ObjectKey, String> {
     let Some(text) = ingress.nginx(annotation) else {
-        return Err(invalid(annotation, &format!("name a {}", kind.name())));
+        return Err(invalid(
+            annotation,
+            &format!("expected the name of a {}", kind.name()),
+        ));
     };
     let (namespace, name) = text.split_once('/').unwrap_or(("", text));
     if !namespace.is_empty() && namespace != key.namespace {

@@ -169,9 +169,12 @@ fn read_directive(words: &[String]) -> Result<Vec<HeaderChange>, String> {
             arguments @ ..,
         ] => return read_list(name, Stage::Input, arguments),
         ["rewrite", ..] => {
-            return Err("its `rewrite` works only as the annotation `rewrite-target`".to_owned());
+            return Err(
+                "its `rewrite` directive is not supported (use the `rewrite-target` annotation)"
+                    .to_owned(),
+            );
         }
-        [name, ..] => return Err(format!("its `{name}` is not a plain change of a header")),
+        [name, ..] => return Err(format!("its `{name}` directive is not supported")),
     };
     Ok(vec![change])
 }

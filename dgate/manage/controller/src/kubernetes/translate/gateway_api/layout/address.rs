@@ -54,8 +54,9 @@ impl Placement {
                 ));
             }
             if has_infrastructure {
-                let message =
-                    format!("`infrastructure` needs a Service for this Gateway alone: {advice}");
+                let message = format!(
+                    "`infrastructure` requires a dedicated Service for this Gateway: {advice}"
+                );
                 return Self::NotAccepted(Fault::new("Invalid", message));
             }
             return Self::Shared;
@@ -86,7 +87,7 @@ impl Placement {
 pub(super) fn is_shared_address(view: &StoreView<'_>, address: &str) -> bool {
     shared_addresses(view)
         .iter()
-        .any(|known| is_same(known, address))
+        .any(|known| is_same_address(known, address))
 }
 
 fn shared_addresses<'s>(view: &StoreView<'s>) -> &'s [String] {
@@ -106,6 +107,6 @@ fn shared_addresses<'s>(view: &StoreView<'s>) -> &'s [String] {
 }
 
 /// Compares addresses, allowing for different notations of the same IPv6 address.
-pub(super) fn is_same(a: &str, b: &str) -> bool {
+pub(super) fn is_same_address(a: &str, b: &str) -> bool {
     a == b || a.parse::<IpAddr>().is_ok_and(|ip| b.parse() == Ok(ip))
 }

@@ -34,13 +34,13 @@ pub(super) fn exclude_conflicting(family: &mut [Parent]) {
             listener.exclusion = conflict.or(listener.exclusion.take());
         }
     }
-    // This comes second, so that a mistake in a Gateway does not hand its hosts to a ListenerSet.
+    // Check conflicts within each object last. If a Gateway's conflicting listeners were excluded first, a ListenerSet could claim their hosts.
     for parent in family {
-        let own = std::slice::from_ref(&*parent);
+        let same_object = std::slice::from_ref(&*parent);
         let conflicts: Vec<_> = parent
             .listeners
             .iter()
-            .map(|listener| find_conflict(&listener.spec, own, true))
+            .map(|listener| find_conflict(&listener.spec, same_object, true))
             .collect();
         for (listener, conflict) in parent.listeners.iter_mut().zip(conflicts) {
             listener.exclusion = listener.exclusion.take().or(conflict);
@@ -161,20 +161,22 @@ fn find_siblings(listener: &PlacedListener, family: &[Parent]) -> Siblings {
     if listener.exclusion.is_some() {
         return siblings;
     }
-    let own = &listener.spec;
+    let listener_spec = &listener.spec;
     let mut has_https_on_same_host = false;
-    for (_, other) in on_port(family, own.port).filter(|(_, other)| !std::ptr::eq(*other, listener))
+    for (_, other) in
+        on_port(family, listener_spec.port).filter(|(_, other)| !std::ptr::eq(*other, listener))
     {
         let other = &other.spec;
         siblings.exist = true;
-        siblings.overlap |=
-            own.protocol == "HTTPS" && other.protocol == "HTTPS" && have_common_hosts(own, other);
-        if own.hostname == other.hostname {
+        siblings.overlap |= listener_spec.protocol == "HTTPS"
+            && other.protocol == "HTTPS"
+            && have_common_hosts(listener_spec, other);
+        if listener_spec.hostname == other.hostname {
             has_https_on_same_host |= other.protocol == "HTTPS";
-        } else if covers(&own.hostname, &other.hostname) {
+        } else if covers(&listener_spec.hostname, &other.hostname) {
             siblings.narrower.push(other.hostname.clone());
         } else {
-            siblings.has_wider |= covers(&other.hostname, &own.hostname);
+            siblings.has_wider |= covers(&other.hostname, &listener_spec.hostname);
         }
     }
     siblings.has_wider &= !has_https_on_same_host;

@@ -23,7 +23,9 @@ pub(crate) struct Parent {
     pub(crate) key: ObjectKey,
     /// The same as `key` for a Gateway.
     pub(crate) gateway: ObjectKey,
+    /// Why the `Accepted` condition is false, or `None` if it is true.
     pub(crate) accepted: Condition,
+    /// Why the `Programmed` condition is false, or `None` if it is true.
     pub(crate) programmed: Condition,
     /// The dedicated addresses, or `None` if the shared address is used.
     pub(crate) dedicated_addresses: Option<Vec<String>>,
@@ -57,6 +59,7 @@ pub(crate) struct Siblings {
 }
 
 impl PlacedListener {
+    /// Returns why the listener's `Accepted` condition is false, or `None` if it is true.
     pub(crate) fn accepted(&self) -> Condition {
         self.exclusion
             .clone()

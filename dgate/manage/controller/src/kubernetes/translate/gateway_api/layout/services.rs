@@ -3,7 +3,7 @@
 //! The Services' `targetPort` fields are the single source of truth, so all pods serve a Gateway on
 //! the same listeners.
 
-use super::address::{NOT_USABLE, is_same, is_shared_address};
+use super::address::{NOT_USABLE, is_same_address, is_shared_address};
 use super::parent::{Parent, listener_kinds};
 use crate::kubernetes::objects::gateway::{Infrastructure, Listener};
 use crate::kubernetes::objects::{Object, ObjectKey, ObjectKind, Spec};
@@ -99,11 +99,15 @@ impl GatewayServices {
             }
             for port in &service.ports {
                 if let Some(listener) = port.target_number() {
-                    let user = ListenerUse {
+                    let listener_use = ListenerUse {
                         service: key.clone(),
                         port: port.port,
                     };
-                    services.uses.entry(listener).or_default().push(user);
+                    services
+                        .uses
+                        .entry(listener)
+                        .or_default()
+                        .push(listener_use);
                 }
             }
         }
@@ -144,13 +148,13 @@ impl GatewayServices {
         let settings = view.settings;
         let kinds = listener_kinds(listener)?;
         let port = listener.port;
-        let own = [ListenerUse {
+        let exclusive_use = [ListenerUse {
             service: desired.key.clone(),
             port,
         }];
         // Require exclusive use, because a listener targeted by two Services would be reachable on
         // both addresses.
-        if let Some((&found, _)) = self.uses.iter().find(|(_, uses)| **uses == own)
+        if let Some((&found, _)) = self.uses.iter().find(|(_, uses)| **uses == exclusive_use)
             && settings.is_spare(found)
             && settings.has_listener(found, kinds)
         {
@@ -209,7 +213,10 @@ impl DesiredService {
         let Some(requested) = &self.address else {
             return Ok(addresses);
         };
-        if addresses.iter().any(|address| is_same(address, requested)) {
+        if addresses
+            .iter()
+            .any(|address| is_same_address(address, requested))
+        {
             return Ok(addresses);
         }
         let reason = if addresses.is_empty() {
