@@ -12,7 +12,7 @@ use std::sync::Arc;
 const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 
 /// The extensions for which `mime_guess` has no type, or an outdated one.
-const TYPES: [(&str, &str); 11] = [
+const MEDIA_TYPE_OVERRIDES: [(&str, &str); 11] = [
     ("cjs", "text/javascript"),
     ("ico", "image/vnd.microsoft.icon"),
     ("m3u8", "application/vnd.apple.mpegurl"),
@@ -36,6 +36,7 @@ impl File {
     /// Creates an asset without copying `content`. Returns `None` if `hash` cannot be used as an
     /// `ETag`.
     pub(super) fn new(path: &str, hash: &str, content: Arc<[u8]>) -> Option<Self> {
+        // The first 32 hex digits (128 bits) are enough to identify the content.
         let etag = format!("\"{}\"", hash.get(..32)?);
         Some(Self {
             content: Bytes::from_owner(content),
@@ -89,10 +90,10 @@ impl File {
 
 fn media_type(path: &str) -> Option<HeaderValue> {
     let (_, extension) = path.rsplit_once('.')?;
-    let listed = TYPES
+    let type_override = MEDIA_TYPE_OVERRIDES
         .iter()
         .find(|(known, _)| extension.eq_ignore_ascii_case(known));
-    let name = match listed {
+    let name = match type_override {
         Some(&(_, name)) => name,
         None => mime_guess::from_ext(extension).first_raw()?,
     };

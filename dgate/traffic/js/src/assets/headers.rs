@@ -98,18 +98,18 @@ impl RuleParser {
         let (Some(layout), Some(rule)) = (&mut self.current_layout, self.rules.last_mut()) else {
             return Err("a header needs a valid path in a line above it");
         };
-        let added = line.within_limit().and_then(|text| rule.add(text));
+        let result = line.within_limit().and_then(|text| rule.add(text));
         if line.indentation > layout.pattern_indentation {
             layout.has_indented_headers = true;
-            return added;
+            return result;
         }
         // An unindented line such as `admin` was probably meant as a pattern.
         let is_one_word = !line.text.contains([' ', '\t', ':', '=', '!']);
-        if added.is_err() && (layout.has_indented_headers || is_one_word) {
+        if result.is_err() && (layout.has_indented_headers || is_one_word) {
             self.current_layout = None;
             return Err(INVALID_PATTERN);
         }
-        added
+        result
     }
 
     fn begin_rule(&mut self, line: Line<'_>) -> Result<(), &'static str> {
@@ -201,7 +201,7 @@ fn parse_name(text: &str) -> Result<HeaderName, &'static str> {
         .trim()
         .parse()
         .map_err(|_| "the name of the header is invalid")?;
-    let frames_message = matches!(
+    let is_framing_header = matches!(
         name.as_str(),
         "connection"
             | "content-length"
@@ -210,7 +210,7 @@ fn parse_name(text: &str) -> Result<HeaderName, &'static str> {
             | "transfer-encoding"
             | "upgrade"
     );
-    if frames_message {
+    if is_framing_header {
         return Err("the gateway sets this header itself");
     }
     Ok(name)

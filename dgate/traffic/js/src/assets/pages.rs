@@ -29,7 +29,7 @@ pub(super) struct Pages {
     /// The files, keyed by decoded path.
     files: HashMap<String, File>,
     /// The length of the longest path.
-    longest: usize,
+    max_path_len: usize,
     html: HtmlHandling,
     not_found: NotFoundHandling,
 }
@@ -69,7 +69,7 @@ impl Pages {
         let served = assets.files.iter().filter(|(path, _)| !is_hidden(path));
         Self {
             files: served.filter_map(compile).collect(),
-            longest: assets.files.keys().map(String::len).max().unwrap_or(0),
+            max_path_len: assets.files.keys().map(String::len).max().unwrap_or(0),
             html: assets.html_handling,
             not_found: assets.not_found_handling,
         }
@@ -87,13 +87,13 @@ impl Pages {
                 .or_else(|| self.find_name(path, path));
         }
         // A file is served under its own name if another file occupies its canonical path.
-        let moved = match path.strip_suffix(INDEX) {
+        let canonical = match path.strip_suffix(INDEX) {
             Some(name) => self.find_form(path, name, HtmlForm::Index),
             None => path
                 .strip_suffix(".html")
                 .and_then(|name| self.find_form(path, name, HtmlForm::Page)),
         };
-        moved.or(exact)
+        canonical.or(exact)
     }
 
     /// Returns the files whose names start with the percent-encoded `prefix`, sorted by canonical
@@ -175,7 +175,7 @@ impl Pages {
                 // Skip prefixes longer than any asset path, to bound the work for very long paths.
                 let ends = path
                     .rmatch_indices('/')
-                    .filter(|(end, _)| *end < self.longest);
+                    .filter(|(end, _)| *end < self.max_path_len);
                 let mut folders = ends.filter_map(|(end, _)| path.get(..end));
                 let file =
                     folders.find_map(|folder| self.files.get(&[folder, "/404.html"].concat()))?;

@@ -85,9 +85,9 @@ impl PlaceholderValues<'_> {
         while let Some(at) = rest.find(':') {
             let (before, from_colon) = rest.split_at(at);
             let name = placeholder(from_colon).unwrap_or_default();
-            let (written, after) = from_colon.split_at(1 + name.len());
+            let (raw_text, after) = from_colon.split_at(1 + name.len());
             let value = self.0.name(name).map(|value| value.as_str());
-            expanded.extend([before, value.unwrap_or(written)]);
+            expanded.extend([before, value.unwrap_or(raw_text)]);
             rest = after;
             if expanded.len() + rest.len() > MAX_EXPANDED_BYTES {
                 return None;
@@ -158,11 +158,11 @@ pub(super) fn read_lines(
     warnings: &mut Vec<String>,
     mut read: impl FnMut(Line<'_>) -> Result<(), &'static str>,
 ) {
-    let mut ignored = 0;
-    for (number, written) in numbered_lines(text) {
+    let mut ignored_count = 0;
+    for (number, raw_text) in numbered_lines(text) {
         let line = Line {
-            text: written.trim(),
-            indentation: written.len() - written.trim_start().len(),
+            text: raw_text.trim(),
+            indentation: raw_text.len() - raw_text.trim_start().len(),
         };
         if line.text.is_empty() || line.text.starts_with('#') {
             continue;
@@ -170,14 +170,14 @@ pub(super) fn read_lines(
         let Err(reason) = read(line) else {
             continue;
         };
-        ignored += 1;
-        if ignored <= MAX_WARNINGS {
+        ignored_count += 1;
+        if ignored_count <= MAX_WARNINGS {
             warnings.push(format!("line {number} of `{file}` is ignored: {reason}"));
         }
     }
-    if ignored > MAX_WARNINGS {
+    if ignored_count > MAX_WARNINGS {
         warnings.push(format!(
-            "{ignored} lines of `{file}` are ignored in total: correct the first ones to see the others"
+            "{ignored_count} lines of `{file}` are ignored in total: correct the first ones to see the others"
         ));
     }
 }

@@ -206,7 +206,7 @@ impl Rule {
     /// inherits the request's query.
     fn target(&self, to: &str, query: Option<&str>) -> Target {
         let (url, fragment) = to.split_at(to.find('#').unwrap_or(to.len()));
-        let (path, own_query) = url.split_once('?').unwrap_or((url, ""));
+        let (path, target_query) = url.split_once('?').unwrap_or((url, ""));
         // Browsers treat a backslash as a slash, which would allow an open redirect.
         let mut path = path.replace('\\', "%5C");
         if path.starts_with('/') {
@@ -215,10 +215,10 @@ impl Rule {
         if self.status == StatusCode::OK {
             return Target::Rewrite(path);
         }
-        let query = if own_query.is_empty() {
+        let query = if target_query.is_empty() {
             query
         } else {
-            Some(own_query)
+            Some(target_query)
         };
         Target::Redirect(self.status, with_query(path, query) + fragment)
     }

@@ -43,33 +43,37 @@ fn begin<'js>(ctx: &Ctx<'js>, site: &Site, mut request: Request<'js>) -> Result<
 
 /// Serves an asset, following redirects. The URL's host does not select files, so a redirect to any
 /// host resolves to the same assets.
-fn fetch(call: &Call, site: &Site, mut sent: Outgoing<'_>) -> Outcome {
-    let failed =
+fn fetch(call: &Call, site: &Site, mut outgoing: Outgoing<'_>) -> Outcome {
+    let fetch_error =
         |reason: &str| Outcome::Fail(OperationError::type_error(format!("fetch: {reason}")));
-    for followed in 0..=MAX_REDIRECTS {
+    for redirect_count in 0..=MAX_REDIRECTS {
         let response = site.respond(&AssetRequest {
-            method: &sent.method,
-            host: sent.url.host_str().unwrap_or_default(),
-            path: sent.url.path(),
-            query: sent.url.query(),
-            headers: &sent.headers,
+            method: &outgoing.method,
+            host: outgoing.url.host_str().unwrap_or_default(),
+            path: outgoing.url.path(),
+            query: outgoing.url.query(),
+            headers: &outgoing.headers,
         });
-        let is_followed = response.status().is_redirection() && sent.redirect != Redirect::Manual;
-        let Some(location) = response.headers().get(LOCATION).filter(|_| is_followed) else {
-            ReceivedResponses::fetched(call, &response);
+        let should_follow =
+            response.status().is_redirection() && outgoing.redirect != Redirect::Manual;
+        let Some(location) = response.headers().get(LOCATION).filter(|_| should_follow) else {
+            ReceivedResponses::record_fetched(call, &response);
             return Outcome::Object(Box::new(FetchResponse {
                 response,
-                url: sent.url.into(),
-                redirected: followed > 0,
+                url: outgoing.url.into(),
+                redirected: redirect_count > 0,
             }));
         };
-        if sent.redirect == Redirect::Error {
-            return failed("the response is a redirect, and `redirect` is `error`");
+        if outgoing.redirect == Redirect::Error {
+            return fetch_error("the response is a redirect, and `redirect` is `error`");
         }
-        match sent.url.join(&String::from_utf8_lossy(location.as_bytes())) {
-            Ok(url) => sent.url = url,
-            Err(_) => return failed("the redirect has an invalid URL"),
+        match outgoing
+            .url
+            .join(&String::from_utf8_lossy(location.as_bytes()))
+        {
+            Ok(url) => outgoing.url = url,
+            Err(_) => return fetch_error("the redirect has an invalid URL"),
         }
     }
-    failed("too many redirects")
+    fetch_error("too many redirects")
 }

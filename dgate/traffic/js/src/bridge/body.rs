@@ -5,7 +5,7 @@
 //! reads the body of a proxied request or response, the data is buffered and still forwarded, as in
 //! Envoy's Lua filter and OpenResty.
 
-use super::body_buffer::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
+use super::body_buffer::{BODY_CONSUMED_MESSAGE, BodyCursor, BodySource, BodyStart, UnreadBody};
 use super::budget::BufferBudget;
 use super::coding::Coding;
 use super::json::{self, from_json};
@@ -30,8 +30,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
-/// Smaller bodies are not charged to the memory limit, because their wrapper object is about as
-/// large.
+/// Minimum size of a body that is charged to the memory limit. A smaller body is about the size of its JavaScript wrapper object, which is already charged.
 const MIN_COUNTED_SIZE: usize = 1024;
 
 /// The `Symbol.for` key of the method that returns `[bytes, content type]`. See `blob.ts`.
@@ -124,7 +123,7 @@ impl<'js> BodyCell<'js> {
     /// Creates the placeholder for a body that was already sent. Any use of it fails.
     pub(super) fn sent() -> Self {
         Self {
-            source: Content::Native(UnreadBody::Own(None)),
+            source: Content::Native(UnreadBody::Owned(None)),
             used: true,
             ..Self::default()
         }
@@ -133,7 +132,7 @@ impl<'js> BodyCell<'js> {
     fn native(cursor: BodyCursor, signal: Option<Value<'js>>) -> Self {
         Self {
             origin: cursor.origin(),
-            source: Content::Native(UnreadBody::Own(Some(cursor))),
+            source: Content::Native(UnreadBody::Owned(Some(cursor))),
             signal,
             ..Self::default()
         }
@@ -150,11 +149,11 @@ impl<'js> BodyCell<'js> {
     /// Creates a body from a `ReadableStream`. A stream that wraps a native body is unwrapped,
     /// which preserves the length and content coding.
     fn from_stream(ctx: &Ctx<'js>, glue: &Glue<'js>, stream: &Object<'js>) -> Result<Self> {
-        let taken = native::call(&glue.unusable, [stream])?.as_bool() == Some(true);
+        let was_unusable = native::call(&glue.unusable, [stream])?.as_bool() == Some(true);
         let source = native::call(&glue.source, [stream])?;
         let Some(source) = raw::object(&source).and_then(super::class::downcast::<StreamSource>)
         else {
-            if taken {
+            if was_unusable {
                 return Err(Exception::throw_type(
                     ctx,
                     "the body is a stream that has been read or is locked",
@@ -163,11 +162,11 @@ impl<'js> BodyCell<'js> {
             return Ok(Self::streamed(stream.clone()));
         };
         let source = source.try_borrow()?;
-        if taken || source.unread.lock().is_none() {
+        if was_unusable || source.unread.lock().is_none() {
             let cursor = source
                 .origin
                 .rewind()
-                .ok_or_else(|| Exception::throw_type(ctx, BODY_GONE_MESSAGE))?;
+                .ok_or_else(|| Exception::throw_type(ctx, BODY_CONSUMED_MESSAGE))?;
             return Ok(Self::native(cursor, None));
         }
         Ok(Self {
@@ -251,12 +250,12 @@ impl<'js> BodyCell<'js> {
         let Some(method) = method.as_function() else {
             return Ok(None);
         };
-        let List((bytes, Text(kind))): List<(Value, Text)> =
+        let List((bytes, Text(content_type))): List<(Value, Text)> =
             method.call((This(object.clone()),))?;
         let bytes = raw::copy_bytes(&bytes).unwrap_or_default();
-        let kind = HeaderValue::from_str(&kind).ok();
-        let kind = kind.filter(|kind| !kind.is_empty());
-        Ok(Some((Self::bytes(ctx, bytes.into())?, kind)))
+        let content_type = HeaderValue::from_str(&content_type).ok();
+        let content_type = content_type.filter(|content_type| !content_type.is_empty());
+        Ok(Some((Self::bytes(ctx, bytes.into())?, content_type)))
     }
 
     pub(crate) fn is_null(&self) -> bool {
@@ -286,7 +285,7 @@ impl<'js> BodyCell<'js> {
     }
 
     /// Whether the body has been read or is locked to a reader.
-    fn is_taken(&self, ctx: &Ctx<'js>) -> Result<bool> {
+    fn is_unusable(&self, ctx: &Ctx<'js>) -> Result<bool> {
         Ok(self.used || self.test_stream(ctx, |glue| &glue.unusable)?)
     }
 
@@ -320,7 +319,9 @@ impl<'js> BodyCell<'js> {
         let shared = match &mut self.source {
             Content::None | Content::Stream => return Ok(Value::new_null(ctx.clone())),
             Content::Native(unread) => unread.share(),
-            Content::Bytes(counted) => UnreadBody::Own(Some(counted.clone().into_cursor())).share(),
+            Content::Bytes(counted) => {
+                UnreadBody::Owned(Some(counted.clone().into_cursor())).share()
+            }
         };
         let source = Class::instance(
             ctx.clone(),
@@ -343,11 +344,11 @@ impl<'js> BodyCell<'js> {
     pub(crate) fn read(&mut self, ctx: &Ctx<'js>, read_as: ReadAs) -> Result<Promise<'js>> {
         let vm = vm(ctx)?;
         self.read_attempted = true;
-        if !self.is_null() && self.is_taken(ctx)? {
-            let fail = OperationError::type_error(
-                "the body has been read or sent already, or is locked to a reader: call clone() before that",
+        if !self.is_null() && self.is_unusable(ctx)? {
+            let js_error = OperationError::type_error(
+                "the body has been read or sent already, or is locked to a reader: call clone() first",
             );
-            return Outcome::Fail(fail).settled(ctx, &vm.parser);
+            return Outcome::Fail(js_error).settled(ctx, &vm.parser);
         }
         match &mut self.source {
             Content::None => outcome(read_as, Bytes::new()).settled(ctx, &vm.parser),
@@ -358,7 +359,7 @@ impl<'js> BodyCell<'js> {
             Content::Native(unread) => {
                 self.used = true;
                 let Some(cursor) = unread.take().or_else(|| self.origin.rewind()) else {
-                    return Outcome::Fail(OperationError::type_error(BODY_GONE_MESSAGE))
+                    return Outcome::Fail(OperationError::type_error(BODY_CONSUMED_MESSAGE))
                         .settled(ctx, &vm.parser);
                 };
                 self.read_native(ctx, &vm, cursor, read_as)
@@ -388,7 +389,10 @@ impl<'js> BodyCell<'js> {
     ) -> Result<Promise<'js>> {
         let call = vm.call(ctx, "reading a body")?;
         let budget = BufferBudget::current(ctx, vm);
-        let is_upload = matches!(cursor.source(), BodySource::Request | BodySource::Handled);
+        let is_upload = matches!(
+            cursor.source(),
+            BodySource::Request | BodySource::HandlerRequest
+        );
         let limit = if is_upload {
             call.exchange().max_buffered_body()
         } else {
@@ -399,12 +403,12 @@ impl<'js> BodyCell<'js> {
             match collect(&owner, cursor, budget, limit).await {
                 Ok(bytes) => outcome(read_as, bytes),
                 Err(error) => {
-                    let fail = read_error(&error);
+                    let js_error = read_error(&error);
                     // An oversized response is the module's error, not the client's.
                     if is_upload || error.kind() != dgate_core::ErrorKind::BodyTooLarge {
                         owner.errors.lock().push(error);
                     }
-                    Outcome::Fail(fail)
+                    Outcome::Fail(js_error)
                 }
             }
         });
@@ -432,7 +436,7 @@ impl<'js> BodyCell<'js> {
 
     /// Clones the cell with its content (`clone()`).
     pub(crate) fn tee(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
-        if !self.is_null() && self.is_taken(ctx)? {
+        if !self.is_null() && self.is_unusable(ctx)? {
             return Err(Exception::throw_type(
                 ctx,
                 "a body that has been read or is locked cannot be cloned",
@@ -447,7 +451,8 @@ impl<'js> BodyCell<'js> {
                 let cursor = unread
                     .with(|cursor| cursor.clone())
                     .or_else(|| self.origin.rewind());
-                let cursor = cursor.ok_or_else(|| Exception::throw_type(ctx, BODY_GONE_MESSAGE))?;
+                let cursor =
+                    cursor.ok_or_else(|| Exception::throw_type(ctx, BODY_CONSUMED_MESSAGE))?;
                 cursor.enable_buffering(&BufferBudget::current(ctx, &*vm(ctx)?));
                 return Ok(Self::native(cursor, self.signal.clone()));
             }
@@ -472,12 +477,12 @@ impl<'js> BodyCell<'js> {
         if self.is_null() {
             return Ok(OutgoingBody::Empty);
         }
-        let taken = self.is_taken(ctx)?;
-        let consumed_error = || Exception::throw_type(ctx, BODY_GONE_MESSAGE);
+        let was_unusable = self.is_unusable(ctx)?;
+        let consumed_error = || Exception::throw_type(ctx, BODY_CONSUMED_MESSAGE);
         self.used = true;
         match &mut self.source {
             Content::Native(unread) => {
-                let unread = if taken { None } else { unread.take() };
+                let unread = if was_unusable { None } else { unread.take() };
                 let cursor = unread
                     .or_else(|| self.origin.rewind())
                     .ok_or_else(consumed_error)?;
@@ -488,7 +493,7 @@ impl<'js> BodyCell<'js> {
                 }
                 Ok(OutgoingBody::Native(cursor))
             }
-            Content::Stream if taken => Err(consumed_error()),
+            Content::Stream if was_unusable => Err(consumed_error()),
             Content::Stream => self
                 .stream
                 .clone()
@@ -566,9 +571,10 @@ impl<'js> OutgoingBody<'js> {
                     },
                 )?;
                 let glue = vm.glue()?;
-                let pumped: Value = glue.pump.call((stream, sink))?;
+                let pump_promise: Value = glue.pump.call((stream, sink))?;
                 vm.begin_background_work(&call);
-                glue.until.call::<_, ()>((pumped, call.id as f64, true))?;
+                glue.until
+                    .call::<_, ()>((pump_promise, call.id as f64, true))?;
                 Ok(body)
             }
         }

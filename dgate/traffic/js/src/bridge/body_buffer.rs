@@ -26,14 +26,14 @@ pub(super) type SharedCursor = Arc<Mutex<Option<BodyCursor>>>;
 /// Holds a message's cursor until it is taken. Most messages never create a stream, so they avoid
 /// allocating a [`SharedCursor`].
 pub(super) enum UnreadBody {
-    Own(Option<BodyCursor>),
+    Owned(Option<BodyCursor>),
     Shared(SharedCursor),
 }
 
 impl UnreadBody {
     pub(super) fn with<R>(&mut self, access: impl FnOnce(&mut Option<BodyCursor>) -> R) -> R {
         match self {
-            Self::Own(cursor) => access(cursor),
+            Self::Owned(cursor) => access(cursor),
             Self::Shared(shared) => access(&mut shared.lock()),
         }
     }
@@ -46,7 +46,7 @@ impl UnreadBody {
     pub(super) fn share(&mut self) -> SharedCursor {
         let shared = match self {
             Self::Shared(shared) => return shared.clone(),
-            Self::Own(cursor) => Arc::new(Mutex::new(cursor.take())),
+            Self::Owned(cursor) => Arc::new(Mutex::new(cursor.take())),
         };
         *self = Self::Shared(shared.clone());
         shared
@@ -54,7 +54,7 @@ impl UnreadBody {
 }
 
 /// The error message for a body that was already consumed.
-pub(super) const BODY_GONE_MESSAGE: &str = "the body has been read or sent: call clone() before that, or make a new Request or Response with another body";
+pub(super) const BODY_CONSUMED_MESSAGE: &str = "the body has been read or sent: call clone() first, or create a new Request or Response with a different body";
 
 /// Where a body comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(crate) enum BodySource {
     /// The client's request on its way to the upstream.
     Request,
     /// The client's request in a request handler.
-    Handled,
+    HandlerRequest,
     /// `ctx.response`
     Response,
     /// The response to a `fetch`.
@@ -78,7 +78,7 @@ struct SharedBodyBuffer {
     input: Input,
     source: BodySource,
     coding: Option<Coding>,
-    stored: VecDeque<BufferedFrame>,
+    frames: VecDeque<BufferedFrame>,
     /// The sequence number of the first buffered frame.
     first_frame: usize,
     /// The number of cursors that have read every buffered frame.
@@ -88,10 +88,10 @@ struct SharedBodyBuffer {
     /// Whether all frames are retained for a [`BodyBackup`].
     retains_all: bool,
     /// The budget reservation, created when a module reads or clones the body.
-    share: Option<BufferReservation>,
+    reservation: Option<BufferReservation>,
     /// The wakers of all waiting cursors, because the source wakes only the last one that polled
     /// it.
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 enum Input {
@@ -105,15 +105,15 @@ struct BufferedFrame {
     /// Number of cursors that read this frame next.
     cursors: usize,
     /// Bytes charged to the budget.
-    counted: usize,
+    charged_bytes: usize,
 }
 
 impl SharedBodyBuffer {
     /// The number of cursors at a position. `None` if the frame was dropped.
     fn cursors(&mut self, position: usize) -> Option<&mut usize> {
         Some(
-            match self.stored.get_mut(position.checked_sub(self.first_frame)?) {
-                Some(stored) => &mut stored.cursors,
+            match self.frames.get_mut(position.checked_sub(self.first_frame)?) {
+                Some(entry) => &mut entry.cursors,
                 None => &mut self.cursors_at_end,
             },
         )
@@ -134,16 +134,16 @@ impl SharedBodyBuffer {
 
     /// Drops the frames that no reader needs.
     fn trim(&mut self) {
-        while !self.retains_all && self.stored.front().is_some_and(|s| s.cursors == 0) {
+        while !self.retains_all && self.frames.front().is_some_and(|s| s.cursors == 0) {
             self.drop_first();
         }
     }
 
     fn drop_first(&mut self) {
-        if let Some(stored) = self.stored.pop_front() {
+        if let Some(entry) = self.frames.pop_front() {
             self.first_frame += 1;
-            if let Some(share) = &mut self.share {
-                share.subtract(stored.counted);
+            if let Some(reservation) = &mut self.reservation {
+                reservation.subtract(entry.charged_bytes);
             }
         }
     }
@@ -154,8 +154,8 @@ impl SharedBodyBuffer {
     }
 
     fn wake(&mut self) {
-        if !self.waiting.is_empty() {
-            self.waiting.drain(..).for_each(Waker::wake);
+        if !self.wakers.is_empty() {
+            self.wakers.drain(..).for_each(Waker::wake);
         }
     }
 
@@ -163,17 +163,20 @@ impl SharedBodyBuffer {
     /// readers lose their frames instead of this reader failing.
     fn enforce_budget(&mut self, is_sending: bool) -> Result<(), Error> {
         // A module may stream a body of any size, so discard the backup before the budget runs out.
-        let is_backup_only = self.stored.front().is_some_and(|s| s.cursors == 0);
+        let is_backup_only = self.frames.front().is_some_and(|s| s.cursors == 0);
         if is_backup_only
             && self
-                .share
+                .reservation
                 .as_ref()
                 .is_some_and(BufferReservation::is_under_pressure)
         {
             self.release_backup();
         }
-        while !self.stored.is_empty()
-            && let Some(Err(error)) = self.share.as_ref().map(|share| share.check(0))
+        while !self.frames.is_empty()
+            && let Some(Err(error)) = self
+                .reservation
+                .as_ref()
+                .map(|reservation| reservation.check(0))
         {
             if !is_sending {
                 return Err(error);
@@ -196,9 +199,9 @@ impl SharedBodyBuffer {
             Input::Ended => return Poll::Ready(Ok(())),
             Input::Failed(kind) => return Poll::Ready(Err(Error::new(*kind).into())),
         };
-        self.waiting.retain(|waker| !waker.will_wake(cx.waker()));
+        self.wakers.retain(|waker| !waker.will_wake(cx.waker()));
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
-            self.waiting.push(cx.waker().clone());
+            self.wakers.push(cx.waker().clone());
             return Poll::Pending;
         };
         if frame.is_none() || body.is_end_stream() {
@@ -218,7 +221,7 @@ impl SharedBodyBuffer {
 
     fn store(&mut self, frame: Frame<Bytes>, is_retained: bool) {
         let is_retained =
-            is_retained || self.retains_all || self.cursors_at_end > 1 || !self.stored.is_empty();
+            is_retained || self.retains_all || self.cursors_at_end > 1 || !self.frames.is_empty();
         let frame = match frame.into_data() {
             // Copy the data, because even a one-byte chunk can keep a whole connection buffer
             // alive.
@@ -228,15 +231,15 @@ impl SharedBodyBuffer {
         };
         let length = frame.as_ref().map_or(0, Bytes::len);
         self.length += length as u64;
-        let mut counted = 0;
-        if let Some(share) = &mut self.share {
-            counted = length + size_of::<BufferedFrame>();
-            share.add(counted);
+        let mut charged_bytes = 0;
+        if let Some(reservation) = &mut self.reservation {
+            charged_bytes = length + size_of::<BufferedFrame>();
+            reservation.add(charged_bytes);
         }
-        self.stored.push_back(BufferedFrame {
+        self.frames.push_back(BufferedFrame {
             frame,
             cursors: std::mem::take(&mut self.cursors_at_end),
-            counted,
+            charged_bytes,
         });
     }
 
@@ -244,15 +247,15 @@ impl SharedBodyBuffer {
         if !self.has_ended() || self.first_frame > 0 {
             return None;
         }
-        if self.stored.len() == 1 {
-            return self.stored.front()?.frame.as_ref().ok().cloned();
+        if self.frames.len() == 1 {
+            return self.frames.front()?.frame.as_ref().ok().cloned();
         }
-        let chunks = self.stored.iter().map(|s| s.frame.as_deref().ok());
+        let chunks = self.frames.iter().map(|s| s.frame.as_deref().ok());
         Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat().into())
     }
 
     fn has_readers(&self) -> bool {
-        self.cursors_at_end > 0 || self.stored.iter().any(|stored| stored.cursors > 0)
+        self.cursors_at_end > 0 || self.frames.iter().any(|entry| entry.cursors > 0)
     }
 
     fn has_ended(&self) -> bool {
@@ -280,7 +283,7 @@ impl BodyCursor {
                 input,
                 source,
                 coding: None,
-                stored: VecDeque::new(),
+                frames: VecDeque::new(),
                 first_frame: 0,
                 cursors_at_end: 1,
                 length: 0,
@@ -288,8 +291,8 @@ impl BodyCursor {
                     source,
                     BodySource::Fetched | BodySource::Service(_) | BodySource::Constructed
                 ),
-                share: None,
-                waiting: Vec::new(),
+                reservation: None,
+                wakers: Vec::new(),
             })),
             source,
         )
@@ -335,15 +338,15 @@ impl BodyCursor {
     pub(super) fn enable_buffering(&self, budget: &BufferBudget) {
         self.buffer
             .lock()
-            .share
-            .get_or_insert_with(|| budget.share());
+            .reservation
+            .get_or_insert_with(|| budget.new_reservation());
     }
 
     /// Returns the number of buffered bytes that are charged to the budget.
     pub(super) fn counted_bytes(&self) -> usize {
         self.buffer
             .lock()
-            .share
+            .reservation
             .as_ref()
             .map_or(0, BufferReservation::size)
     }
@@ -391,31 +394,30 @@ impl BodyCursor {
         let Some(coding) = self.coding() else {
             return body(self);
         };
-        // Decoder memory is limited only for client uploads, because a module chooses its own
-        // upstreams.
+        // Limit decoder memory only for client uploads, which are untrusted. Responses come from upstreams that the module itself selected.
         let windows = self
             .buffer
             .lock()
-            .share
+            .reservation
             .as_ref()
             .map(BufferReservation::windows);
-        let (invalid, windows) = match self.source() {
-            BodySource::Request | BodySource::Handled => (ErrorKind::BadRequest, windows),
+        let (error_kind, windows) = match self.source() {
+            BodySource::Request | BodySource::HandlerRequest => (ErrorKind::BadRequest, windows),
             _ => (ErrorKind::UpstreamProtocol, None),
         };
-        coding.decode(body(self), invalid, windows)
+        coding.decode(body(self), error_kind, windows)
     }
 
     /// Returns the unmodified body for sending.
     pub(super) fn into_body(mut self) -> Body {
         let mut buffer = self.buffer.lock();
-        if self.source == BodySource::Handled
-            && buffer.share.is_none()
+        if self.source == BodySource::HandlerRequest
+            && buffer.reservation.is_none()
             && buffer.cursors_at_end == 1
         {
-            // A single reader needs no buffering, but `upload.rs` may need the buffer later.
+            // With a single reader, no frames need to be retained. The body still stays in the buffer, because `upload.rs` may have to finish receiving it on that reader's behalf.
             buffer.retains_all = false;
-        } else if buffer.share.is_none()
+        } else if buffer.reservation.is_none()
             && let Input::Open(body) = &mut buffer.input
         {
             let body = std::mem::take(body);
@@ -457,7 +459,7 @@ impl http_body::Body for BodyCursor {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         let mut buffer = this.buffer.lock();
-        if this.position == buffer.first_frame + buffer.stored.len() && !buffer.has_ended() {
+        if this.position == buffer.first_frame + buffer.frames.len() && !buffer.has_ended() {
             buffer.enforce_budget(this.is_sending)?;
             std::task::ready!(buffer.poll_source(cx, false))?;
         }
@@ -466,7 +468,7 @@ impl http_body::Body for BodyCursor {
             let error = Error::new(ErrorKind::ModuleLimit).with_cause(cause);
             return Poll::Ready(Some(Err(error.into())));
         };
-        let frame = match buffer.stored.get(index).map(|stored| stored.frame.clone()) {
+        let frame = match buffer.frames.get(index).map(|entry| entry.frame.clone()) {
             None => return Poll::Ready(None),
             Some(Ok(data)) => {
                 this.offset += data.len() as u64;
@@ -482,7 +484,7 @@ impl http_body::Body for BodyCursor {
 
     fn is_end_stream(&self) -> bool {
         let buffer = self.buffer.lock();
-        buffer.has_ended() && self.position == buffer.first_frame + buffer.stored.len()
+        buffer.has_ended() && self.position == buffer.first_frame + buffer.frames.len()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -490,11 +492,11 @@ impl http_body::Body for BodyCursor {
         let rest = match &buffer.input {
             Input::Open(body) => body.size_hint().exact(),
             // HTTP/1.1 can send trailers only without a length.
-            Input::Ended if buffer.stored.back().is_none_or(|s| s.frame.is_ok()) => Some(0),
+            Input::Ended if buffer.frames.back().is_none_or(|s| s.frame.is_ok()) => Some(0),
             _ => None,
         };
-        let all = rest.and_then(|rest| rest.checked_add(buffer.length - self.offset));
-        all.map_or_else(SizeHint::default, SizeHint::with_exact)
+        let remaining_bytes = rest.and_then(|rest| rest.checked_add(buffer.length - self.offset));
+        remaining_bytes.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
@@ -505,10 +507,10 @@ pub(crate) struct BodyStart(Weak<Mutex<SharedBodyBuffer>>);
 
 impl BodyStart {
     /// Returns a handle to the body if it is still being received.
-    pub(super) fn arriving(&self) -> Option<ArrivingBody> {
+    pub(super) fn receiver_if_incomplete(&self) -> Option<BodyReceiver> {
         let buffer = self.0.upgrade()?;
         let is_open = matches!(buffer.lock().input, Input::Open(_));
-        is_open.then(|| ArrivingBody(buffer))
+        is_open.then(|| BodyReceiver(buffer))
     }
 
     /// Creates a cursor at the start of the body, if a [`BodyBackup`] still retains all frames.
@@ -528,9 +530,9 @@ impl BodyStart {
 /// Receives a body on behalf of its readers. It keeps the buffer alive, so a failure stays visible
 /// after the reader that encountered it is dropped.
 #[derive(Clone)]
-pub(super) struct ArrivingBody(Arc<Mutex<SharedBodyBuffer>>);
+pub(super) struct BodyReceiver(Arc<Mutex<SharedBodyBuffer>>);
 
-impl ArrivingBody {
+impl BodyReceiver {
     /// Receives the rest of the body for its readers, if any remain. While `limit` bytes are
     /// stored or the budget is tight, this returns `Pending` without arranging a wakeup.
     pub(super) fn poll_receive(
@@ -541,8 +543,10 @@ impl ArrivingBody {
     ) -> Poll<Result<(), BoxError>> {
         let mut buffer = self.0.lock();
         while matches!(buffer.input, Input::Open(_)) && buffer.has_readers() {
-            let share = buffer.share.get_or_insert_with(|| budget.share());
-            if share.size() as u64 > limit || share.is_under_pressure() {
+            let reservation = buffer
+                .reservation
+                .get_or_insert_with(|| budget.new_reservation());
+            if reservation.size() as u64 > limit || reservation.is_under_pressure() {
                 buffer.wake();
                 return Poll::Pending;
             }
@@ -562,8 +566,8 @@ impl ArrivingBody {
     }
 }
 
-impl Drop for ArrivingBody {
-    /// Lets the readers register with the source again.
+impl Drop for BodyReceiver {
+    /// Wakes the readers so that they poll the body again, because it may hold only this handle's waker.
     fn drop(&mut self) {
         self.0.lock().wake();
     }
@@ -581,7 +585,7 @@ impl BodyBackup {
     }
 
     /// Whether anything has been read from the body.
-    pub(crate) fn is_touched(&self) -> bool {
+    pub(crate) fn was_read(&self) -> bool {
         self.0
             .as_ref()
             .is_some_and(|buffer| buffer.lock().length > 0)

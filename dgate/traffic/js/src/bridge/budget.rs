@@ -31,8 +31,7 @@ impl BufferBudget {
             .borrow()
             .as_ref()
             .map_or(usize::MAX, |call| call.module.limits.memory);
-        // Trigger garbage collection manually, because unreachable clones and streams hold frames
-        // that QuickJS does not account for.
+        // Unreachable clones and streams hold frames outside the JavaScript heap, so they never cause QuickJS to collect garbage. Trigger a collection when usage has grown by an eighth of the limit, or exceeds the limit.
         let total = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
         let used = total();
         let low_water = vm.buffered_low_water.get().min(used);
@@ -57,7 +56,7 @@ impl BufferBudget {
     }
 
     /// Creates an empty reservation for one body.
-    pub(super) fn share(&self) -> BufferReservation {
+    pub(super) fn new_reservation(&self) -> BufferReservation {
         BufferReservation {
             budget: self.clone(),
             size: 0,
@@ -132,9 +131,8 @@ impl BufferReservation {
             0
         };
         if self.budget.used().load(Relaxed) > limit.saturating_add(extra) {
-            return Err(Error::new(ErrorKind::Overloaded).with_cause(
-                "the bodies that a module reads at the same time exceed its `limits.memory`",
-            ));
+            return Err(Error::new(ErrorKind::Overloaded)
+                .with_cause("concurrently buffered bodies exceed the module's `limits.memory`"));
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl<'js, C: JsClass<'js>> FromParam<'js> for FastThis<'js, C> {
     fn from_param<'a>(params: &mut ParamsAccessor<'a, 'js>) -> Result<Self> {
         let this = params.this();
         match raw::object(&this).and_then(Class::from_object) {
-            Some(own) => Ok(Self(own)),
+            Some(object) => Ok(Self(object)),
             // This conversion also fails, and produces the standard rquickjs error.
             None => Class::from_value(&this).map(Self),
         }

@@ -59,21 +59,21 @@ impl Format {
         all.find(|format| name.eq_ignore_ascii_case(format.name()))
     }
 
-    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first` is the
+    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first_byte` is the
     /// first input byte.
-    pub(crate) fn window(self, first: u8, output: usize) -> usize {
+    pub(crate) fn window(self, first_byte: u8, output: usize) -> usize {
         match self {
             // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1
             // defines the size.
-            Self::Brotli if output >= CHUNK_BYTES && first & 1 == 1 => {
-                1 << (17 + ((first >> 1) & 7))
+            Self::Brotli if output >= CHUNK_BYTES && first_byte & 1 == 1 => {
+                1 << (17 + ((first_byte >> 1) & 7))
             }
             Self::Zstd => output.min(1 << ZSTD_WINDOW_LOG),
             _ => 0,
         }
     }
 
-    fn decoder(self, first: u8, input: BoxBufRead) -> io::Result<BoxBufRead> {
+    fn decoder(self, first_byte: u8, input: BoxBufRead) -> io::Result<BoxBufRead> {
         // `multiple_members` makes the decoder consume all input. Otherwise the upstream could
         // receive data that the module has not seen.
         macro_rules! reader {
@@ -85,10 +85,11 @@ impl Format {
         }
         Ok(match self {
             Self::Gzip => reader!(GzipDecoder::new(input)),
-            Self::Deflate if first & 0x0f == 8 => reader!(ZlibDecoder::new(input)),
+            // The low four bits of a zlib header are the compression method, which is 8 (RFC 1950).
+            Self::Deflate if first_byte & 0x0f == 8 => reader!(ZlibDecoder::new(input)),
             // Some servers omit the zlib header, and browsers accept that.
             Self::Deflate => reader!(DeflateDecoder::new(input)),
-            Self::Brotli if has_large_brotli_window(first) => {
+            Self::Brotli if has_large_brotli_window(first_byte) => {
                 return Err(io::Error::other("the brotli window is too large"));
             }
             Self::Brotli => brotli(input),
@@ -102,8 +103,8 @@ impl Format {
 
 /// Whether brotli data with this first byte uses an extension with windows of up to 1 GiB. The
 /// library accepts that, but it is not valid in `br`.
-pub(crate) fn has_large_brotli_window(first: u8) -> bool {
-    first & 0x7f == 0x11
+pub(crate) fn has_large_brotli_window(first_byte: u8) -> bool {
+    first_byte & 0x7f == 0x11
 }
 
 /// Decodes one brotli stream. Further data is an error, because a second stream would have an
@@ -150,7 +151,7 @@ impl Coding {
         // Fast path: most messages are not compressed.
         headers.get(CONTENT_ENCODING)?;
         let coding = Self::from_headers(headers);
-        set_mark(headers, coding.is_some());
+        set_original_encoding_flag(headers, coding.is_some());
         coding
     }
 
@@ -163,34 +164,36 @@ impl Coding {
     }
 
     /// Whether this `Accept-Encoding` lists the coding.
-    pub(super) fn is_accepted(&self, accepted: Option<&HeaderValue>) -> bool {
-        accepted.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
+    pub(super) fn is_accepted(&self, accept_encoding: Option<&HeaderValue>) -> bool {
+        accept_encoding.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
     }
 
-    /// Decompresses a streaming body. Corrupt data causes an error of kind `invalid`, and decoder
+    /// Decompresses a streaming body. Corrupt data causes an error of kind `error_kind`, and decoder
     /// memory is charged to `windows`.
     pub(super) fn decode(
         self,
         body: Body,
-        invalid: ErrorKind,
+        error_kind: ErrorKind,
         windows: Option<BufferBudget>,
     ) -> Body {
         let chunks = stream::once(async move {
             let input = body.into_data_stream().map_err(io::Error::other);
             let mut reader: BoxBufRead = Box::pin(StreamReader::new(input));
             for format in self.0.into_iter().rev() {
-                let Some(first) = reader.fill_buf().await?.first().copied() else {
+                let Some(first_byte) = reader.fill_buf().await?.first().copied() else {
                     reader = Box::pin(tokio::io::empty());
                     break;
                 };
                 let chunks =
-                    ReaderStream::with_capacity(format.decoder(first, reader)?, CHUNK_BYTES);
-                let mut share = windows.as_ref().map(BufferBudget::share);
+                    ReaderStream::with_capacity(format.decoder(first_byte, reader)?, CHUNK_BYTES);
+                let mut reservation = windows.as_ref().map(BufferBudget::new_reservation);
                 let mut output = 0_usize;
                 reader = Box::pin(StreamReader::new(chunks.and_then(move |chunk| {
                     output = output.saturating_add(chunk.len());
-                    let reserved = match &mut share {
-                        Some(share) => share.grow_window(format.window(first, output)),
+                    let reserved = match &mut reservation {
+                        Some(reservation) => {
+                            reservation.grow_window(format.window(first_byte, output))
+                        }
                         None => Ok(()),
                     };
                     async move {
@@ -209,7 +212,7 @@ impl Coding {
         Body::from_stream(chunks.try_flatten().map_err(move |error: io::Error| {
             match error.downcast::<axum_core::Error>() {
                 Ok(body_error) => Error::classify(body_error.into()),
-                Err(error) => Error::new(invalid)
+                Err(error) => Error::new(error_kind)
                     .with_detail("the body does not match its Content-Encoding")
                     .with_cause(error),
             }
@@ -225,7 +228,7 @@ pub fn decoded(headers: &HeaderMap, body: Body) -> Option<Body> {
 
 /// Whether `Content-Encoding` originates from a received message instead of being set by the
 /// module.
-pub(super) fn is_marked(headers: &HeaderMap) -> bool {
+pub(super) fn has_original_encoding(headers: &HeaderMap) -> bool {
     headers
         .get(CONTENT_ENCODING)
         .is_some_and(HeaderValue::is_sensitive)
@@ -233,19 +236,19 @@ pub(super) fn is_marked(headers: &HeaderMap) -> bool {
 
 /// Marks or unmarks `Content-Encoding` through the `sensitive` flag, which is the only metadata in
 /// a `HeaderValue`.
-pub(super) fn set_mark(headers: &mut HeaderMap, marked: bool) {
+pub(super) fn set_original_encoding_flag(headers: &mut HeaderMap, is_original: bool) {
     if let Some(value) = headers.get_mut(CONTENT_ENCODING) {
-        value.set_sensitive(marked);
+        value.set_sensitive(is_original);
     }
 }
 
 /// The supported formats that an `Accept-Encoding` allows.
-fn formats(accepted: &HeaderValue) -> impl Iterator<Item = Format> {
-    allowed_names(accepted).filter_map(Format::from_name)
+fn formats(accept_encoding: &HeaderValue) -> impl Iterator<Item = Format> {
+    allowed_names(accept_encoding).filter_map(Format::from_name)
 }
 
-fn allowed_names(accepted: &HeaderValue) -> impl Iterator<Item = &str> {
-    accepted
+fn allowed_names(accept_encoding: &HeaderValue) -> impl Iterator<Item = &str> {
+    accept_encoding
         .to_str()
         .unwrap_or("")
         .split(',')

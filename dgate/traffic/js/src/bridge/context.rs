@@ -82,22 +82,22 @@ impl<'js> Context<'js> {
     /// module assigns to `ctx` itself.
     #[inline]
     pub(crate) fn into_object(self, vm: &Vm<'js>) -> Result<Class<'js, Self>> {
-        let has_own_names = !self.call().module.own_names.hidden.is_empty();
+        let has_custom_properties = !self.call().module.custom_properties.hidden.is_empty();
         let prototype = match &self.call.module.plugin {
             Some(entry) => vm.entry_prototypes.get(entry, &*vm.glue()?)?,
             None => vm.glue()?.context.clone(),
         };
         let object = Class::instance_proto(self, prototype)?;
-        if has_own_names {
-            Self::hide_own_names(&object, vm)?;
+        if has_custom_properties {
+            Self::hide_colliding_builtins(&object, vm)?;
         }
         Ok(object)
     }
 
     #[cold]
-    fn hide_own_names(this: &Class<'js, Self>, vm: &Vm<'js>) -> Result<()> {
+    fn hide_colliding_builtins(this: &Class<'js, Self>, vm: &Vm<'js>) -> Result<()> {
         let module = this.try_borrow()?.call().module.clone();
-        let mut names = module.own_names.hidden.clone();
+        let mut names = module.custom_properties.hidden.clone();
         // A module with `env` values expects the built-in `ctx.env`. A route can add values, so
         // this cannot be decided at compile time.
         if !module.env.values.is_empty() {
@@ -240,14 +240,17 @@ impl<'js> Context<'js> {
     }
 
     /// If this context's hook has ended, returns the hook that is now running for the same request.
-    fn later_call(&self, vm: &Vm<'js>) -> Option<Arc<Call>> {
-        let own = self.call();
-        if !own.closed.load(Relaxed) {
+    fn successor_call(&self, vm: &Vm<'js>) -> Option<Arc<Call>> {
+        let original_call = self.call();
+        if !original_call.closed.load(Relaxed) {
             return None;
         }
         let current = vm.current.borrow().clone()?;
         // Clients can choose request IDs, so compare the exchanges by pointer instead.
-        let is_same_request = std::ptr::eq(own.exchange().client(), current.exchange().client());
+        let is_same_request = std::ptr::eq(
+            original_call.exchange().client(),
+            current.exchange().client(),
+        );
         is_same_request.then_some(current)
     }
 }
@@ -298,7 +301,7 @@ impl<'js> Context<'js> {
         if let Some(url) = &self.cached().url {
             return Ok(url.clone());
         }
-        self.call().note_path_read();
+        self.call().record_path_read();
         let href = self.href()?.into_js(ctx)?;
         let query = self.cached().query.clone().into_js(ctx)?;
         let url = native::call(&vm(ctx)?.glue()?.url, [&href, &query])?;
@@ -354,16 +357,15 @@ impl<'js> Context<'js> {
         let state = match self.cached().state.clone() {
             Some(state) => state,
             None => {
-                let opened = HookState::open(ctx, &vm, self.call())?;
-                self.cached().state.insert(opened).clone()
+                let new_state = HookState::open(ctx, &vm, self.call())?;
+                self.cached().state.insert(new_state).clone()
             }
         };
         if self.has_ended {
             if let Some(reader) = &*vm.current.borrow()
                 && reader.id != self.call().id
             {
-                // The reader may be a later request handler, and the state may contain an
-                // authenticated user.
+                // Another hook is reading the state through a saved `ctx`. The state may identify the user, so that hook's response must not be cached for other clients.
                 reader.set_depends_on_client();
             }
             state.resume(ctx, &vm, self.call())?;
@@ -384,11 +386,11 @@ impl<'js> Context<'js> {
     /// `request = …`: replaces the request, like returning one.
     fn set_request(this: This<Class<'js, Self>>, request: Class<'js, Request<'js>>) -> Result<()> {
         let mut this = this.0.try_borrow_mut()?;
-        let parsed = this
+        let has_cached_url = this
             .cached
             .as_ref()
             .is_some_and(|parts| parts.url.is_some() || parts.query.is_some());
-        if parsed && this.href()? != request.try_borrow()?.href() {
+        if has_cached_url && this.href()? != request.try_borrow()?.href() {
             this.cached().url = None;
             this.cached().query = None;
         }
@@ -415,7 +417,7 @@ impl<'js> Context<'js> {
         if this.response.is_none() {
             return Err(Exception::throw_type(
                 &ctx,
-                "ctx.response exists in responseModifier only: return a Response",
+                "ctx.response is only available in responseModifier: return a Response",
             ));
         }
         let before = this.response.replace(response);
@@ -445,8 +447,8 @@ impl<'js> Context<'js> {
     /// `endpoints = …`: lets a module shadow the built-in property.
     #[qjs(set, rename = "endpoints")]
     pub fn set_endpoints(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
-        let own = Property::from(value).writable().enumerable().configurable();
-        this.0.prop("endpoints", own)
+        let property = Property::from(value).writable().enumerable().configurable();
+        this.0.prop("endpoints", property)
     }
 
     /// `attempt`
@@ -469,8 +471,8 @@ impl<'js> Context<'js> {
     /// `log = …`: lets a module shadow the built-in property.
     #[qjs(set, rename = "log")]
     pub fn set_log(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
-        let own = Property::from(value).writable().enumerable().configurable();
-        this.0.prop("log", own)
+        let property = Property::from(value).writable().enumerable().configurable();
+        this.0.prop("log", property)
     }
 
     /// `env`: not enumerable, so that logging `ctx` does not reveal secrets.
@@ -495,8 +497,9 @@ impl<'js> Context<'js> {
         init: Opt<Value<'js>>,
     ) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
-        let later = this.0.try_borrow()?.later_call(&vm);
-        let running = later.and_then(|call| Class::from_object(vm.contexts.borrow().get(call.id)?));
+        let successor = this.0.try_borrow()?.successor_call(&vm);
+        let running =
+            successor.and_then(|call| Class::from_object(vm.contexts.borrow().get(call.id)?));
         let this = running.map_or(this, This);
         let begin = || {
             let call = this.0.try_borrow()?.call().clone();
@@ -543,8 +546,8 @@ impl<'js> Context<'js> {
     pub fn wait_until(&self, ctx: Ctx<'js>, work: Value<'js>) -> Result<()> {
         let vm = vm(&ctx)?;
         let glue = vm.glue()?;
-        let later = self.later_call(&vm);
-        let call = later.as_ref().unwrap_or(self.call());
+        let successor = self.successor_call(&vm);
+        let call = successor.as_ref().unwrap_or(self.call());
         if call.closed.load(Relaxed) {
             return Err(throw_dom(&ctx, "AbortError", &call.describe_end("")));
         }

@@ -17,7 +17,7 @@ pub(super) fn id<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
 
 /// `ctx.params`
 pub(super) fn params<'js>(ctx: &Ctx<'js>, call: &Call) -> Result<Value<'js>> {
-    call.note_path_read();
+    call.record_path_read();
     let mut object = ObjectBuilder::new(ctx)?;
     for (name, value) in call.exchange().unchecked_params() {
         object.set(name.as_str(), value.as_str())?;

@@ -22,7 +22,7 @@ impl HeaderAuthor for ModuleInfo {
 
 /// Whether the gateway may drop this header on the current route.
 #[inline]
-pub(super) fn is_watched(vm: &Vm<'_>, name: &HeaderName) -> bool {
+pub(super) fn may_be_dropped(vm: &Vm<'_>, name: &HeaderName) -> bool {
     let current = vm.current.borrow();
     AssignedHeader::is_managed(name)
         || current
@@ -67,7 +67,7 @@ pub(super) fn check_response(vm: &Vm<'_>, original: &HeaderMap, headers: &Header
     }
 }
 
-/// Checks a new response for the framing headers that it cannot have copied from an upstream.
+/// Warns if a new response sets `Connection` or `Upgrade`. Other framing headers are not checked, because they may have been copied from an upstream response.
 pub(super) fn check_new_response(vm: &Vm<'_>, status: StatusCode, headers: &HeaderMap) {
     if status == StatusCode::SWITCHING_PROTOCOLS {
         return;
@@ -92,7 +92,7 @@ pub(crate) fn check_fetch_host(call: &Call, url: &Url, host: &HeaderValue) {
 
 fn is_assigned(original: &HeaderMap, name: &HeaderName, value: &HeaderValue) -> bool {
     let mut lines = original.get_all(name).iter();
-    // Copying joins repeated lines, so their values cannot be compared.
+    // Copying joins a repeated header into one value that matches none of the originals, so assume that a repeated header was copied.
     let is_copied = lines.next() == Some(value) || lines.next().is_some();
     !is_copied && !is_redundant(name, value)
 }

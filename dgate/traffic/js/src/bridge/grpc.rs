@@ -1,4 +1,4 @@
-//! Ends a gRPC response with its status after a module has replaced the body.
+//! Appends the `grpc-status` trailers to a gRPC response whose body a module has replaced.
 //!
 //! The trailers of other protocols are not copied, because they may be checksums of the old body.
 
@@ -23,12 +23,12 @@ pub(super) fn record_trailers(call: &Call, source: BodySource, trailers: &Header
         return;
     }
     let received = call.grpc_trailers.get_or_init(Arc::default);
-    let slot = match source {
+    let destination = match source {
         BodySource::Response | BodySource::Service(_) => &received.from_service,
         BodySource::Fetched => &received.from_fetch,
-        BodySource::Request | BodySource::Handled | BodySource::Constructed => return,
+        BodySource::Request | BodySource::HandlerRequest | BodySource::Constructed => return,
     };
-    *slot.lock() = Some(trailers.clone());
+    *destination.lock() = Some(trailers.clone());
 }
 
 /// Adds trailers to a response whose body the hook has created, if it is a gRPC response.
@@ -38,21 +38,21 @@ pub(super) fn add_trailers(call: &Call, response: &mut Response) {
     {
         return;
     }
-    let declared = declared_status(response.headers());
+    let header_status = status_from_headers(response.headers());
     // A trailers-only response must remain a single frame.
-    if declared.is_some() && response.body().is_end_stream() {
+    if header_status.is_some() && response.body().is_end_stream() {
         return;
     }
     let messages = std::mem::take(response.body_mut());
     *response.body_mut() = Body::new(BodyWithStatus {
         messages: Some(messages),
-        declared,
+        header_status,
         received: call.grpc_trailers.get_or_init(Arc::default).clone(),
     });
 }
 
-/// The status in a response's headers, as trailers.
-fn declared_status(headers: &HeaderMap) -> Option<HeaderMap> {
+/// Builds trailers from the gRPC status in a response's headers, if present.
+fn status_from_headers(headers: &HeaderMap) -> Option<HeaderMap> {
     if !headers.contains_key(STATUS) {
         return None;
     }
@@ -70,7 +70,7 @@ fn declared_status(headers: &HeaderMap) -> Option<HeaderMap> {
 struct BodyWithStatus {
     /// `None` after the last message, or after an error.
     messages: Option<Body>,
-    declared: Option<HeaderMap>,
+    header_status: Option<HeaderMap>,
     received: Arc<GrpcTrailers>,
 }
 
@@ -90,7 +90,7 @@ impl http_body::Body for BodyWithStatus {
             Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
             Some(Err(error)) => Some(Err(error)),
             None => {
-                let trailers = this.declared.take().or_else(|| this.received.take());
+                let trailers = this.header_status.take().or_else(|| this.received.take());
                 trailers.map(Frame::trailers).map(Ok)
             }
         };

@@ -2,8 +2,8 @@
 //! value containing a character above U+00FF is sent as UTF-8, as in Cloudflare Workers.
 
 use super::class::{FastThis, RequireNew, downcast, instance};
-use super::coding::is_marked;
-use super::dropped_headers::is_watched;
+use super::coding::has_original_encoding;
+use super::dropped_headers::may_be_dropped;
 use super::framing::is_framing;
 use super::prototype::Prototype;
 use super::shared_headers::{CowHeaderMap, Framing, SharedHeaders};
@@ -52,7 +52,7 @@ impl Headers {
 
     /// Like `prepare_change`, but first takes a snapshot if the gateway may drop the new value.
     fn prepare_assignment(&mut self, ctx: &Ctx<'_>, name: &HeaderName) -> Result<&mut HeaderMap> {
-        if self.original.is_none() && is_watched(&*vm(ctx)?, name) {
+        if self.original.is_none() && may_be_dropped(&*vm(ctx)?, name) {
             self.original = Some(Box::new(HeaderMap::clone(&self.map)));
         }
         Ok(self.prepare_change(name))
@@ -116,8 +116,8 @@ impl Headers {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
-        note_read(call.ctx(), &name)?;
-        match joined(&this.try_borrow()?.map, &name) {
+        record_header_read(call.ctx(), &name)?;
+        match join_values(&this.try_borrow()?.map, &name) {
             Some(text) => Returned::new(call.ctx(), &*text),
             None => Returned::new(call.ctx(), Null),
         }
@@ -128,7 +128,7 @@ impl Headers {
         let [name] = call.arguments()?;
         let this = call.this::<Self>()?;
         let name = header_name(call.ctx(), &name)?;
-        note_read(call.ctx(), &name)?;
+        record_header_read(call.ctx(), &name)?;
         Returned::new(call.ctx(), this.try_borrow()?.map.contains_key(name))
     }
 }
@@ -157,7 +157,7 @@ impl Headers {
         let init = init.0.filter(|init| !init.is_undefined());
         let map = init.map(|init| to_header_map(&ctx, &init)).transpose()?;
         Ok(Self {
-            map: CowHeaderMap::Own(map.unwrap_or_default()),
+            map: CowHeaderMap::Owned(map.unwrap_or_default()),
             framing: None,
             original: None,
             version: 0,
@@ -210,9 +210,9 @@ fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let ctx = call.ctx();
     let [headers] = call.arguments()?;
     let headers = as_headers(&headers)?.try_borrow()?;
-    note_client_read(ctx)?;
+    mark_client_specific(ctx)?;
     let mut names: Vec<&HeaderName> = headers.map.keys().collect();
-    if is_marked(&headers.map) {
+    if has_original_encoding(&headers.map) {
         names.retain(|name| **name != CONTENT_ENCODING);
     }
     names.sort_unstable_by_key(|name| name.as_str());
@@ -228,7 +228,7 @@ fn list<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
             for value in headers.map.get_all(name) {
                 entries.push(entry(&decode(value))?);
             }
-        } else if let Some(value) = joined(&headers.map, name) {
+        } else if let Some(value) = join_values(&headers.map, name) {
             entries.push(entry(&value)?);
         }
     }
@@ -242,14 +242,14 @@ pub(crate) fn values<'js>(
     name: Value<'js>,
 ) -> Result<Vec<String>> {
     let name = header_name(&ctx, &name)?;
-    note_read(&ctx, &name)?;
+    record_header_read(&ctx, &name)?;
     let headers = headers.try_borrow()?;
     Ok(headers.map.get_all(name).iter().map(decode).collect())
 }
 
 /// Marks the response as client-specific, because the handler may grant access based on data that
 /// no cache key covers, such as the IP address.
-pub(super) fn note_client_read(ctx: &Ctx<'_>) -> Result<()> {
+pub(super) fn mark_client_specific(ctx: &Ctx<'_>) -> Result<()> {
     if let Some(call) = &*vm(ctx)?.current.borrow() {
         call.set_depends_on_client();
     }
@@ -265,9 +265,9 @@ pub(crate) fn is_address_header(name: &HeaderName) -> bool {
 }
 
 /// Reports a header read to the cache, because the handler may grant access based on that header.
-fn note_read(ctx: &Ctx<'_>, name: &HeaderName) -> Result<()> {
+fn record_header_read(ctx: &Ctx<'_>, name: &HeaderName) -> Result<()> {
     if is_address_header(name) {
-        return note_client_read(ctx);
+        return mark_client_specific(ctx);
     }
     if let Some(call) = &*vm(ctx)?.current.borrow() {
         call.add_read_header(name);
@@ -276,7 +276,7 @@ fn note_read(ctx: &Ctx<'_>, name: &HeaderName) -> Result<()> {
 }
 
 /// All values of a header as one string.
-fn joined<'a>(map: &'a HeaderMap, name: &HeaderName) -> Option<Cow<'a, str>> {
+fn join_values<'a>(map: &'a HeaderMap, name: &HeaderName) -> Option<Cow<'a, str>> {
     let mut values = map.get_all(name).iter();
     let first = values.next()?;
     let Some(second) = values.next() else {
@@ -287,12 +287,12 @@ fn joined<'a>(map: &'a HeaderMap, name: &HeaderName) -> Option<Cow<'a, str>> {
     };
     // A comma would become part of the preceding cookie's value (RFC 6265 §4.2.1).
     let separator = if name == COOKIE { "; " } else { ", " };
-    let mut all = decode(first);
+    let mut combined = decode(first);
     for value in std::iter::once(second).chain(values) {
-        all.push_str(separator);
-        all.push_str(&decode(value));
+        combined.push_str(separator);
+        combined.push_str(&decode(value));
     }
-    Some(Cow::Owned(all))
+    Some(Cow::Owned(combined))
 }
 
 /// Converts a header value to a string with one character per byte. A value from [`utf8_value`] is
@@ -367,8 +367,8 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
 /// CR, LF and NUL.
 fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     let fast_path = |bytes: &[u8]| {
-        let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
-        bare.then(|| HeaderValue::from_bytes(bytes).ok())?
+        let is_trimmed_ascii = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
+        is_trimmed_ascii.then(|| HeaderValue::from_bytes(bytes).ok())?
     };
     if let Some(string) = value.as_string()
         && let Some(value) = with_bytes(string, fast_path)?
@@ -377,11 +377,11 @@ fn convert_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue>
         return Ok(value);
     }
     let text = coerced(ctx, value)?;
-    let bare = text.trim_matches([' ', '\t', '\r', '\n']);
-    let converted = if needs_utf8(bare) {
-        utf8_value(bare)
+    let trimmed = text.trim_matches([' ', '\t', '\r', '\n']);
+    let converted = if needs_utf8(trimmed) {
+        utf8_value(trimmed)
     } else {
-        let bytes: Vec<u8> = bare.chars().map(|c| c as u8).collect();
+        let bytes: Vec<u8> = trimmed.chars().map(|c| c as u8).collect();
         HeaderValue::from_bytes(&bytes).ok()
     };
     converted.ok_or_else(|| {
@@ -449,7 +449,7 @@ pub(super) enum HeadersCell<'js> {
 impl<'js> HeadersCell<'js> {
     #[inline]
     pub(super) fn new(map: HeaderMap) -> Self {
-        Self::Map(CowHeaderMap::Own(map))
+        Self::Map(CowHeaderMap::Owned(map))
     }
 
     /// Returns the `Headers` object, creating it on first access.
@@ -479,7 +479,7 @@ impl<'js> HeadersCell<'js> {
 
     /// Like [`Self::share`], for a message whose body is unchanged.
     #[inline]
-    pub(super) fn share_with_framing(&mut self, is_marked: bool) -> SharedHeaders {
+    pub(super) fn share_with_framing(&mut self, has_original_encoding: bool) -> SharedHeaders {
         let (map, framing) = match self {
             Self::Map(map) => (map.share(), None),
             Self::Object(object) => {
@@ -490,7 +490,7 @@ impl<'js> HeadersCell<'js> {
         SharedHeaders {
             map,
             framing,
-            is_marked,
+            has_original_encoding,
             has_wrong_length: false,
         }
     }
@@ -498,7 +498,7 @@ impl<'js> HeadersCell<'js> {
     /// Calls `compare` with the original and current headers, if JavaScript set a header that the
     /// gateway may drop.
     #[inline]
-    pub(super) fn if_watched(&self, compare: impl FnOnce(&HeaderMap, &HeaderMap)) {
+    pub(super) fn compare_with_snapshot(&self, compare: impl FnOnce(&HeaderMap, &HeaderMap)) {
         if let Self::Object(object) = self {
             let headers = object.borrow();
             if let Some(original) = &headers.original {

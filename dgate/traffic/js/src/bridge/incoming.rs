@@ -27,7 +27,7 @@ pub(crate) struct Incoming {
     /// `None` if the body is empty or was already sent.
     pub(crate) body: Option<BodyCursor>,
     /// Whether the request has a body that is unavailable to this hook.
-    pub(crate) body_gone: bool,
+    pub(crate) is_body_unavailable: bool,
     /// Whether the body was forwarded after the hook returned.
     pub(super) is_body_sent: bool,
 }
@@ -37,7 +37,7 @@ impl Incoming {
         Self {
             head: Arc::new(head),
             body,
-            body_gone: false,
+            is_body_unavailable: false,
             is_body_sent: false,
         }
     }
@@ -52,17 +52,18 @@ impl Incoming {
 
     /// Returns the value of `request.url`.
     pub(crate) fn href(&self) -> String {
-        absolute(self.head.https, &self.head.uri, &self.head.headers)
+        absolute_url(self.head.https, &self.head.uri, &self.head.headers)
     }
 }
 
 /// Reconstructs the absolute URL that the client requested.
-pub(super) fn absolute(https: bool, uri: &Uri, headers: &HeaderMap) -> String {
+pub(super) fn absolute_url(https: bool, uri: &Uri, headers: &HeaderMap) -> String {
     let https = match headers.get(X_FORWARDED_PROTO) {
         Some(proto) => {
             let first = proto.to_str().unwrap_or("").split(',').next();
-            let is = |secure| first.is_some_and(|first| first.trim().eq_ignore_ascii_case(secure));
-            ["https", "wss", "on"].into_iter().any(is)
+            let matches_proto =
+                |secure| first.is_some_and(|first| first.trim().eq_ignore_ascii_case(secure));
+            ["https", "wss", "on"].into_iter().any(matches_proto)
         }
         None => https,
     };

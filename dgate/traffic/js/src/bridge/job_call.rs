@@ -1,5 +1,4 @@
-//! `ctx.next(request, { service })` in a scheduled job. There is no client request, so each call
-//! has an exchange of its own, without an IP address or a consumer.
+//! Implements `ctx.next(request, { service })` for scheduled jobs. A job has no client request, so each call creates a new `Exchange` without an IP address or a consumer.
 
 use super::framing::set_header;
 use super::next::service_name;
@@ -54,9 +53,9 @@ fn to_native<'js>(
     vm: &Vm<'js>,
     request: &mut Request<'js>,
 ) -> Result<dgate_core::Request> {
-    let sent = request.outgoing(ctx)?;
-    let target = &sent.url[Position::BeforePath..Position::AfterQuery];
-    let authority = &sent.url[Position::BeforeHost..Position::AfterPort];
+    let outgoing = request.outgoing(ctx)?;
+    let target = &outgoing.url[Position::BeforePath..Position::AfterQuery];
+    let authority = &outgoing.url[Position::BeforeHost..Position::AfterPort];
     let (Ok(uri), Ok(host)) = (
         target.parse::<http::Uri>(),
         HeaderValue::from_str(authority),
@@ -66,21 +65,21 @@ fn to_native<'js>(
             "ctx.next: the URL has no valid host or path",
         ));
     };
-    let body = sent.body.into_body(ctx, vm)?;
-    let mut headers = sent.headers;
-    set_header(&mut headers, HOST, sent.host.unwrap_or(host));
+    let body = outgoing.body.into_body(ctx, vm)?;
+    let mut headers = outgoing.headers;
+    set_header(&mut headers, HOST, outgoing.host.unwrap_or(host));
     if let Some(length @ 1..) = body.size_hint().exact() {
         set_header(&mut headers, CONTENT_LENGTH, length.into());
     }
-    declare_empty_body(&sent.method, &mut headers, &body);
+    declare_empty_body(&outgoing.method, &mut headers, &body);
     let mut request = dgate_core::Request::new(body);
-    *request.method_mut() = sent.method;
+    *request.method_mut() = outgoing.method;
     *request.uri_mut() = uri;
     *request.headers_mut() = headers;
     Ok(request)
 }
 
-/// As in a request handler, a gateway error becomes a response.
+/// Sends the request to the service. Gateway errors become error responses, as they do for `ctx.next` in a request handler.
 async fn send(
     call: Arc<Call>,
     service: Pipeline,

@@ -27,14 +27,14 @@ const MAX_DEPTH: usize = 64;
 const MAX_BYTES_WHILE_LOADING: usize = 1024 * 1024;
 
 /// Whether a byte is ASCII and needs no escape.
-static PLAIN: [bool; 256] = {
-    let mut plain = [false; 256];
+static NEEDS_NO_ESCAPE: [bool; 256] = {
+    let mut table = [false; 256];
     let mut byte = b' ';
     while byte <= b'~' {
-        plain[byte as usize] = !matches!(byte, b'"' | b'\\');
+        table[byte as usize] = !matches!(byte, b'"' | b'\\');
         byte += 1;
     }
-    plain
+    table
 };
 
 /// Returns `JSON.stringify(value)` as UTF-8, or `None` if the value has no JSON representation.
@@ -43,26 +43,30 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<
 }
 
 /// Like [`to_json`], but returns `None` unless the value would survive a round trip through JSON.
-pub(super) fn to_plain_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
+pub(super) fn to_lossless_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     match write(ctx, value, true) {
         Err(Error::FromJs { .. }) => Ok(None),
-        written => written,
+        result => result,
     }
 }
 
-fn write<'js>(ctx: &Ctx<'js>, value: &Value<'js>, is_plain_only: bool) -> Result<Option<Vec<u8>>> {
+fn write<'js>(
+    ctx: &Ctx<'js>,
+    value: &Value<'js>,
+    requires_lossless: bool,
+) -> Result<Option<Vec<u8>>> {
     let vm = vm(ctx)?;
     let glue = vm.glue()?;
     let call = vm.current.borrow();
     let call = call.as_ref();
     let mut writer = Writer {
         ctx,
-        plain: &glue.object_prototype,
-        is_plain_only,
+        object_prototype: &glue.object_prototype,
+        requires_lossless,
         out: Vec::with_capacity(256),
         limit: call.map_or(MAX_BYTES_WHILE_LOADING, |call| call.module.limits.memory),
         call: call.map(|call| &**call),
-        keys: &vm.written_keys,
+        keys: &vm.serialized_keys,
         shapes: &vm.parser.shapes,
         steps: StepCounter::new(&vm.clock),
     };
@@ -78,7 +82,9 @@ pub(super) fn from_json<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<Value<'js>>
 /// Replaces `JSON.parse`.
 pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
     let json: Object = ctx.globals().get("JSON")?;
-    vm(ctx)?.engine_parse.replace(Some(json.get("parse")?));
+    vm(ctx)?
+        .quickjs_json_parse
+        .replace(Some(json.get("parse")?));
     let function = native::function(ctx, 2, global_parse)?;
     json.set("parse", function.with_name("parse")?)
 }
@@ -96,9 +102,13 @@ fn global_parse<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     {
         return Ok(Returned::shared(&value));
     }
-    let engine_parse = vm.engine_parse.borrow().clone().ok_or(Error::Unknown)?;
+    let quickjs_json_parse = vm
+        .quickjs_json_parse
+        .borrow()
+        .clone()
+        .ok_or(Error::Unknown)?;
     let arguments = (text, reviver);
-    Returned::new(ctx, engine_parse.call::<_, Value>(arguments)?)
+    Returned::new(ctx, quickjs_json_parse.call::<_, Value>(arguments)?)
 }
 
 /// The key that is passed to a value's `toJSON` method.
@@ -114,9 +124,9 @@ struct Writer<'a, 'js> {
     ctx: &'a Ctx<'js>,
     call: Option<&'a Call>,
     /// `Object.prototype`
-    plain: &'a Object<'js>,
-    /// Whether to fail at the first value that is not plain data.
-    is_plain_only: bool,
+    object_prototype: &'a Object<'js>,
+    /// Whether to fail at the first value that would not survive a round trip through JSON.
+    requires_lossless: bool,
     out: Vec<u8>,
     /// Maximum output size in bytes. The buffer is outside the JavaScript heap, but the same limit
     /// applies.
@@ -144,20 +154,20 @@ impl<'js> Writer<'_, 'js> {
             return self.primitive(value);
         }
         if depth >= MAX_DEPTH || value.is_proxy() {
-            self.check_non_plain_allowed()?;
+            self.check_lossy_allowed()?;
             return self.write_with_quickjs(value);
         }
         let to_json = value.get(AtomRef::predefined(PredefinedAtom::ToJSON))?;
         if to_json.is_function() {
-            self.check_non_plain_allowed()?;
+            self.check_lossy_allowed()?;
             return self.write_to_json_result(value, &to_json, key, depth);
         }
         self.members(value, depth)
     }
 
-    /// Fails if the writer accepts only plain data.
-    fn check_non_plain_allowed(&self) -> Result<()> {
-        if self.is_plain_only {
+    /// Fails if the output must be lossless.
+    fn check_lossy_allowed(&self) -> Result<()> {
+        if self.requires_lossless {
             return Err(Error::new_from_js("value", "plain data"));
         }
         Ok(())
@@ -194,7 +204,7 @@ impl<'js> Writer<'_, 'js> {
             Kind::Null => self.out.extend_from_slice(b"null"),
             Kind::Other if value.to_value().is_undefined() => return Ok(false),
             Kind::Object | Kind::Other => {
-                self.check_non_plain_allowed()?;
+                self.check_lossy_allowed()?;
                 return self.write_with_quickjs(value);
             }
         }
@@ -206,12 +216,12 @@ impl<'js> Writer<'_, 'js> {
         if object.is_array() {
             self.array(object, depth)?;
         } else if object.is_function() {
-            self.check_non_plain_allowed()?;
+            self.check_lossy_allowed()?;
             return Ok(false);
-        } else if object.has_prototype(self.plain)? {
+        } else if object.has_prototype(self.object_prototype)? {
             self.object(object, depth)?;
         } else {
-            self.check_non_plain_allowed()?;
+            self.check_lossy_allowed()?;
             return self.write_with_quickjs(object);
         }
         Ok(true)
@@ -234,22 +244,22 @@ impl<'js> Writer<'_, 'js> {
     fn object(&mut self, object: &LightValue<'_, 'js>, depth: usize) -> Result<()> {
         let keys = object.keys()?;
         self.out.push(b'{');
-        let empty = self.out.len();
+        let members_start = self.out.len();
         let mut key_list = KeyList::default();
         for key in keys.iter() {
             key_list.push(key);
             let value = object.get(key)?;
-            let before = self.out.len();
-            if before > empty {
+            let member_start = self.out.len();
+            if member_start > members_start {
                 self.out.push(b',');
             }
             self.key(key)?;
             if !self.value(&value, Member::Name(key), depth + 1)? {
-                self.out.truncate(before);
+                self.out.truncate(member_start);
             }
         }
         self.out.push(b'}');
-        // The next request probably creates an object with the same keys.
+        // Update the shape cache, because the next request will probably create an object with the same keys.
         self.shapes.count(self.ctx, key_list, object)
     }
 
@@ -267,8 +277,8 @@ impl<'js> Writer<'_, 'js> {
 
     fn string(&mut self, string: &LightValue<'_, 'js>) -> Result<bool> {
         let out = &mut self.out;
-        let written = string.with_bytes(|text| {
-            if text.iter().all(|byte| PLAIN[usize::from(*byte)]) {
+        let is_valid_utf8 = string.with_bytes(|text| {
+            if text.iter().all(|byte| NEEDS_NO_ESCAPE[usize::from(*byte)]) {
                 out.push(b'"');
                 out.extend_from_slice(text);
                 out.push(b'"');
@@ -277,7 +287,7 @@ impl<'js> Writer<'_, 'js> {
             let text = std::str::from_utf8(text);
             text.is_ok_and(|text| serde_json::to_writer(out, text).is_ok())
         })?;
-        if written {
+        if is_valid_utf8 {
             Ok(true)
         } else {
             // Lone surrogates are not valid UTF-8, so the engine escapes them.
@@ -292,14 +302,15 @@ impl<'js> Writer<'_, 'js> {
 
     fn float(&mut self, float: f64) -> Result<()> {
         if !float.is_finite() {
-            self.check_non_plain_allowed()?;
+            self.check_lossy_allowed()?;
             self.out.extend_from_slice(b"null");
         } else if float.trunc() == float && float.abs() < 1e15 {
+            // Integers below 1e15 are exact in an `f64`, and JavaScript prints them without an exponent.
             self.int(float as i64);
         } else {
             let value = Value::new_float(self.ctx.clone(), float);
-            let written = coerced(self.ctx, &value)?;
-            self.out.extend_from_slice(written.as_bytes());
+            let digits = coerced(self.ctx, &value)?;
+            self.out.extend_from_slice(digits.as_bytes());
         }
         Ok(())
     }

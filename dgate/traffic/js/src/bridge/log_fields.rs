@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(super) fn object<'js>(ctx: &Ctx<'js>, call: &Arc<Call>) -> Result<Value<'js>> {
     let load = vm(ctx)?.glue()?.load.clone();
     let exports: Object = load.call(("dgate:log_fields",))?;
-    let create: Function = if call.module.own_names.shares_log {
+    let create: Function = if call.module.custom_properties.shares_log {
         exports.get("sharedLogFields")?
     } else {
         exports.get("logFields")?
@@ -43,8 +43,8 @@ fn set<'js>(ctx: &Ctx<'js>, call: &Call, name: &str, value: Value<'js>) -> Resul
     let value = serde_json::from_slice(&json).map_err(|error| throw(error.to_string()))?;
     let value = without_secrets(&*vm(ctx)?, value);
     let exchange = call.exchange();
-    let stored = exchange.set_log_field(name, value);
-    stored.map_err(|error| throw(error.to_string()))?;
+    let result = exchange.set_log_field(name, value);
+    result.map_err(|error| throw(error.to_string()))?;
     if let Some(host_environment) = &call.module.services.host_environment {
         host_environment.log_fields_changed(&exchange);
     }
@@ -58,9 +58,9 @@ fn without_secrets(vm: &Vm<'_>, value: Json) -> Json {
         Json::String(text) => text.clone(),
         other => other.to_string(),
     };
-    let hidden = vm.without_secrets(&text);
-    if hidden == text {
+    let redacted = vm.without_secrets(&text);
+    if redacted == text {
         return value;
     }
-    hidden.into()
+    redacted.into()
 }

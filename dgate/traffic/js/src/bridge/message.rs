@@ -5,7 +5,7 @@
 
 use super::body::OutgoingBody;
 use super::body_buffer::BodySource;
-use super::coding::{Coding, is_marked, set_mark};
+use super::coding::{Coding, has_original_encoding, set_original_encoding_flag};
 use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
 use super::validators::{Validators, lists};
@@ -93,7 +93,7 @@ impl Negotiation {
         if !validators.is_empty() {
             self.original_validators = Some(Box::new(validators));
         }
-        ReceivedResponses::status(exchange, module, status, headers);
+        ReceivedResponses::record_status(exchange, module, status, headers);
         self
     }
 
@@ -104,15 +104,15 @@ impl Negotiation {
             return false;
         }
         let fetched = ReceivedResponses::with(vm, |received| Some(received.validators.clone()));
-        let mut renewed = false;
+        let mut has_new_etag = false;
         let original = self.original_validators.as_deref();
         for validators in original.into_iter().chain(fetched.iter().flatten()) {
-            renewed |= validators.renew(headers, body);
+            has_new_etag |= validators.renew(headers, body);
         }
         let Some(client_tags) = &self.if_none_match else {
             return false;
         };
-        renewed && headers.get(ETAG).is_some_and(|tag| lists(client_tags, tag))
+        has_new_etag && headers.get(ETAG).is_some_and(|tag| lists(client_tags, tag))
     }
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct ReceivedResponses {
     /// The validators of `fetch` responses.
     validators: Vec<Validators>,
     /// The most recent status code that forbids a body.
-    bodiless: Option<u16>,
+    bodiless_status: Option<u16>,
     /// The protocol that an upstream has switched to.
     protocol: Option<HeaderValue>,
     /// The `Content-Range` of each 206 response, or `None` for a multipart response.
@@ -153,7 +153,7 @@ impl ReceivedResponses {
         accept_encoding: Option<HeaderValue>,
         response: &Response,
     ) {
-        Self::fetched(call, response);
+        Self::record_fetched(call, response);
         let headers = response.headers();
         if !headers.contains_key(CONTENT_ENCODING) {
             return;
@@ -177,21 +177,27 @@ impl ReceivedResponses {
         matches: impl Fn(&EncodedResponse) -> bool,
     ) -> Option<Vec<HeaderValue>> {
         Self::with(vm, |received| {
-            let all = &received.encoded;
-            if all
+            let entries = &received.encoded;
+            if entries
                 .iter()
                 .any(|response| response.accept_encoding != negotiation.accept_encoding)
             {
                 return None;
             }
-            Some(all.iter().find(|response| matches(response))?.lines.clone())
+            Some(
+                entries
+                    .iter()
+                    .find(|response| matches(response))?
+                    .lines
+                    .clone(),
+            )
         })
     }
 
     /// Records a response to `fetch`.
-    pub(crate) fn fetched(call: &Call, response: &Response) {
+    pub(crate) fn record_fetched(call: &Call, response: &Response) {
         let exchange = call.exchange();
-        Self::status(
+        Self::record_status(
             &exchange,
             &call.module,
             response.status(),
@@ -230,15 +236,19 @@ impl ReceivedResponses {
         if status != StatusCode::PARTIAL_CONTENT {
             return status == StatusCode::OK;
         }
-        // Media players need ranges, and modules pipe media without changing it. `dgate-core` still
-        // checks the length.
+        // Assume that audio and video are unmodified: modules normally only pipe them, and media players depend on range responses. `dgate-core` still checks that the length matches the range.
         if matches!(body, OutgoingBody::Native(_)) || is_audio_or_video(headers) {
             return false;
         }
         self.ranges.contains(&headers.get(CONTENT_RANGE).cloned())
     }
 
-    fn status(exchange: &Exchange, module: &ModuleInfo, status: StatusCode, headers: &HeaderMap) {
+    fn record_status(
+        exchange: &Exchange,
+        module: &ModuleInfo,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) {
         if status == StatusCode::PARTIAL_CONTENT {
             let range = headers.get(CONTENT_RANGE).cloned();
             Self::update(exchange, module, |received| received.ranges.push(range));
@@ -248,18 +258,18 @@ impl ReceivedResponses {
                 StatusCode::SWITCHING_PROTOCOLS => {
                     received.protocol = headers.get(UPGRADE).cloned()
                 }
-                _ => received.bodiless = Some(status.as_u16()),
+                _ => received.bodiless_status = Some(status.as_u16()),
             });
         }
     }
 
     /// Whether the current module has received a response with this bodiless status.
     pub(super) fn has_status(vm: &Vm<'_>, status: u16) -> bool {
-        let has = |received: &Self| match status {
+        let matches_status = |received: &Self| match status {
             101 => Some(received.protocol.is_some()),
-            _ => Some(received.bodiless == Some(status)),
+            _ => Some(received.bodiless_status == Some(status)),
         };
-        Self::with(vm, has).unwrap_or(false)
+        Self::with(vm, matches_status).unwrap_or(false)
     }
 
     fn with<T>(vm: &Vm<'_>, read: impl FnOnce(&Self) -> Option<T>) -> Option<T> {
@@ -275,29 +285,29 @@ impl ReceivedResponses {
     ) -> Option<T> {
         let address = std::ptr::from_ref(module).addr();
         let locals = exchange.locals();
-        let ReceivedByModule(all) = locals.get()?;
-        let (_, received) = all.iter().find(|(owner, _)| *owner == address)?;
+        let ReceivedByModule(entries) = locals.get()?;
+        let (_, received) = entries.iter().find(|(owner, _)| *owner == address)?;
         read(received)
     }
 
     fn update(exchange: &Exchange, module: &ModuleInfo, update: impl FnOnce(&mut Self)) {
         let address = std::ptr::from_ref(module).addr();
         let mut locals = exchange.locals();
-        let ReceivedByModule(all) = locals.get_or_insert_default();
-        if let Some((_, received)) = all.iter_mut().find(|(owner, _)| *owner == address) {
+        let ReceivedByModule(entries) = locals.get_or_insert_default();
+        if let Some((_, received)) = entries.iter_mut().find(|(owner, _)| *owner == address) {
             return update(received);
         }
         let mut received = Self::default();
         update(&mut received);
-        all.push((address, received));
+        entries.push((address, received));
     }
 }
 
 fn is_audio_or_video(headers: &HeaderMap) -> bool {
-    let Some(kind) = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes) else {
+    let Some(content_type) = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes) else {
         return false;
     };
-    kind.starts_with(b"audio/") || kind.starts_with(b"video/")
+    content_type.starts_with(b"audio/") || content_type.starts_with(b"video/")
 }
 
 /// Whether responses with this status never have a body.
@@ -308,7 +318,7 @@ pub(super) fn is_bodiless(status: u16) -> bool {
 /// Restores the original framing headers of a message whose body is unchanged.
 pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
     remove_framing(headers);
-    set_mark(headers, false);
+    set_original_encoding_flag(headers, false);
     for (name, value) in original.iter().filter(|(name, _)| is_framing(name)) {
         drop(headers.try_append(name, value.clone()));
     }
@@ -318,7 +328,7 @@ pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
 /// compressed and other bodies are decompressed.
 pub(super) fn request<'js>(headers: &mut HeaderMap, body: OutgoingBody<'js>) -> OutgoingBody<'js> {
     reconcile_coding(headers, body, |_, source, _| {
-        matches!(source, BodySource::Request | BodySource::Handled)
+        matches!(source, BodySource::Request | BodySource::HandlerRequest)
     })
 }
 
@@ -334,10 +344,10 @@ fn reconcile_coding<'js>(
         _ => None,
     };
     if coding.is_some() && coding == Coding::from_headers(headers) {
-        set_mark(headers, false);
+        set_original_encoding_flag(headers, false);
         return body;
     }
-    if is_marked(headers) {
+    if has_original_encoding(headers) {
         headers.remove(CONTENT_ENCODING);
     }
     match (body, coding) {
@@ -376,11 +386,11 @@ fn restore_coding(
                 drop(headers.try_append(CONTENT_ENCODING, line));
             }
         }
-        OutgoingBody::Empty if is_marked(headers) => {
+        OutgoingBody::Empty if has_original_encoding(headers) => {
             let lines = ReceivedResponses::negotiated_by_client(vm, negotiation, |response| {
                 response.status == status
             });
-            set_mark(headers, lines.is_none());
+            set_original_encoding_flag(headers, lines.is_none());
         }
         _ => {}
     }
@@ -393,9 +403,9 @@ pub(super) fn remove_framing_for(headers: &mut HeaderMap, body: &OutgoingBody<'_
         remove_framing(headers);
         return;
     }
-    let announced: Vec<_> = headers.get_all(TRAILER).iter().cloned().collect();
+    let trailer_names: Vec<_> = headers.get_all(TRAILER).iter().cloned().collect();
     remove_framing(headers);
-    for names in announced {
+    for names in trailer_names {
         drop(headers.try_append(TRAILER, names));
     }
 }
@@ -455,7 +465,7 @@ pub(super) fn response<'js>(
     if describes_get && !is_bodiless(status.as_u16()) {
         let declared = headers.get(CONTENT_LENGTH);
         length = declared.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        set_mark(&mut headers, false);
+        set_original_encoding_flag(&mut headers, false);
     }
     remove_framing_for(&mut headers, &body);
     restore_coding(vm, negotiation, status, &mut headers, &body);

@@ -69,12 +69,12 @@ const OPTIONS: [&str; 20] = [
 pub(crate) struct PassThrough {
     module: Arc<str>,
     head: Parts,
-    writes_before: Option<SentWrites>,
+    writes_before: Option<WriteCount>,
 }
 
 /// The number of non-idempotent requests that modules have forwarded for one client request.
 #[derive(Clone, Copy, Default, PartialEq)]
-struct SentWrites(u64);
+struct WriteCount(u64);
 
 impl PassThrough {
     /// Takes the saved request head, unless sending it could repeat a write.
@@ -100,14 +100,12 @@ fn lock_forwarding<'a>(
         } else if call.module.links.caller.is_some() {
             Exception::throw_type(
                 ctx,
-                &format!(
-                    "{what} is not possible in a call of a service binding, which has no route"
-                ),
+                &format!("{what} is not available in a service binding call, which has no route"),
             )
         } else {
             Exception::throw_type(
                 ctx,
-                &format!("{what} is only possible in `fetch` and `requestHandler`"),
+                &format!("{what} is only available in `fetch` and `requestHandler`"),
             )
         }
     })
@@ -129,7 +127,7 @@ pub(super) fn chosen_service<'js>(
             format!("it does not exist in namespace `{}`", call.module.namespace)
         }
         Err(ChoiceError::NotOffered) => {
-            "only a module on a route can choose one, and not through a computed property name: write `ctx.next(request, { service })`".to_owned()
+            "only a module on a route can select a service, and the call must not use a computed property name: use `ctx.next(request, { service })`".to_owned()
         }
     };
     let message = format!("ctx.next: cannot use service `{name}`: {reason}");
@@ -165,7 +163,7 @@ pub(super) fn service_name<'js>(
 /// Warns about unknown options. They are not errors, for compatibility with modules written for
 /// 3.0.0.
 fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
-    // Frameworks add custom properties to requests.
+    // Skip a `Request` that is passed as options, because frameworks add custom properties that would cause false warnings.
     if options.instance_of::<Request<'js>>() {
         return Ok(());
     }
@@ -200,14 +198,14 @@ pub(crate) fn forwarding_handler<'js>(
         return Ok(None);
     }
     let context = vm.contexts.borrow().get(origin_handler.call).cloned();
-    let ended = || {
+    let ended_error = || {
         throw_dom(
             ctx,
             "AbortError",
             "the handler has ended: pass this work to `ctx.waitUntil`",
         )
     };
-    context.map(Some).ok_or_else(ended)
+    context.map(Some).ok_or_else(ended_error)
 }
 
 /// Starts forwarding `request`, of which JavaScript can access only the signal. `call` is the
@@ -227,12 +225,16 @@ pub(super) fn begin<'js>(
         let original = original.ok_or(rquickjs::Error::Unknown)?;
         // A shadow request may always be forwarded with its original method.
         if request.method != original.try_borrow()?.method {
-            call.may_send(ctx, &request.method)?;
+            call.check_outbound_method(ctx, &request.method)?;
         }
         let watched_before = AssignedHeader::count(&current.exchange());
-        let sent = request.into_forwarded(ctx, vm, &*original.try_borrow()?)?;
+        let replacement = request.into_forwarded(ctx, vm, &*original.try_borrow()?)?;
         let is_fetch = original.try_borrow()?.origin_handler.is_some();
-        let mut request = build_request(&*lock_forwarding(ctx, &call, "ctx.next")?, sent, is_fetch);
+        let mut request = build_request(
+            &*lock_forwarding(ctx, &call, "ctx.next")?,
+            replacement,
+            is_fetch,
+        );
         AssignedHeader::move_to_request(&current.exchange(), watched_before, &mut request);
         restore_if_match(request.headers_mut());
         if let Some(service) = service {
@@ -244,7 +246,7 @@ pub(super) fn begin<'js>(
         if !request.method().is_idempotent() {
             let exchange = call.exchange();
             let mut locals = exchange.request_locals();
-            locals.get_or_insert_default::<SentWrites>().0 += 1;
+            locals.get_or_insert_default::<WriteCount>().0 += 1;
         }
         let wait = Wait::begin(&current, WaitKind::Next);
         let work = run(call, next, number, request, url).inspect(move |_| drop(wait));
@@ -275,14 +277,14 @@ fn count_call(ctx: &Ctx<'_>, call: &Call) -> Result<(Next, u32)> {
 /// JavaScript.
 fn build_request(
     forwarding: &Forwarding,
-    sent: ReplacementRequest,
+    replacement: ReplacementRequest,
     is_fetch: bool,
 ) -> dgate_core::Request {
-    let mut request = dgate_core::Request::new(sent.body);
-    *request.method_mut() = sent.method;
-    *request.uri_mut() = sent.uri;
+    let mut request = dgate_core::Request::new(replacement.body);
+    *request.method_mut() = replacement.method;
+    *request.uri_mut() = replacement.uri;
     *request.version_mut() = forwarding.version;
-    *request.headers_mut() = sent.headers;
+    *request.headers_mut() = replacement.headers;
     request.extensions_mut().clone_from(&forwarding.extensions);
     if is_fetch {
         restore_connecting_ip(forwarding, request.headers_mut());
@@ -293,22 +295,22 @@ fn build_request(
 
 fn restore_traceparent(forwarding: &Forwarding, headers: &mut HeaderMap) {
     if let Some(progress) = &forwarding.progress
-        && let Some(hidden) = &progress.hidden_traceparent
+        && let Some(traceparent) = &progress.hidden_traceparent
         && !headers.contains_key(TRACEPARENT)
     {
-        drop(headers.try_insert(TRACEPARENT, hidden.clone()));
+        drop(headers.try_insert(TRACEPARENT, traceparent.clone()));
     }
 }
 
 fn restore_connecting_ip(forwarding: &Forwarding, headers: &mut HeaderMap) {
-    let sent = forwarding
+    let client_value = forwarding
         .progress
         .as_ref()
         .and_then(|progress| progress.connecting_ip.clone());
     if headers.remove(CONNECTING_IP).is_some()
-        && let Some(sent) = sent
+        && let Some(client_value) = client_value
     {
-        drop(headers.try_insert(CONNECTING_IP, sent));
+        drop(headers.try_insert(CONNECTING_IP, client_value));
     }
 }
 
@@ -381,8 +383,7 @@ fn warn_if_failed(call: &Call, result: &CallResult) {
 /// Copies the extensions of the originating `ctx.next` call to a handler's response, so that errors
 /// are logged and handled as they would be without the handler.
 ///
-/// Error extensions disable response modifiers, so they stay with the error's own body and are
-/// never copied to a response that may contain another call's data.
+/// Response modifiers skip responses with error extensions. These extensions are therefore kept only if the body is still the error itself. Otherwise data from another call could bypass the modifiers.
 pub(crate) fn restore(call: &Call, response: &mut Response) {
     let Some((result, is_same_content)) = take_originating_call(call, response) else {
         return;
@@ -410,7 +411,7 @@ fn take_originating_call(call: &Call, response: &Response) -> Option<(CallResult
     let progress = forwarding.as_mut()?.progress.as_mut()?;
     let mut results = std::mem::take(&mut progress.results);
     progress.has_responded = true;
-    // A call that was passed to `waitUntil` may fail before the handler acknowledges the request.
+    // A 202 suggests that the call was passed to `waitUntil`. If it has already failed, the client will not see the error, so log it here.
     if response.status() == http::StatusCode::ACCEPTED
         && let Some(last) = results.last()
     {
@@ -447,17 +448,17 @@ pub(super) fn pass_through<'js>(
         return Ok(());
     };
     let original = original.try_borrow()?;
-    let Some(sent) = original.head() else {
+    let Some(replacement) = original.head() else {
         return Ok(());
     };
     let forwarding = lock_forwarding(ctx, call, "ctx.passThroughOnException")?;
-    if sent.method.is_idempotent()
+    if replacement.method.is_idempotent()
         || forwarding
             .progress
             .as_ref()
             .is_none_or(|progress| progress.calls == 0)
     {
-        let mut head = build_request(&forwarding, sent, original.origin_handler.is_some())
+        let mut head = build_request(&forwarding, replacement, original.origin_handler.is_some())
             .into_parts()
             .0;
         // The extensions may contain the exchange, which would then never be dropped.

@@ -5,8 +5,7 @@ use crate::engine::shapes::KeyList;
 use crate::engine::vm::vm;
 use rquickjs::{Ctx, IntoJs, Result, Value};
 
-/// Builds an object as a literal does, and keeps its [shape](crate::engine::shapes) for the next
-/// request.
+/// Builds a plain object and caches its [shape](crate::engine::shapes) (hidden class), which makes creating the same object faster in later requests.
 pub(super) struct ObjectBuilder<'c, 'js> {
     ctx: &'c Ctx<'js>,
     object: LightValue<'c, 'js>,

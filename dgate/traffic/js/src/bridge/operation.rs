@@ -70,11 +70,11 @@ pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
     let (call, work) = prepare()?;
     let Some(signal) = signal else {
         let (operation, promise) = vm.start(ctx, &call, work)?;
-        vm.keep_call_site(ctx, operation)?;
+        vm.capture_call_site(ctx, operation)?;
         return Ok(promise);
     };
     let (operation, promise) = vm.start_cancellable(ctx, &call, work)?;
-    vm.keep_call_site(ctx, operation)?;
+    vm.capture_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     glue.abortable
         .call::<_, ()>((signal, operation as f64, promise.clone()))?;

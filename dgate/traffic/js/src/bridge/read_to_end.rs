@@ -47,7 +47,7 @@ pub(super) async fn collect(
     }
     // Holding this cursor keeps all frames buffered and charged to the budget.
     let start = cursor.clone();
-    let mut share = cursor.coding().map(|_| budget.share());
+    let mut reservation = cursor.coding().map(|_| budget.new_reservation());
     let mut body = cursor.read();
     let mut collected = BytesMut::new();
     while !body.is_end_stream()
@@ -58,9 +58,9 @@ pub(super) async fn collect(
             record_trailers(call, start.source(), trailers);
         }
         let data = frame.into_data().unwrap_or_default();
-        if let Some(share) = &mut share {
-            share.add(data.len());
-            share.check(start.counted_bytes())?;
+        if let Some(reservation) = &mut reservation {
+            reservation.add(data.len());
+            reservation.check(start.counted_bytes())?;
         }
         check_buffered((collected.len() + data.len()) as u64, limit)?;
         collected.extend_from_slice(&data);

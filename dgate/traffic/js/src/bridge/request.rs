@@ -3,10 +3,10 @@
 use super::body::{BodyCell, OutgoingBody};
 use super::budget::BufferBudget;
 use super::class::{FastThis, Init, RequireNew, downcast};
-use super::coding::{Coding, set_mark};
+use super::coding::{Coding, set_original_encoding_flag};
 use super::framing::{self, remove_framing};
 use super::headers::{HeadersCell, to_header_map};
-use super::incoming::{Incoming, RequestHead, absolute};
+use super::incoming::{Incoming, RequestHead, absolute_url};
 use super::prototype::Prototype;
 use super::read_to_end::ReadAs;
 use super::shared_headers::SharedHeaders;
@@ -47,16 +47,16 @@ pub struct Request<'js> {
     /// The client's exchange. Set for the incoming request and requests derived from it.
     #[qjs(skip_trace)]
     client: Option<WeakExchange>,
-    /// See [`Incoming::body_gone`]. Such a request cannot be sent.
+    /// See [`Incoming::is_body_unavailable`]. Such a request cannot be sent.
     #[qjs(skip_trace)]
-    body_gone: bool,
+    is_body_unavailable: bool,
     /// Whether the request was created without a header list. It then gets the consumer's identity
     /// headers when it replaces the client's request.
     #[qjs(skip_trace)]
     inherits_identity: bool,
     /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
-    is_marked: bool,
+    has_original_encoding: bool,
     /// Set for a `fetch` handler's request and requests derived from it.
     #[qjs(skip_trace)]
     pub(super) origin_handler: Option<Arc<OriginHandler>>,
@@ -76,7 +76,8 @@ impl OriginHandler {
                 .ok()
                 .map(|url| (url.host().map(|host| host.to_owned()), url.port()))
         };
-        self.url == url || host(&*self.url).is_some_and(|own| Some(own) == host(url))
+        self.url == url
+            || host(&*self.url).is_some_and(|handler_host| Some(handler_host) == host(url))
     }
 }
 
@@ -142,8 +143,8 @@ impl<'js> Request<'js> {
             signal: None,
             redirect: Redirect::Follow,
             client: None,
-            body_gone: false,
-            is_marked: false,
+            is_body_unavailable: false,
+            has_original_encoding: false,
             origin_handler: None,
             inherits_identity: false,
         }
@@ -159,7 +160,7 @@ impl<'js> Request<'js> {
     pub(super) fn head(&self) -> Option<ReplacementRequest> {
         let uri = self.target()?;
         let mut headers = self.header_map();
-        super::coding::set_mark(&mut headers, false);
+        super::coding::set_original_encoding_flag(&mut headers, false);
         Some(ReplacementRequest {
             method: self.method.clone(),
             uri: uri.clone(),
@@ -220,7 +221,7 @@ impl<'js> Request<'js> {
             https,
         } = Arc::unwrap_or_clone(incoming.head);
         let coding = Coding::mark(&mut headers);
-        let is_marked = coding.is_some();
+        let has_original_encoding = coding.is_some();
         let body = if incoming.is_body_sent {
             BodyCell::sent()
         } else {
@@ -230,13 +231,13 @@ impl<'js> Request<'js> {
             method,
             url: RequestUrl::Origin { https, uri },
             headers: HeadersCell::new(headers),
-            is_marked,
+            has_original_encoding,
             body,
             signal: None,
-            // Redirects and their cookies are meant for the client.
+            // If the module passes this request to `fetch`, redirects must not be followed, because the client needs to receive them along with their cookies.
             redirect: Redirect::Manual,
             client: Some(client),
-            body_gone: incoming.body_gone,
+            is_body_unavailable: incoming.is_body_unavailable,
             origin_handler: None,
             inherits_identity: false,
         }
@@ -261,7 +262,7 @@ impl<'js> Request<'js> {
         copy.signal = self.signal.clone();
         copy.client = self.client.clone();
         copy.redirect = self.redirect;
-        copy.body_gone = self.body_gone;
+        copy.is_body_unavailable = self.is_body_unavailable;
         copy.inherits_identity = self.inherits_identity;
         copy.origin_handler.clone_from(&self.origin_handler);
         copy
@@ -307,7 +308,7 @@ impl<'js> Request<'js> {
             let init_request = init_request.try_borrow()?;
             request.signal = init_request.signal.clone();
             request.client = init_request.client.clone();
-            request.body_gone |= init_request.body_gone;
+            request.is_body_unavailable |= init_request.is_body_unavailable;
             request.inherits_identity = init_request.inherits_identity;
             request
                 .origin_handler
@@ -321,17 +322,16 @@ impl<'js> Request<'js> {
         }
         let body = init.get("body")?.filter(|b| !b.is_null());
         let bodiless = matches!(request.method, Method::GET | Method::HEAD);
-        let no_body = || Exception::throw_type(ctx, "a GET or HEAD request has no body");
+        let no_body = || Exception::throw_type(ctx, "a GET or HEAD request cannot have a body");
         match body {
-            // A copied request is exempt, because search engine clients send GET requests with a
-            // body.
+            // Allow the body if it is copied from another request, because some clients, such as those for Elasticsearch, send GET requests with a body.
             Some(_) if bodiless && init_request.is_none() => {
                 return Err(no_body());
             }
             Some(value) => {
                 let (body, content_type) = BodyCell::init(ctx, &value)?;
                 request.body = body;
-                request.body_gone = false;
+                request.is_body_unavailable = false;
                 if let Some(content_type) = content_type {
                     request.headers.set_if_absent(CONTENT_TYPE, content_type);
                 }
@@ -357,9 +357,9 @@ impl<'js> Request<'js> {
         match &self.url {
             RequestUrl::Text(text) => text.clone(),
             RequestUrl::Url(url) => url.as_str().to_owned(),
-            RequestUrl::Origin { https, uri } => {
-                self.headers.with(|headers| absolute(*https, uri, headers))
-            }
+            RequestUrl::Origin { https, uri } => self
+                .headers
+                .with(|headers| absolute_url(*https, uri, headers)),
         }
     }
 
@@ -375,9 +375,13 @@ impl<'js> Request<'js> {
         vm: &Vm<'js>,
     ) -> Result<(SharedHeaders, Body)> {
         let body = self.body.take(ctx)?.into_body(ctx, vm)?;
-        self.headers
-            .if_watched(|original, headers| dropped_headers::check_request(vm, original, headers));
-        Ok((self.headers.share_with_framing(self.is_marked), body))
+        self.headers.compare_with_snapshot(|original, headers| {
+            dropped_headers::check_request(vm, original, headers)
+        });
+        Ok((
+            self.headers.share_with_framing(self.has_original_encoding),
+            body,
+        ))
     }
 
     /// A copy of the headers.
@@ -452,8 +456,9 @@ impl<'js> Request<'js> {
                 framing::set_header(&mut headers, TE, te.clone());
             }
             for (name, value) in original {
-                let is_kept = is_set_by_gateway(name) || inherits_identity && claims_identity(name);
-                if is_kept && !headers.contains_key(name) {
+                let is_inherited =
+                    is_set_by_gateway(name) || inherits_identity && claims_identity(name);
+                if is_inherited && !headers.contains_key(name) {
                     headers.insert(name.clone(), value.clone());
                 }
             }
@@ -461,7 +466,7 @@ impl<'js> Request<'js> {
         if self.body.is_null() && matches!(new.body, OutgoingBody::Empty) {
             // The client's `Content-Encoding` still applies, and an object store saves it even for
             // an empty object.
-            set_mark(&mut headers, false);
+            set_original_encoding_flag(&mut headers, false);
         }
         let body = message::request(&mut headers, new.body);
         inspect(&body);
@@ -488,7 +493,7 @@ impl<'js> Request<'js> {
                 })?
             }
         };
-        if self.body_gone && !matches!(self.method, Method::GET | Method::HEAD) {
+        if self.is_body_unavailable && !matches!(self.method, Method::GET | Method::HEAD) {
             let message = "fetch: this hook cannot send the request body: use requestModifier or requestHandler";
             return Err(Exception::throw_type(ctx, message));
         }
@@ -528,7 +533,7 @@ impl<'js> Request<'js> {
         if this.client.is_some()
             && let Some(reader) = &*vm(call.ctx())?.current.borrow()
         {
-            reader.note_path_read();
+            reader.record_path_read();
         }
         Returned::new(call.ctx(), this.href())
     }
@@ -581,7 +586,7 @@ impl<'js> Request<'js> {
         let Some(exchange) = self.client.as_ref().and_then(WeakExchange::upgrade) else {
             return Ok(None);
         };
-        super::headers::note_client_read(&ctx)?;
+        super::headers::mark_client_specific(&ctx)?;
         let cf = cf::object(&ctx, &exchange)?;
         this.0
             .prop("cf", Property::from(cf.clone()).writable().configurable())?;

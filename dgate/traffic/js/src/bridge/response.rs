@@ -48,7 +48,7 @@ pub struct Response<'js> {
     kind: ResponseKind,
     /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
     #[qjs(skip_trace)]
-    is_marked: bool,
+    has_original_encoding: bool,
 }
 
 /// The origin of a response.
@@ -80,7 +80,7 @@ impl<'js> Response<'js> {
         let coding = Coding::mark(&mut headers);
         Self {
             kind: ResponseKind::Original,
-            is_marked: coding.is_some(),
+            has_original_encoding: coding.is_some(),
             ..Self::from_parts(
                 status.as_u16(),
                 headers,
@@ -141,15 +141,18 @@ impl<'js> Response<'js> {
         negotiation: &Negotiation,
     ) -> Result<(StatusCode, SharedHeaders, Body)> {
         let status = self.checked_status(ctx)?;
-        self.headers
-            .if_watched(|original, headers| dropped_headers::check_response(vm, original, headers));
-        let mut headers = self.headers.share_with_framing(self.is_marked);
+        self.headers.compare_with_snapshot(|original, headers| {
+            dropped_headers::check_response(vm, original, headers)
+        });
+        let mut headers = self.headers.share_with_framing(self.has_original_encoding);
         // The hook may have changed the status to one without a body, or the reverse.
         let bodiless = is_bodiless(self.status);
-        let absent = self.body.is_null();
-        let keeps_length = absent && (self.status == 304 || negotiation.is_head && !bodiless);
+        let is_body_absent = self.body.is_null();
+        let keeps_length =
+            is_body_absent && (self.status == 304 || negotiation.is_head && !bodiless);
         headers.has_wrong_length = !keeps_length
-            && (bodiless || absent && headers.content_length().is_some_and(|length| length != "0"));
+            && (bodiless
+                || is_body_absent && headers.content_length().is_some_and(|length| length != "0"));
         let body = if bodiless {
             Body::empty()
         } else {
@@ -184,11 +187,11 @@ impl<'js> Response<'js> {
         let headers = Arc::unwrap_or_clone(headers);
         dropped_headers::check_new_response(vm, status, &headers);
         let is_new_body = !matches!(body, OutgoingBody::Native(_) | OutgoingBody::Decoded(_));
-        let mut sent = message::response(ctx, vm, negotiation, status, headers, body)?;
+        let mut native_response = message::response(ctx, vm, negotiation, status, headers, body)?;
         if is_new_body && let Some(call) = &*vm.current.borrow() {
-            grpc::add_trailers(call, &mut sent);
+            grpc::add_trailers(call, &mut native_response);
         }
-        Ok(sent)
+        Ok(native_response)
     }
 
     /// Builds the 101 response for a `webSocket`. `builtins/socket` adds the handshake headers.
@@ -214,7 +217,7 @@ impl<'js> Response<'js> {
             body,
             socket: None,
             kind: ResponseKind::Constructed,
-            is_marked: false,
+            has_original_encoding: false,
         }
     }
 
@@ -366,7 +369,7 @@ impl<'js> Response<'js> {
         if !this.is_original() {
             return Err(Exception::throw_type(
                 &ctx,
-                "the status of this response is read-only: make a new Response",
+                "the status of this response is read-only: create a new Response",
             ));
         }
         this.status = status(&ctx, &value)?;

@@ -6,7 +6,7 @@
 //! message. If the message has been freed by then, the headers are moved. Otherwise they are
 //! cloned.
 
-use super::coding::set_mark;
+use super::coding::set_original_encoding_flag;
 use super::framing::remove_framing;
 use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
 use std::ops::Deref;
@@ -17,13 +17,13 @@ pub(super) type Framing = Vec<(HeaderName, HeaderValue)>;
 
 /// A header map that is either owned by a JavaScript object or shared with the gateway.
 pub(super) enum CowHeaderMap {
-    Own(HeaderMap),
+    Owned(HeaderMap),
     Shared(Arc<HeaderMap>),
 }
 
 impl Default for CowHeaderMap {
     fn default() -> Self {
-        Self::Own(HeaderMap::new())
+        Self::Owned(HeaderMap::new())
     }
 }
 
@@ -33,7 +33,7 @@ impl Deref for CowHeaderMap {
     #[inline]
     fn deref(&self) -> &HeaderMap {
         match self {
-            Self::Own(map) => map,
+            Self::Owned(map) => map,
             Self::Shared(map) => map,
         }
     }
@@ -44,19 +44,19 @@ impl CowHeaderMap {
     #[inline]
     pub(super) fn make_mut(&mut self) -> &mut HeaderMap {
         match self {
-            Self::Own(map) => map,
+            Self::Owned(map) => map,
             Self::Shared(map) => Arc::make_mut(map),
         }
     }
 
     #[inline]
     pub(super) fn share(&mut self) -> Arc<HeaderMap> {
-        let lent = match self {
-            Self::Own(map) => Arc::new(std::mem::take(map)),
+        let shared = match self {
+            Self::Owned(map) => Arc::new(std::mem::take(map)),
             Self::Shared(map) => return map.clone(),
         };
-        *self = Self::Shared(lent.clone());
-        lent
+        *self = Self::Shared(shared.clone());
+        shared
     }
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct SharedHeaders {
     /// The original framing headers, if JavaScript has changed one.
     pub(super) framing: Option<Framing>,
     /// Whether `Content-Encoding` was marked as original. See `coding.rs`.
-    pub(super) is_marked: bool,
+    pub(super) has_original_encoding: bool,
     /// Whether `Content-Length` must be removed because the message has no body.
     pub(super) has_wrong_length: bool,
 }
@@ -87,8 +87,8 @@ impl SharedHeaders {
     #[inline]
     pub(crate) fn into_map(self) -> HeaderMap {
         let mut map = Arc::unwrap_or_clone(self.map);
-        if self.is_marked {
-            set_mark(&mut map, false);
+        if self.has_original_encoding {
+            set_original_encoding_flag(&mut map, false);
         }
         if let Some(framing) = self.framing {
             remove_framing(&mut map);

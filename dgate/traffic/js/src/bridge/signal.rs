@@ -20,10 +20,10 @@ pub(super) fn for_client<'js>(ctx: &Ctx<'js>, exchange: Option<Exchange>) -> Res
         && !call.closed.load(Relaxed)
     {
         // As with `AbortSignal.timeout`, this operation must not keep the invocation alive.
-        let running = UnsharedOperation::start(&call);
+        let guard = UnsharedOperation::start(&call);
         let work = async move {
             drop(client_left.wait_for(|client_left| *client_left).await);
-            drop(running);
+            drop(guard);
             Outcome::Undefined
         };
         changed = Some(vm.start(ctx, &call, work)?.1);

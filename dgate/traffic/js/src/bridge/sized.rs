@@ -13,21 +13,18 @@ use std::task::{Context, Poll, ready};
 const LENGTH_SYMBOL: &str = "dgate.length";
 
 /// Creates the body for a stream's chunks, with an exact size hint if the stream declares a length.
-pub(super) fn stream_body(stream: &Object<'_>, received: ChannelBody) -> Result<Body> {
+pub(super) fn stream_body(stream: &Object<'_>, inner: ChannelBody) -> Result<Body> {
     let key = Symbol::new_global(stream.ctx().clone(), LENGTH_SYMBOL)?;
     Ok(match stream.get::<_, Option<u64>>(key)? {
-        Some(remaining) => Body::new(ExactLengthBody {
-            received,
-            remaining,
-        }),
-        None => Body::new(received),
+        Some(remaining) => Body::new(ExactLengthBody { inner, remaining }),
+        None => Body::new(inner),
     })
 }
 
 /// A body that enforces its declared length, because a module can set the length property on any
 /// stream.
 struct ExactLengthBody {
-    received: ChannelBody,
+    inner: ChannelBody,
     remaining: u64,
 }
 
@@ -39,7 +36,7 @@ impl http_body::Body for ExactLengthBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Error>>> {
-        let frame = ready!(Pin::new(&mut self.received).poll_frame(cx)).transpose()?;
+        let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx)).transpose()?;
         let remaining = match frame.as_ref().and_then(Frame::data_ref) {
             Some(data) => self.remaining.checked_sub(data.len() as u64),
             None => (self.remaining == 0).then_some(0),

@@ -5,7 +5,7 @@
 //! it contains a value such as a promise or a `Map`, or when the module's callbacks can still
 //! modify it. `engine/states.rs` retains these objects.
 
-use super::json::{from_json, to_json, to_plain_json};
+use super::json::{from_json, to_json, to_lossless_json};
 use crate::engine::call::Call;
 use crate::engine::code::Hook;
 use crate::engine::module_info::ModuleInfo;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 const EMPTY: &[u8] = b"{}";
 
 /// Maximum size of a `Uint8Array` that is serialized, because its JSON has one property per byte.
-const MAX_WRITTEN_BYTES: usize = 64 * 1024;
+const MAX_SERIALIZED_ARRAY_BYTES: usize = 64 * 1024;
 
 /// One hook's handle to the `ctx.state` object.
 #[derive(Clone, Trace, JsLifetime)]
@@ -57,8 +57,10 @@ impl StateUser {
     /// Calls `change` with the module's entry, creating the entry if necessary.
     fn update(exchange: &Exchange, module: &Arc<ModuleInfo>, change: impl FnOnce(&mut Self)) {
         let mut locals = exchange.request_locals();
-        if let Some(StateUsers(all)) = locals.get_mut()
-            && let Some(entry) = all.iter_mut().find(|user| user.module.name == module.name)
+        if let Some(StateUsers(entries)) = locals.get_mut()
+            && let Some(entry) = entries
+                .iter_mut()
+                .find(|user| user.module.name == module.name)
         {
             return change(entry);
         }
@@ -69,26 +71,29 @@ impl StateUser {
         };
         change(&mut new);
         match locals.get_mut() {
-            Some(StateUsers(all)) => all.push(new),
+            Some(StateUsers(entries)) => entries.push(new),
             None => locals.insert(StateUsers(vec![new])),
         }
     }
 
     fn state_id(exchange: &Exchange, module: &ModuleInfo) -> Option<u64> {
         let mut locals = exchange.request_locals();
-        let StateUsers(all) = locals.get_mut()?;
-        all.iter().find(|user| user.module.name == module.name)?.id
+        let StateUsers(entries) = locals.get_mut()?;
+        entries
+            .iter()
+            .find(|user| user.module.name == module.name)?
+            .id
     }
 
     /// Warns about values that the reader receives only as a lossy JSON copy. `retained` identifies
     /// the state object that the reader accesses directly.
     fn warn_about_copies(exchange: &Exchange, retained: Option<u64>) {
         let affected: Vec<Self> = match exchange.request_locals().get_mut() {
-            Some(StateUsers(all)) => {
-                let is_lost = |user: &&Self| {
+            Some(StateUsers(entries)) => {
+                let loses_data = |user: &&Self| {
                     !user.non_json_names.is_empty() && (retained.is_none() || user.id != retained)
                 };
-                all.iter().filter(is_lost).cloned().collect()
+                entries.iter().filter(loses_data).cloned().collect()
             }
             None => return,
         };
@@ -114,7 +119,7 @@ impl<'js> HookState<'js> {
         let exchange = call.exchange();
         let json = shared_json(&exchange);
         if json != EMPTY {
-            // An authentication plugin may have stored its user in the state.
+            // The state may contain a user stored by an authentication plugin, so the response must not be cached for other clients.
             call.set_depends_on_client();
         }
         if let Some(retained) = Self::retained(vm, call) {
@@ -140,10 +145,10 @@ impl<'js> HookState<'js> {
             });
         }
         let state = RetainedState::new(object, json, &exchange);
-        let opened = Self::from_retained(&state, call.id);
+        let hook_state = Self::from_retained(&state, call.id);
         vm.states.borrow_mut().insert(call.id, state);
         StateUser::update(&exchange, &call.module, |entry| entry.id = Some(call.id));
-        Ok(opened)
+        Ok(hook_state)
     }
 
     fn from_retained(state: &RetainedState<'js>, id: u64) -> Self {
@@ -242,9 +247,9 @@ impl<'js> HookState<'js> {
 
 /// Returns the module's hook if the module runs only one hook per request.
 fn only_hook(vm: &Vm<'_>, module: &ModuleInfo) -> Option<Hook> {
-    let all = vm.hooks.borrow();
-    let functions = all.get(module.index)?;
-    let in_requests = [
+    let entries = vm.hooks.borrow();
+    let functions = entries.get(module.index)?;
+    let request_hooks = [
         Hook::RequestModifier,
         Hook::FetchUpstream,
         Hook::RequestHandler,
@@ -253,7 +258,7 @@ fn only_hook(vm: &Vm<'_>, module: &ModuleInfo) -> Option<Hook> {
         Hook::ErrorHandler,
         Hook::RequestComplete,
     ];
-    let mut exported = in_requests
+    let mut exported = request_hooks
         .into_iter()
         .chain(module.plugin.is_some().then_some(Hook::Authenticate))
         .filter(|hook| functions[*hook as usize].is_some());
@@ -283,7 +288,7 @@ fn to_shared_json<'js>(
         non_json_names.push(format!("Symbol({})", text(&description?)?));
     }
     if non_json_names.is_empty()
-        && let Some(json) = to_plain_json(ctx, object.as_value())?
+        && let Some(json) = to_lossless_json(ctx, object.as_value())?
     {
         return Ok((json, non_json_names));
     }
@@ -295,8 +300,8 @@ fn to_shared_json<'js>(
             continue;
         }
         let name = text(&name)?;
-        let mut json = match to_plain_json(ctx, &value)? {
-            Some(plain) => plain,
+        let mut json = match to_lossless_json(ctx, &value)? {
+            Some(lossless_json) => lossless_json,
             None => {
                 non_json_names.push(name.clone());
                 to_lossy_json(ctx, vm, &value)?.unwrap_or_default()
@@ -315,7 +320,7 @@ fn to_shared_json<'js>(
 /// or a `BigInt`.
 fn to_lossy_json<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     let bytes = value.as_object().and_then(Object::as_typed_array::<u8>);
-    if bytes.is_some_and(|bytes| bytes.len() > MAX_WRITTEN_BYTES) {
+    if bytes.is_some_and(|bytes| bytes.len() > MAX_SERIALIZED_ARRAY_BYTES) {
         return Ok(None);
     }
     match to_json(ctx, value) {
@@ -323,6 +328,6 @@ fn to_lossy_json<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, value: &Value<'js>) -> Resul
             ctx.catch();
             Ok(None)
         }
-        written => written,
+        result => result,
     }
 }

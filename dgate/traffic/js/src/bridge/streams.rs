@@ -1,7 +1,7 @@
 //! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a
 //! JavaScript stream.
 
-use super::body_buffer::{BODY_GONE_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
+use super::body_buffer::{BODY_CONSUMED_MESSAGE, BodyCursor, BodySource, BodyStart, SharedCursor};
 use super::budget::BufferBudget;
 use super::grpc::record_trailers;
 use super::read_to_end::read_error;
@@ -55,7 +55,7 @@ struct OpenBody {
     decoded: Body,
     source: BodySource,
     /// The kind of wait that a read causes, if a separate timeout covers it.
-    awaited: Option<WaitKind>,
+    wait_kind: Option<WaitKind>,
 }
 
 /// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise
@@ -69,11 +69,11 @@ pub(super) fn start_read<'js>(
 ) -> Result<Promise<'js>> {
     let Some(signal) = signal else {
         let (operation, promise) = vm.start(ctx, call, work)?;
-        vm.keep_call_site(ctx, operation)?;
+        vm.capture_call_site(ctx, operation)?;
         return Ok(promise);
     };
     let (operation, promise) = vm.start_cancellable(ctx, call, work)?;
-    vm.keep_call_site(ctx, operation)?;
+    vm.capture_call_site(ctx, operation)?;
     let glue = vm.glue()?;
     let arguments = (signal.clone(), operation as f64, promise.clone());
     glue.abort_on_signal.call::<_, ()>(arguments)?;
@@ -83,7 +83,10 @@ pub(super) fn start_read<'js>(
 /// Decompresses the body. The route's `max_body` is applied again, because the router counted only
 /// the compressed bytes.
 fn decoded(cursor: BodyCursor, call: &Call) -> std::result::Result<Body, Error> {
-    let is_upload = matches!(cursor.source(), BodySource::Request | BodySource::Handled);
+    let is_upload = matches!(
+        cursor.source(),
+        BodySource::Request | BodySource::HandlerRequest
+    );
     if !is_upload || cursor.coding().is_none() {
         return Ok(cursor.read());
     }
@@ -99,7 +102,7 @@ fn decoded(cursor: BodyCursor, call: &Call) -> std::result::Result<Body, Error> 
 fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error> {
     let source = cursor.source();
     let body = decoded(cursor, call)?;
-    let (decoded, awaited) = match source {
+    let (decoded, wait_kind) = match source {
         BodySource::Service(_) | BodySource::Response => (body, Some(WaitKind::ServiceChunk)),
         BodySource::Fetched if call.module.limits.is_default_wall => {
             let body = super::idle::with_read_timeout(call, body);
@@ -110,7 +113,7 @@ fn open(cursor: BodyCursor, call: &Call) -> std::result::Result<OpenBody, Error>
     Ok(OpenBody {
         decoded,
         source,
-        awaited,
+        wait_kind,
     })
 }
 
@@ -129,7 +132,7 @@ impl<'js> StreamSource<'js> {
             None => {
                 let cursor = self.unread.lock().take().or_else(|| self.origin.rewind());
                 let cursor =
-                    cursor.ok_or_else(|| Exception::throw_type(&ctx, BODY_GONE_MESSAGE))?;
+                    cursor.ok_or_else(|| Exception::throw_type(&ctx, BODY_CONSUMED_MESSAGE))?;
                 cursor.enable_buffering(&BufferBudget::current(&ctx, &vm));
                 open(cursor, &call).map_err(|error| Exception::throw_type(&ctx, error.detail()))?
             }
@@ -138,8 +141,8 @@ impl<'js> StreamSource<'js> {
         let owner = call.clone();
         let work = async move {
             let _wait = body
-                .awaited
-                .and_then(|awaited| Wait::begin(&owner, awaited));
+                .wait_kind
+                .and_then(|wait_kind| Wait::begin(&owner, wait_kind));
             loop {
                 let frame = poll_fn(|cx| {
                     rest.reader.register(cx.waker());

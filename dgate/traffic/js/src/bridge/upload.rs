@@ -1,11 +1,10 @@
-//! Delays a successful response until the request body that background work holds has arrived.
+//! Delays a successful response until the request body has been fully received, if background work still needs that body.
 //!
-//! A client stops sending when it gets the response, so `ctx.waitUntil(ctx.next())` with a 202
-//! would otherwise acknowledge a request that never arrives. Beyond the buffering limits, the
-//! upload proceeds at its reader's pace. Streamed responses are never delayed, because the client
-//! may wait for them before it sends more.
+//! For example, a handler may call `ctx.waitUntil(ctx.next())` and return 202 immediately. Clients stop uploading once they receive a response, so the upstream would get a truncated request even though the client saw a success.
+//!
+//! The body is buffered up to the configured limits, after which backpressure applies. Streaming responses are never delayed, because the client may wait for response data before it sends more.
 
-use super::body_buffer::{ArrivingBody, BodyStart};
+use super::body_buffer::{BodyReceiver, BodyStart};
 use super::budget::BufferBudget;
 use super::response::as_response;
 use crate::engine::call::Call;
@@ -23,16 +22,16 @@ use std::time::Duration;
 /// How often to check whether the background work has ended, or has made room in the buffer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// An unfinished upload. It leaves the engine in the extensions of the hook's response.
+/// A request body that is still being received. It is passed out of the JavaScript engine as an extension on the hook's response.
 #[derive(Clone)]
 pub(crate) struct PendingUpload {
-    body: ArrivingBody,
+    body: BodyReceiver,
     call: Arc<Call>,
     budget: BufferBudget,
 }
 
 impl PendingUpload {
-    /// Returns the upload if the hook that returned `value` leaves background work behind.
+    /// Returns the unfinished upload if the hook has pending background work and its result, `value`, is not a streaming response.
     #[inline]
     pub(crate) fn find<'js>(
         ctx: &Ctx<'js>,
@@ -51,13 +50,13 @@ impl PendingUpload {
             return None;
         }
         Some(Self {
-            body: body.arriving()?,
+            body: body.receiver_if_incomplete()?,
             call,
             budget: BufferBudget::current(ctx, vm),
         })
     }
 
-    /// Marks the response if it acknowledges the request. gRPC uses status 200 for errors too.
+    /// Attaches the upload to a successful, non-streaming response. gRPC responses are excluded, because their status is 200 even for errors.
     pub(crate) fn attach(self, response: &mut Response) {
         if response.status().is_success()
             && response.body().size_hint().exact().is_some()

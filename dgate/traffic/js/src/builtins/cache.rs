@@ -32,7 +32,7 @@ pub(super) fn readable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
 /// Like [`readable`], but fails in a shadow request, which must not have side effects.
 pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
     let call = vm(ctx)?.call(ctx, api)?;
-    let allowed = call.may_write(&format!("changing {api}"));
+    let allowed = call.check_side_effect(&format!("changing {api}"));
     allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
     Ok(call.module.cache.clone())
 }

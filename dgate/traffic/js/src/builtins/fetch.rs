@@ -134,25 +134,25 @@ fn prepare_fetch<'js>(
 ) -> Result<(Arc<Call>, RunningFetch)> {
     let call = vm.call(ctx, "fetch")?;
     call.count_fetch(ctx)?;
-    let sent = request.outgoing(ctx)?;
-    if let (Mode::Standard, Some(host)) = (&mode, &sent.host) {
-        dropped_headers::check_fetch_host(&call, &sent.url, host);
+    let outgoing = request.outgoing(ctx)?;
+    if let (Mode::Standard, Some(host)) = (&mode, &outgoing.host) {
+        dropped_headers::check_fetch_host(&call, &outgoing.url, host);
     }
     let is_binding = matches!(mode, Mode::Binding(_));
     // A service binding needs neither check, because the callee shares the exchange: it cannot
     // write in a shadow request, and it reports its own cache dependencies.
     if !is_binding {
-        call.may_send(ctx, &sent.method)?;
+        call.check_outbound_method(ctx, &outgoing.method)?;
         // The remote service may authorize the client by its IP address, which is not part of any
         // cache key.
-        if sent.headers.keys().any(is_address_header) {
+        if outgoing.headers.keys().any(is_address_header) {
             call.set_depends_on_client();
         }
     }
     let mut socket = None;
     let mut upgrade = None;
-    if let Some((client, protocol)) = sent.upgrade {
-        if Connecting::is_wanted(&call, &protocol, &sent.headers, client.is_some()) {
+    if let Some((client, protocol)) = outgoing.upgrade {
+        if Connecting::should_expose_socket(&call, &protocol, &outgoing.headers, client.is_some()) {
             socket = Some(Connecting::new(ctx, &call)?);
         } else if is_binding {
             // The callee shares the exchange and responds to the client's handshake itself.
@@ -161,16 +161,16 @@ fn prepare_fetch<'js>(
             upgrade = client.zip(Some(protocol));
         }
     }
-    let (body, bytes) = sent.body.replayable(ctx, vm)?;
+    let (body, bytes) = outgoing.body.replayable(ctx, vm)?;
     let work = RunningFetch {
         owner: call.clone(),
         mode,
-        method: sent.method,
-        url: sent.url,
-        headers: sent.headers,
+        method: outgoing.method,
+        url: outgoing.url,
+        headers: outgoing.headers,
         body,
         bytes,
-        redirect: sent.redirect,
+        redirect: outgoing.redirect,
         upgrade,
         socket,
     };
@@ -235,12 +235,12 @@ impl RunningFetch {
             if response.status() == StatusCode::SWITCHING_PROTOCOLS
                 && let Some(socket) = self.socket.take()
             {
-                let answer = FetchResponse {
+                let fetch_response = FetchResponse {
                     response,
                     url: self.url.into(),
                     redirected: redirects > 0,
                 };
-                return socket.finish(self.owner, answer);
+                return socket.finish(self.owner, fetch_response);
             }
             let location = match response.status().as_u16() {
                 301 | 302 | 303 | 307 | 308 => response.headers().get(header::LOCATION).cloned(),
@@ -248,7 +248,7 @@ impl RunningFetch {
             };
             let location = match (location, self.redirect) {
                 (None, _) | (_, Redirect::Manual) => {
-                    ReceivedResponses::fetched(&self.owner, &response);
+                    ReceivedResponses::record_fetched(&self.owner, &response);
                     if self.skips_decoding(&response) {
                         return Outcome::Object(Box::new(UndecodedResponse(response)));
                     }
@@ -358,8 +358,8 @@ impl RunningFetch {
             if let Some(socket) = &mut self.socket {
                 socket.prepare_for_module(&self.owner.exchange(), request.headers_mut());
             }
-            let sent = service_binding::send(&self.owner, callee, &self.url, request);
-            return sent
+            let response_future = service_binding::send(&self.owner, callee, &self.url, request);
+            return response_future
                 .map(PendingResponse::InProcess)
                 .map_err(OperationError::type_error);
         }
@@ -390,7 +390,7 @@ impl RunningFetch {
                 ));
             }
         }
-        let sent =
+        let response_future =
             match upgrade.and_then(|(exchange, protocol)| Some((exchange.upgrade()?, protocol))) {
                 Some((exchange, protocol)) => {
                     framing::upgrade(request.headers_mut(), protocol);
@@ -398,7 +398,7 @@ impl RunningFetch {
                 }
                 None => client.send_in(subrequest, target, request),
             };
-        Ok(PendingResponse::Network(sent))
+        Ok(PendingResponse::Network(response_future))
     }
 
     #[cold]

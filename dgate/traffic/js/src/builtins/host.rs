@@ -21,7 +21,7 @@ const MAX_TIMER_MILLIS: f64 = i32::MAX as f64;
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     let vm = vm(ctx)?;
     vm.install_labels(ctx, native)?;
-    native.set("hasSockets", vm.resources.lifetimes.has_sockets())?;
+    native.set("hasSockets", vm.resources.socket_lifetime.has_sockets())?;
     native.set("sleep", Func::from(sleep))?;
     native.set("timer", Func::from(timer))?;
     native.set("timeout", Func::from(timeout))?;
@@ -31,7 +31,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("ended", Func::from(background_ended))?;
     native.set("log", Func::from(log))?;
     native.set("mapStack", Func::from(map_stack))?;
-    native.set("signalOf", Func::from(signal_of))
+    native.set("signalOf", Func::from(request_signal))
 }
 
 /// Waits for a timer.
@@ -72,10 +72,10 @@ fn timer(
 fn timeout(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
-    let running = UnsharedOperation::start(&call);
+    let guard = UnsharedOperation::start(&call);
     let work = async move {
         let elapsed = elapse(milliseconds).await;
-        drop(running);
+        drop(guard);
         elapsed
     };
     Ok(vm.start_timer(&ctx, &call, None, work)?.1)
@@ -144,6 +144,6 @@ fn map_stack(ctx: Ctx<'_>, Text(stack): Text) -> Result<String> {
     Ok(vm(&ctx)?.maps.stack(&stack))
 }
 
-fn signal_of<'js>(request: Class<'js, Request<'js>>) -> Result<Option<Value<'js>>> {
+fn request_signal<'js>(request: Class<'js, Request<'js>>) -> Result<Option<Value<'js>>> {
     Ok(request.try_borrow()?.signal_if_any())
 }

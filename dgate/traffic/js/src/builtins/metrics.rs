@@ -81,7 +81,9 @@ fn record(
         )));
     }
     if label_pairs.len() > MAX_LABELS {
-        return Err(throw(format!("a metric has at most {MAX_LABELS} labels")));
+        return Err(throw(format!(
+            "a metric can have at most {MAX_LABELS} labels"
+        )));
     }
     let mut labels = BTreeMap::new();
     for List((Text(label), Text(value))) in label_pairs {

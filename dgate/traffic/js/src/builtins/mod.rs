@@ -50,8 +50,8 @@ const MAX_STACK_USED: usize = raw::fiber::JAVASCRIPT_BYTES + 512 * 1024;
 
 /// The names of DGate's own modules that all user modules may import.
 pub(super) fn public() -> impl Iterator<Item = &'static str> {
-    let own = all().filter(|module| module.name.starts_with("dgate"));
-    let public = own.filter(|module| module.is_public && module.name != TEST);
+    let dgate_modules = all().filter(|module| module.name.starts_with("dgate"));
+    let public = dgate_modules.filter(|module| module.is_public && module.name != TEST);
     public
         .map(|module| module.name)
         .collect::<BTreeSet<_>>()
@@ -76,6 +76,7 @@ fn internal_node_name(name: &str) -> Option<&'static str> {
 /// Finds a built-in module that user code may import as `name`. `test` also allows `dgate/test`.
 fn importable(name: &str, test: bool) -> Option<&'static Builtin> {
     let module = find(name)?;
+    // A different name means that the module was found by its Node.js name, which is always public.
     let is_allowed = module.name != name || module.is_public && (test || name != TEST);
     is_allowed.then_some(module)
 }
@@ -206,8 +207,8 @@ fn evaluate<'js>(
 
 /// Returns an optional module's exports, evaluating the module on first use.
 pub(super) fn load<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Object<'js>> {
-    let known = vm(ctx)?.optional_exports.borrow().get(name).cloned();
-    match (known, find(name)) {
+    let cached_exports = vm(ctx)?.optional_exports.borrow().get(name).cloned();
+    match (cached_exports, find(name)) {
         (Some(Some(exports)), _) => Ok(exports),
         (None, Some(module)) => evaluate(ctx, module).map(|(_, exports)| exports),
         _ => Err(Error::new_loading(name)),

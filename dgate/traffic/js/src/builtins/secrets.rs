@@ -39,6 +39,6 @@ fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Promise<'_>> {
         }
     };
     let (operation, promise) = vm.start(&ctx, &call, work)?;
-    vm.keep_call_site(&ctx, operation)?;
+    vm.capture_call_site(&ctx, operation)?;
     Ok(promise)
 }

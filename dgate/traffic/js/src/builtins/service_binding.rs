@@ -33,7 +33,7 @@ pub(super) fn send(
     // configuration snapshot that links them.
     let Some(callees) = calling_module.links.callees.clone() else {
         return Err(format!(
-            "fetch: only the code of a request can call module `{module}`. A callback of a socket or timer belongs to no \
+            "fetch: module `{module}` can only be called during a request. Socket and timer callbacks run outside any \
              request: await it in a hook, and call the module there"
         ));
     };

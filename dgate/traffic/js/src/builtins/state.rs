@@ -25,7 +25,7 @@ struct CollectionAccess {
     namespace: String,
     collection: String,
     /// The collection belongs to another namespace. It can be read if it is public.
-    is_foreign: bool,
+    is_cross_namespace: bool,
 }
 
 impl CollectionAccess {
@@ -43,12 +43,12 @@ impl CollectionAccess {
         Ok(Self {
             namespace: namespace.to_owned(),
             collection: collection.to_owned(),
-            is_foreign: namespace != own_namespace,
+            is_cross_namespace: namespace != own_namespace,
         })
     }
 
     fn writable(self) -> std::result::Result<Self, StoreError> {
-        if self.is_foreign {
+        if self.is_cross_namespace {
             return Err(StoreError::new(
                 "forbidden",
                 "collections of other namespaces are read-only",
@@ -59,7 +59,7 @@ impl CollectionAccess {
 
     async fn readable(self, call: &Call) -> std::result::Result<Self, StoreError> {
         let state = &call.module.services.state;
-        if self.is_foreign && !state.is_public(&self.namespace, &self.collection).await {
+        if self.is_cross_namespace && !state.is_public(&self.namespace, &self.collection).await {
             let message = format!(
                 "public collection `{}/{}` does not exist",
                 self.namespace, self.collection
@@ -80,7 +80,7 @@ fn start_request<'js>(
     let request = StateRequest::parse(&owner, &request)?;
     // Check this outside the future, which is never polled if the hook returns without awaiting it.
     let allowed = if request.is_write() {
-        owner.may_write("changing documents")
+        owner.check_side_effect("changing documents")
     } else {
         Ok(())
     };
@@ -102,7 +102,7 @@ fn start_request<'js>(
             .await
     };
     let (operation, promise) = vm.start(&ctx, &owner, work.map(to_outcome))?;
-    vm.keep_call_site(&ctx, operation)?;
+    vm.capture_call_site(&ctx, operation)?;
     Ok(promise)
 }
 
@@ -129,7 +129,7 @@ fn read_sync(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<St
         // error.
         Some(Err(error)) if error.code == "not_found" => return Ok(None),
         Some(Err(error)) => error.message,
-        None => "the store cannot read without waiting: use `dgate/state`".to_owned(),
+        None => "the store does not support synchronous reads: use `dgate/state`".to_owned(),
     };
     Err(Exception::throw_message(&ctx, &message))
 }

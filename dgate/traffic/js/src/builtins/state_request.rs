@@ -47,7 +47,7 @@ impl StateRequest {
         let method: String = request.get("method")?;
         let mut options = OptionReader {
             object: request.get::<_, Value>("options")?.into_object(),
-            known: Vec::new(),
+            known_names: Vec::new(),
         };
         let action = match &*method {
             "get" => Action::Get,
@@ -151,18 +151,18 @@ fn key_json(record: &StateRecord) -> Json {
         #[serde(rename = "$kv")]
         about: serde_json::Map<String, Json>,
     }
-    let wrapped = if record.data.starts_with('{') {
+    let envelope = if record.data.starts_with('{') {
         serde_json::from_str::<KvEnvelope>(&record.data).ok()
     } else {
         None
     };
-    json!({"name": record.id, "about": wrapped.map(|wrapped| wrapped.about)})
+    json!({"name": record.id, "about": envelope.map(|envelope| envelope.about)})
 }
 
 /// Reads options and remembers their names, so that no other option is dropped silently.
 struct OptionReader<'js> {
     object: Option<Object<'js>>,
-    known: Vec<&'static str>,
+    known_names: Vec<&'static str>,
 }
 
 impl<'js> OptionReader<'js> {
@@ -170,7 +170,7 @@ impl<'js> OptionReader<'js> {
         let Some(object) = &self.object else {
             return Ok(None);
         };
-        self.known.push(name);
+        self.known_names.push(name);
         object.get(name)
     }
 
@@ -238,8 +238,8 @@ impl<'js> OptionReader<'js> {
         };
         for name in object.keys::<String>() {
             let name = name?;
-            if !self.known.contains(&name.as_str()) {
-                let expected = self.known.join(", ");
+            if !self.known_names.contains(&name.as_str()) {
+                let expected = self.known_names.join(", ");
                 let message = format!(
                     "collection.{method}: the unknown option `{name:.64}` is ignored: expected one of {expected}"
                 );

@@ -18,8 +18,8 @@ pub(super) fn prepare(
 ) -> Option<Arc<Site>> {
     let assets = module.assets.as_ref()?;
     let unchanged = previous.filter(|previous| previous.module.assets == module.assets);
-    let known = unchanged.and_then(|previous| previous.site.clone());
-    let site = known.unwrap_or_else(|| Arc::new(Site::new(assets)));
+    let cached_site = unchanged.and_then(|previous| previous.site.clone());
+    let site = cached_site.unwrap_or_else(|| Arc::new(Site::new(assets)));
     if let Some(name) = &assets.binding {
         values.insert(name.clone(), Binding::Assets(site.clone()));
     }

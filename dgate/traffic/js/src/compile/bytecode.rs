@@ -171,7 +171,7 @@ pub(super) fn loading_failed(
     match failure {
         Failure::Thrown(thrown) => fault_from_exception(members, maps, thrown),
         Failure::Limit(limit @ (Limit::Cpu | Limit::Memory)) => without_position(format!(
-            "the module exceeded the limit `{0}` while loading: do less at its top level, or raise `limits.{0}`",
+            "the module exceeded the limit `{0}` while loading: reduce the work done by top-level code, or raise `limits.{0}`",
             limit.as_str()
         )),
         Failure::Limit(limit) => without_position(format!(

@@ -92,6 +92,7 @@ pub fn file_name_problem(path: &Path) -> Option<String> {
         let c = c.to_ascii_lowercase();
         suggestion.push(if is_allowed_inside(c) { c } else { '-' });
     }
+    // Resource names are limited to 64 characters.
     suggestion.truncate(64);
     let suggestion = match suggestion.trim_matches(|c: char| !is_allowed_at_edge(c)) {
         "" => "user-profile",

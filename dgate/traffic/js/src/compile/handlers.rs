@@ -15,7 +15,7 @@ pub(super) fn choose(module: &Module, exports: Exports) -> Result<(HookSet, Hook
     let is_workers = module.api == ModuleApi::Workers;
     if !module.schedule.is_empty() && !exports.scheduled {
         return fault(
-            "the module has a `schedule`, but no function for it: write `export default { scheduled(event, env, ctx) {…} }`",
+            "the module has a `schedule`, but no `scheduled` handler: add `export default { scheduled(event, env, ctx) {…} }`",
         );
     }
     if is_workers && exports.fetch && exports.hooks.contains(HookSet::REQUEST_HANDLER) {

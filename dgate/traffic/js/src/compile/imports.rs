@@ -10,6 +10,10 @@ use dgate_typescript::{DefaultExport, ExportFrom, Import, ImportKind, Imported, 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+/// Similarity scores, from 0 to 1, above which a name is offered in a "did you mean" hint.
+const MODULE_SIMILARITY_THRESHOLD: f64 = 0.85;
+const HOOK_SIMILARITY_THRESHOLD: f64 = 0.75;
+
 /// The hint appended to diagnostics about legacy modules that do not set `api: v1`.
 pub(super) const V1_HINT: &str = "set `api: v1` if the module was written for DGate 1 or 2";
 
@@ -30,24 +34,27 @@ pub(super) type PreparedModules = BTreeMap<String, Arc<PreparedModule>>;
 /// The module that a specifier refers to.
 pub(super) fn find_module<'a>(
     specifier: &str,
-    all: &'a PreparedModules,
+    modules: &'a PreparedModules,
 ) -> Option<&'a Arc<PreparedModule>> {
-    let exists = |key: &str| key.strip_prefix("./").is_some_and(|n| all.contains_key(n));
+    let exists = |key: &str| {
+        key.strip_prefix("./")
+            .is_some_and(|n| modules.contains_key(n))
+    };
     let key = sibling(specifier, exists)?;
-    all.get(key.strip_prefix("./")?)
+    modules.get(key.strip_prefix("./")?)
 }
 
 /// Reports unresolved imports and imports that involve a private module. `test` allows
 /// `dgate/test`.
 pub(super) fn check_imports(
     prepared: &PreparedModule,
-    all: &PreparedModules,
+    modules: &PreparedModules,
     test: bool,
     faults: &mut Vec<Fault>,
 ) {
     for import in &prepared.transpiled.imports {
         let specifier = import.specifier.as_str();
-        if let Some(detail) = private_import_message(prepared, specifier, all) {
+        if let Some(detail) = private_import_message(prepared, specifier, modules) {
             faults.push(prepared.fault(import.position, detail));
             continue;
         }
@@ -58,21 +65,19 @@ pub(super) fn check_imports(
         };
         let exported = match legacy_exports.or_else(|| builtins::exports(specifier, test)) {
             Some(names) => Some(names.clone()),
-            None => {
-                find_module(specifier, all).map(|to| exported_names(to, all, &mut BTreeSet::new()))
-            }
+            None => find_module(specifier, modules)
+                .map(|to| exported_names(to, modules, &mut BTreeSet::new())),
         };
         let Some(exported) = exported else {
-            faults.push(prepared.fault(import.position, not_found_message(specifier, all)));
+            faults.push(prepared.fault(import.position, not_found_message(specifier, modules)));
             continue;
         };
         report_missing_names(prepared, import, &exported, faults);
     }
-    // Dynamic imports also merge groups. Computed specifiers need no check, because they resolve
-    // only within the existing group.
+    // A dynamic import also places both modules in the same engine, so it must not involve a private module. Computed specifiers need no check, because they can only resolve to modules that already share the engine.
     for import in &prepared.transpiled.dynamic_imports {
         if let Some(specifier) = &import.specifier
-            && let Some(detail) = private_import_message(prepared, specifier, all)
+            && let Some(detail) = private_import_message(prepared, specifier, modules)
         {
             faults.push(prepared.fault(import.position, detail));
         }
@@ -84,7 +89,7 @@ pub(super) fn check_imports(
 fn private_import_message(
     importer: &PreparedModule,
     specifier: &str,
-    all: &PreparedModules,
+    modules: &PreparedModules,
 ) -> Option<String> {
     // The message is the same for a missing module, so that it does not reveal which ones exist.
     if importer.module.private && specifier.starts_with("./") {
@@ -92,7 +97,7 @@ fn private_import_message(
             "a private module cannot import `{specifier}`: bundle that code into this module, or remove `private`"
         ));
     }
-    let imported = &find_module(specifier, all)?.module;
+    let imported = &find_module(specifier, modules)?.module;
     if !imported.private {
         return None;
     }
@@ -109,10 +114,10 @@ fn report_missing_names(
     faults: &mut Vec<Fault>,
 ) {
     for name in &import.names {
-        let Imported::Name(wanted) = &name.imported else {
+        let Imported::Name(imported_name) = &name.imported else {
             continue;
         };
-        if !exported.contains(wanted) {
+        if !exported.contains(imported_name) {
             let names: Vec<_> = exported.iter().map(String::as_str).collect();
             let names = if names.is_empty() {
                 "nothing".to_owned()
@@ -121,28 +126,28 @@ fn report_missing_names(
             };
             let from = &import.specifier;
             let detail = if builtins::v1_exports(from)
-                .is_some_and(|legacy_exports| legacy_exports.contains(wanted))
+                .is_some_and(|legacy_exports| legacy_exports.contains(imported_name))
             {
-                format!("`{from}` does not export `{wanted}`: {V1_HINT}")
+                format!("`{from}` does not export `{imported_name}`: {V1_HINT}")
             } else {
-                format!("`{from}` does not export `{wanted}`: it exports {names}")
+                format!("`{from}` does not export `{imported_name}`: it exports {names}")
             };
             faults.push(prepared.fault(name.position, detail));
         }
     }
 }
 
-fn not_found_message(specifier: &str, all: &PreparedModules) -> String {
+fn not_found_message(specifier: &str, modules: &PreparedModules) -> String {
     match specifier.strip_prefix("./") {
         Some(name) => {
-            let closest = all
+            let closest = modules
                 .iter()
-                .filter(|(_, known)| !known.module.private)
-                .map(|(known, _)| (strsim::jaro_winkler(known, name), known))
-                .filter(|(score, _)| *score > 0.85)
+                .filter(|(_, candidate)| !candidate.module.private)
+                .map(|(candidate, _)| (strsim::jaro_winkler(candidate, name), candidate))
+                .filter(|(score, _)| *score > MODULE_SIMILARITY_THRESHOLD)
                 .max_by(|(a, _), (b, _)| a.total_cmp(b));
-            let closest = closest.map_or(String::new(), |(_, known)| {
-                format!(": did you mean `./{known}`?")
+            let closest = closest.map_or(String::new(), |(_, candidate)| {
+                format!(": did you mean `./{candidate}`?")
             });
             // Without its `./`, a path would read as `NAMESPACE/NAME`.
             let name = if name.contains('/') { specifier } else { name };
@@ -155,19 +160,20 @@ fn not_found_message(specifier: &str, all: &PreparedModules) -> String {
             format!("{} `{specifier}`: {V1_HINT}", DiagnosticKind::UnknownImport)
         }
         None if specifier.starts_with("cloudflare:") => {
-            format!("`{specifier}` does not exist here: DGate has `cloudflare:workers`")
+            format!("`{specifier}` does not exist in DGate: did you mean `cloudflare:workers`?")
         }
         None if specifier == builtins::TEST => {
-            "`dgate/test` is for tests: files *.test.ts that `dgate module test` runs".to_owned()
+            "`dgate/test` can only be imported by *.test.ts files run with `dgate module test`"
+                .to_owned()
         }
         None => {
             let mut names: Vec<_> = builtins::public().collect();
             let last = names.pop().unwrap_or_default();
             let names = names.join(", ");
             if specifier.starts_with("node:") {
-                let known = builtins::node_modules().collect::<Vec<_>>().join(", ");
+                let supported = builtins::node_modules().collect::<Vec<_>>().join(", ");
                 return format!(
-                    "`{specifier}` does not exist here: the modules of Node that do are {known}"
+                    "`{specifier}` does not exist in DGate: the supported Node.js modules are {supported}"
                 );
             }
             format!(
@@ -181,7 +187,7 @@ fn not_found_message(specifier: &str, all: &PreparedModules) -> String {
 /// Returns a module's exported names, including names re-exported with `export *`.
 fn exported_names(
     prepared: &PreparedModule,
-    all: &PreparedModules,
+    modules: &PreparedModules,
     seen: &mut BTreeSet<String>,
 ) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = prepared
@@ -195,19 +201,20 @@ fn exported_names(
     }
     for import in &prepared.transpiled.imports {
         if import.kind == ImportKind::Star
-            && let Some(target) = find_module(&import.specifier, all)
+            && let Some(target) = find_module(&import.specifier, modules)
         {
-            let more = exported_names(target, all, seen);
-            names.extend(more.into_iter().filter(|n| n != "default"));
+            let reexported = exported_names(target, modules, seen);
+            names.extend(reexported.into_iter().filter(|n| n != "default"));
         }
     }
     names
 }
 
 /// Groups of modules that are connected by static or dynamic imports.
-pub(super) fn groups(all: &PreparedModules) -> Vec<Vec<String>> {
+pub(super) fn groups(modules: &PreparedModules) -> Vec<Vec<String>> {
     // Union-find: the modules of a group have the same root.
-    let mut parents: HashMap<&str, &str> = all.keys().map(|n| (n.as_str(), n.as_str())).collect();
+    let mut parents: HashMap<&str, &str> =
+        modules.keys().map(|n| (n.as_str(), n.as_str())).collect();
     fn root<'a>(parents: &HashMap<&'a str, &'a str>, mut name: &'a str) -> &'a str {
         while let Some(parent) = parents.get(name)
             && *parent != name
@@ -216,15 +223,15 @@ pub(super) fn groups(all: &PreparedModules) -> Vec<Vec<String>> {
         }
         name
     }
-    for (name, prepared) in all {
-        for target in specifiers(&prepared.transpiled).filter_map(|s| find_module(s, all)) {
+    for (name, prepared) in modules {
+        for target in specifiers(&prepared.transpiled).filter_map(|s| find_module(s, modules)) {
             let a = root(&parents, name);
             let b = root(&parents, target.module.name.as_str());
             parents.insert(a, b);
         }
     }
     let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for name in all.keys() {
+    for name in modules.keys() {
         groups
             .entry(root(&parents, name))
             .or_default()
@@ -233,10 +240,10 @@ pub(super) fn groups(all: &PreparedModules) -> Vec<Vec<String>> {
     groups.into_values().collect()
 }
 
-/// Reports exports that look like misspelt hooks, or like one of the names in `more`.
+/// Reports exports that look like misspelt hooks, or like one of the names in `extra_names`.
 pub(super) fn warn_about_misspelt_hooks(
     prepared: &PreparedModule,
-    more: &[&str],
+    extra_names: &[&str],
     warnings: &mut Vec<Fault>,
 ) {
     let mut check = |name: &str, position: dgate_typescript::Position| {
@@ -248,7 +255,7 @@ pub(super) fn warn_about_misspelt_hooks(
             .iter()
             .flat_map(|names| names.iter())
             .chain([&completion])
-            .chain(more.iter().filter(|other| **other != name))
+            .chain(extra_names.iter().filter(|other| **other != name))
             .map(|hook| {
                 let score = strsim::normalized_damerau_levenshtein(
                     &hook.to_lowercase(),
@@ -258,7 +265,7 @@ pub(super) fn warn_about_misspelt_hooks(
             })
             .max_by(|(a, _), (b, _)| a.total_cmp(b));
         if let Some((score, hook)) = closest
-            && score > 0.75
+            && score > HOOK_SIMILARITY_THRESHOLD
         {
             let detail = format!("the export `{name}` is not a hook: did you mean `{hook}`?");
             warnings.push(prepared.fault(position, detail));

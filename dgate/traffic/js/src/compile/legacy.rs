@@ -4,7 +4,7 @@
 use super::imports::{PreparedModules, V1_HINT, find_module, specifiers};
 use super::usage::is_access;
 use super::{Fault, Modules, PreparedModule};
-use crate::builtins::v1::{DECLARED, lowercase_sibling};
+use crate::builtins::v1::{DECLARED_HOOKS_EXPORT, lowercase_sibling};
 use crate::engine::code::{HOOKS, Hook, LegacyUsage};
 use dgate_model::resource::ModuleApi;
 use dgate_typescript::usage::{Action, Use};
@@ -46,7 +46,10 @@ pub(super) fn rewrite(transpiled: &mut Transpiled) {
         .filter(|hook| imported().all(|name| name.local != *hook))
         .map(|hook| format!("{hook}: typeof {hook} === 'function' && {hook}"))
         .collect();
-    transpiled.code += &format!("\n;export const {DECLARED} = {{ {} }};", hooks.join(", "));
+    transpiled.code += &format!(
+        "\n;export const {DECLARED_HOOKS_EXPORT} = {{ {} }};",
+        hooks.join(", ")
+    );
 }
 
 /// Detects which legacy features a module uses. The whole group is inspected, because a hook can
@@ -59,17 +62,18 @@ pub(super) fn detect_usage(
     let group_uses = |name: &'static str, is_match: fn(&Use) -> bool| {
         members.iter().any(|member| member.uses(name).any(is_match))
     };
-    // As in `JSON.stringify(ctx.request)`.
-    let passes_request = group_uses("request", |found| {
-        is_access(found) && found.action == Action::Pass
+    // Passing the whole request to a function may read its body, as `JSON.stringify(ctx.request)` does.
+    let passes_request = group_uses("request", |occurrence| {
+        is_access(occurrence) && occurrence.action == Action::Pass
     });
     let mut functions = prepared.transpiled.functions.iter();
     let modifier = functions.find(|function| function.name == Hook::ResponseModifier.name());
     let used_properties = modifier.and_then(|modifier| modifier.second.as_ref());
     LegacyUsage {
-        // A destructured method is called as a variable.
+        // Look for the access and the call separately, so that `const { request } = ctx; request()` is detected too.
         has_version_1_calls: V1_CONTEXT_METHODS.into_iter().any(|name| {
-            group_accesses(name) && group_uses(name, |found| found.action == Action::Call(0))
+            group_accesses(name)
+                && group_uses(name, |occurrence| occurrence.action == Action::Call(0))
         }),
         reads_request: passes_request
             || ["body", "readBody", "readJson"]

@@ -5,19 +5,19 @@ use super::PreparedModule;
 use super::imports::specifiers;
 use crate::engine::env::Binding;
 use crate::engine::module_info::ModuleInfo;
-use crate::engine::resources::Lifetimes;
+use crate::engine::resources::SocketLifetime;
 use crate::hooks::{Inner, JsModule};
 use dgate_core::hook::HookSet;
 use std::sync::Arc;
 
-pub(super) fn lifetimes(members: &[Arc<PreparedModule>]) -> Lifetimes {
+pub(super) fn socket_lifetime(members: &[Arc<PreparedModule>]) -> SocketLifetime {
     if !members.iter().any(|member| imports_sockets(member)) {
-        return Lifetimes::NoSockets;
+        return SocketLifetime::NoSockets;
     }
     if members.iter().any(|member| has_hyperdrive(member)) {
-        return Lifetimes::PerRequest;
+        return SocketLifetime::PerRequest;
     }
-    Lifetimes::PerEngine
+    SocketLifetime::PerEngine
 }
 
 pub(super) fn imports_sockets(member: &PreparedModule) -> bool {
@@ -35,7 +35,7 @@ fn has_hyperdrive(member: &PreparedModule) -> bool {
 /// Returns the identity under which each module's code runs outside a request. A library without
 /// `permissions.net` inherits the identity, and so the permissions, of an entry point module in its
 /// group.
-pub(super) fn own_modules(modules: &[(String, Arc<JsModule>)]) -> Vec<Arc<ModuleInfo>> {
+pub(super) fn background_identities(modules: &[(String, Arc<JsModule>)]) -> Vec<Arc<ModuleInfo>> {
     let all = || modules.iter().map(|(_, module)| &*module.0);
     let entry_points = || all().filter(|module| has_entry_point(module));
     let with_net = entry_points().find(|module| module.meta.permissions.net.is_some());

@@ -29,10 +29,10 @@ pub(super) fn link(
             continue;
         }
         let reachable = reachable_from(name, modules);
-        if let Some(known) = previous.and_then(|previous| previous.get(name))
-            && are_same(&known.reachable.0, &reachable)
+        if let Some(existing) = previous.and_then(|previous| previous.get(name))
+            && are_same(&existing.reachable.0, &reachable)
         {
-            linked.insert(name.clone(), known.clone());
+            linked.insert(name.clone(), existing.clone());
             continue;
         }
         let reachable = Arc::new(ReachableModules(reachable));

@@ -2,9 +2,9 @@
 //! changes.
 //!
 //! Before taking the write lock, a change loads its modules with [`Engine::preloading`]. While it
-//! holds the [`Preloaded`] handle, every compilation reuses those groups without running code. CPU
-//! timeouts are cached for longer, because the search for a working revision compiles stored
-//! modules repeatedly.
+//! holds the [`Preloaded`] handle, every compilation reuses those groups without running code.
+//!
+//! Loads that exceeded their CPU limit stay cached for several minutes. If the stored configuration fails to compile, the gateway tries other revisions, and each attempt would otherwise wait for the same module to time out again.
 
 use super::{Engine, Failed, PreparedModule};
 use crate::engine::websockets::Lease;
@@ -60,7 +60,7 @@ impl LoadResult {
 #[derive(Default)]
 pub(super) struct LoadCache {
     /// Each entry is kept alive by a [`Preloaded`] or by `timeouts`.
-    known: Mutex<Vec<Weak<LoadResult>>>,
+    entries: Mutex<Vec<Weak<LoadResult>>>,
     /// Timed-out loads, and when they ended.
     timeouts: Mutex<VecDeque<(Arc<LoadResult>, Instant)>>,
     running: Mutex<usize>,
@@ -72,19 +72,27 @@ pub(super) struct LoadCache {
 
 impl LoadCache {
     pub(super) fn for_namespace(&self, namespace: &str) -> Vec<Arc<LoadResult>> {
-        let is_recent =
-            |(_, ended): &(Arc<LoadResult>, Instant)| ended.elapsed() < TIMEOUT_LIFETIME;
+        let is_recent = |(_, timed_out_at): &(Arc<LoadResult>, Instant)| {
+            timed_out_at.elapsed() < TIMEOUT_LIFETIME
+        };
         self.timeouts.lock().retain(is_recent);
-        let known: Vec<_> = self.known.lock().iter().filter_map(Weak::upgrade).collect();
-        let found = known.into_iter().filter(|load| load.namespace == namespace);
+        let entries: Vec<_> = self
+            .entries
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .collect();
+        let found = entries
+            .into_iter()
+            .filter(|load| load.namespace == namespace);
         found.collect()
     }
 
     pub(super) fn add(&self, load: &Arc<LoadResult>) {
-        let mut known = self.known.lock();
-        known.retain(|known| known.strong_count() > 0);
-        known.push(Arc::downgrade(load));
-        drop(known);
+        let mut entries = self.entries.lock();
+        entries.retain(|entry| entry.strong_count() > 0);
+        entries.push(Arc::downgrade(load));
+        drop(entries);
         if load.is_out_of_time() {
             let mut timeouts = self.timeouts.lock();
             timeouts.push_front((load.clone(), Instant::now()));

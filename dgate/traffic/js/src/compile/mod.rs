@@ -6,6 +6,7 @@
 
 mod assets;
 mod bytecode;
+mod custom_properties;
 pub(super) mod files;
 mod handlers;
 mod imports;
@@ -14,7 +15,6 @@ mod lifetimes;
 pub(crate) mod limits;
 mod links;
 mod loads;
-mod own_names;
 mod plugin_warnings;
 pub(crate) mod private;
 pub(crate) mod releases;
@@ -268,8 +268,8 @@ impl Engine {
             namespace: namespace.into(),
             modules: code,
             script,
-            lifetimes: lifetimes::lifetimes(members),
-            own_modules: Arc::default(),
+            socket_lifetime: lifetimes::socket_lifetime(members),
+            background_identities: Arc::default(),
             has_thenables: lifetimes::has_thenables(members),
             bound_methods: usage::bound_methods(members),
             load_time: limits::load_time(cpu.unwrap_or_default()),
@@ -357,7 +357,7 @@ impl Engine {
                 failures: ModuleInfo::failure_rate_limit(),
                 warnings: Arc::default(),
                 read_secrets: Arc::default(),
-                own_names: own_names::for_module(member, members),
+                custom_properties: custom_properties::for_module(member, members),
                 index,
             };
             let inner = Inner {
@@ -377,7 +377,7 @@ impl Engine {
         let compiled = compiled.collect::<Result<Vec<_>, Vec<Fault>>>()?;
         // The revision is not known yet during preloading.
         if self.preloaded.is_none() {
-            group.set_own_modules(lifetimes::own_modules(&compiled));
+            group.set_background_identities(lifetimes::background_identities(&compiled));
         }
         Ok(compiled)
     }
@@ -585,8 +585,8 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         namespace: "test".into(),
         modules: bytecode(&members, &maps)?,
         script: None,
-        lifetimes: lifetimes::lifetimes(&members),
-        own_modules: Arc::default(),
+        socket_lifetime: lifetimes::socket_lifetime(&members),
+        background_identities: Arc::default(),
         has_thenables: lifetimes::has_thenables(&members),
         bound_methods: usage::bound_methods(&members),
         load_time: limits::load_time(dgate_model::resource::ModuleLimits::default().cpu()),
@@ -713,7 +713,7 @@ fn prepare_code(module: &Module) -> Result<Transpiled, Vec<Fault>> {
             .collect::<Vec<_>>()
     })?;
     crate::builtins::prepare_for(&transpiled.usage.mentions);
-    // The engine takes a C string.
+    // QuickJS receives the source as a C string, which cannot contain NUL.
     if transpiled.code.contains('\0')
         && let Some((before, _)) = module.source.split_once('\0')
     {

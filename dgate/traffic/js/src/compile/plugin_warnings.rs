@@ -1,7 +1,6 @@
-//! Finds likely mistakes in the syntax tree of a module that is listed as a plugin. The results
-//! only cause warnings, because a syntax tree cannot show everything that code does.
+//! Static checks for likely mistakes in a module that runs as a plugin. They produce only warnings, because static analysis can be wrong about what the code does.
 
-use super::own_names::with_imports;
+use super::custom_properties::with_imports;
 use super::{Modules, PreparedModule};
 use crate::engine::code::Hook;
 use dgate_typescript::DefaultExport;
@@ -33,19 +32,21 @@ impl Modules {
     /// Whether the module's `requestModifier` appears to read `ctx.consumer`.
     pub fn modifier_reads_consumer(&self, module: &str) -> bool {
         match self.properties_used_by_modifier(module) {
-            Some(used) => used.iter().any(|name| name == "consumer"),
-            None => self.any_code(module, |code| code.accesses("consumer")),
+            Some(used_properties) => used_properties.iter().any(|name| name == "consumer"),
+            None => self.any_reachable_module(module, |code| code.accesses("consumer")),
         }
     }
 
     /// Whether the module's `requestModifier` appears to set a header or a query parameter.
     pub fn modifier_sets_fields(&self, module: &str) -> bool {
-        if let Some(used) = self.properties_used_by_modifier(module)
-            && !used.iter().any(|name| name == "request" || name == "url")
+        if let Some(used_properties) = self.properties_used_by_modifier(module)
+            && !used_properties
+                .iter()
+                .any(|name| name == "request" || name == "url")
         {
             return false;
         }
-        self.any_code(module, |code| {
+        self.any_reachable_module(module, |code| {
             code.is_v1()
                 || code.accesses("set")
                 || code.accesses("append")
@@ -60,19 +61,24 @@ impl Modules {
         modifier.first.as_deref()
     }
 
-    /// Whether `test` holds for a module or for one that it imports.
-    fn any_code(&self, module: &str, test: impl Fn(&PreparedModule) -> bool) -> bool {
+    /// Returns whether `predicate` is true for the module or any of its transitive imports.
+    fn any_reachable_module(
+        &self,
+        module: &str,
+        predicate: impl Fn(&PreparedModule) -> bool,
+    ) -> bool {
         let Some(member) = self.0.prepared.get(module) else {
             return false;
         };
         if super::specifiers(&member.transpiled).all(|import| !import.starts_with("./")) {
-            return test(member);
+            return predicate(member);
         }
         let all: Vec<_> = self.0.prepared.values().cloned().collect();
-        with_imports(member, &all).into_iter().any(test)
+        with_imports(member, &all).into_iter().any(predicate)
     }
 }
 
+/// Returns whether `name` is within three typos of `authenticate`.
 fn resembles_authenticate(name: &str) -> bool {
     strsim::damerau_levenshtein(&name.to_lowercase(), Hook::Authenticate.name()) <= 3
 }

@@ -65,29 +65,29 @@ impl Feature {
 /// call it on a worker.
 pub fn newest_feature(module: &Module) -> Option<Feature> {
     let transpiled = transpile(module).ok()?;
-    let newest = new_imports(&transpiled)
+    let newest = detect_imports(&transpiled)
         .into_iter()
-        .chain(new_hook(&transpiled))
-        .chain(revision_condition(&transpiled))
-        .chain(service_call_in_job(module, &transpiled))
-        .chain(declared_credentials(&transpiled))
-        .chain(endpoint_list(&transpiled.usage))
+        .chain(detect_completion_hook(&transpiled))
+        .chain(detect_revision_condition(&transpiled))
+        .chain(detect_service_call_in_job(module, &transpiled))
+        .chain(detect_credentials_export(&transpiled))
+        .chain(detect_endpoints(&transpiled.usage))
         .max_by_key(|feature| feature.release);
     newest.or_else(|| {
         Some(Feature {
             release: Release::Format4,
-            description: new_use_of_context(&transpiled.usage)?.to_owned(),
+            description: detect_context_feature(&transpiled.usage)?.to_owned(),
         })
     })
 }
 
 /// Detects `requestComplete`, which earlier releases would never call.
-fn new_hook(transpiled: &Transpiled) -> Option<Feature> {
+fn detect_completion_hook(transpiled: &Transpiled) -> Option<Feature> {
     let name = Hook::RequestComplete.name();
     let mut uses = transpiled.usage.uses.iter();
-    // A function may create the default export, so a method of any object counts.
+    // The default export may be computed, as in `export default wrap({ requestComplete() {} })`, so accept a definition in any object.
     let is_method = transpiled.default_export.is_some()
-        && uses.any(|found| found.name == name && found.action == Action::Define);
+        && uses.any(|occurrence| occurrence.name == name && occurrence.action == Action::Define);
     (is_method || transpiled.export(name).is_some()).then(|| Feature {
         release: Release::V3_4,
         description: format!("the `{name}` hook"),
@@ -96,19 +96,18 @@ fn new_hook(transpiled: &Transpiled) -> Option<Feature> {
 
 /// Detects the `credentials` export. Earlier releases would ignore it and forward credentials that
 /// should be hidden.
-fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
+fn detect_credentials_export(transpiled: &Transpiled) -> Option<Feature> {
     let exports = |name: &str| {
-        let is_property = match &transpiled.default_export {
-            None => false,
-            Some(DefaultExport::Object { properties, .. }) => {
-                properties.iter().any(|property| property.name == name)
-            }
-            Some(_) => transpiled
-                .usage
-                .uses
-                .iter()
-                .any(|found| found.name == name && found.action == Action::Define),
-        };
+        let is_property =
+            match &transpiled.default_export {
+                None => false,
+                Some(DefaultExport::Object { properties, .. }) => {
+                    properties.iter().any(|property| property.name == name)
+                }
+                Some(_) => transpiled.usage.uses.iter().any(|occurrence| {
+                    occurrence.name == name && occurrence.action == Action::Define
+                }),
+            };
         is_property || transpiled.export(name).is_some()
     };
     (exports("credentials") && exports(Hook::Authenticate.name())).then(|| Feature {
@@ -118,18 +117,19 @@ fn declared_credentials(transpiled: &Transpiled) -> Option<Feature> {
 }
 
 /// Detects `if_revision`. Earlier releases would ignore the condition and write anyway.
-fn revision_condition(transpiled: &Transpiled) -> Option<Feature> {
+fn detect_revision_condition(transpiled: &Transpiled) -> Option<Feature> {
     let mut uses = transpiled.usage.uses.iter();
-    let found = uses.find(|found| matches!(found.name, "if_revision" | "ifRevision"))?;
+    let occurrence =
+        uses.find(|occurrence| matches!(occurrence.name, "if_revision" | "ifRevision"))?;
     Some(Feature {
         release: Release::V3_4,
-        description: format!("the `{}` option", found.name),
+        description: format!("the `{}` option", occurrence.name),
     })
 }
 
 /// Detects a service call from a scheduled job. Modules that may export a request handler are
 /// exempt, because earlier releases support the call there.
-fn service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Feature> {
+fn detect_service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Feature> {
     let may_export = |hook: Hook| {
         let is_property = match &transpiled.default_export {
             None => false,
@@ -150,51 +150,57 @@ fn service_call_in_job(module: &Module, transpiled: &Transpiled) -> Option<Featu
 }
 
 fn chooses_service(usage: &Usage) -> bool {
-    let uses = |name: &'static str| usage.uses.iter().filter(move |found| found.name == name);
-    uses("next").any(|found| is_access(found) && matches!(found.action, Action::Call(2..)))
-        && uses("service").any(|found| found.action == Action::Define)
-}
-
-/// Detects the built-in `ctx.endpoints`, which is undefined in earlier releases.
-fn endpoint_list(usage: &Usage) -> Option<Feature> {
-    let uses = || {
+    let uses = |name: &'static str| {
         usage
             .uses
             .iter()
-            .filter(|found| found.name == "endpoints" && matches!(found.owner, Owner::Context))
+            .filter(move |occurrence| occurrence.name == name)
     };
-    let is_built_in = uses().any(is_access) && uses().all(|found| found.action != Action::Assign);
+    uses("next")
+        .any(|occurrence| is_access(occurrence) && matches!(occurrence.action, Action::Call(2..)))
+        && uses("service").any(|occurrence| occurrence.action == Action::Define)
+}
+
+/// Detects the built-in `ctx.endpoints`, which is undefined in earlier releases.
+fn detect_endpoints(usage: &Usage) -> Option<Feature> {
+    let uses = || {
+        usage.uses.iter().filter(|occurrence| {
+            occurrence.name == "endpoints" && matches!(occurrence.owner, Owner::Context)
+        })
+    };
+    let is_built_in =
+        uses().any(is_access) && uses().all(|occurrence| occurrence.action != Action::Assign);
     is_built_in.then(|| Feature {
         release: Release::V3_4,
         description: "`ctx.endpoints`".to_owned(),
     })
 }
 
-fn new_imports(transpiled: &Transpiled) -> Vec<Feature> {
+fn detect_imports(transpiled: &Transpiled) -> Vec<Feature> {
     let mut features = Vec::new();
     for import in &transpiled.imports {
         let module = import.specifier.trim_start_matches("node:");
-        features.extend(new_module(module));
+        features.extend(feature_for_module(module));
         for name in &import.names {
             if let Imported::Name(name) = &name.imported {
-                features.extend(new_export(module, name));
+                features.extend(feature_for_export(module, name));
             }
         }
     }
     for member in &transpiled.usage.namespace_members {
-        features.extend(new_export(
+        features.extend(feature_for_export(
             member.specifier.trim_start_matches("node:"),
             &member.name,
         ));
     }
     let mut dynamic = transpiled.dynamic_imports.iter();
     if dynamic.any(|import| import.specifier.as_deref() == Some(SOCKETS)) {
-        features.extend(new_module(SOCKETS));
+        features.extend(feature_for_module(SOCKETS));
     }
     features
 }
 
-fn new_module(module: &str) -> Option<Feature> {
+fn feature_for_module(module: &str) -> Option<Feature> {
     let release = match module {
         "http" | "https" => Release::V3_3,
         _ if module == SOCKETS || MODULES_SINCE_3_2.contains(&module) => Release::V3_2,
@@ -204,7 +210,7 @@ fn new_module(module: &str) -> Option<Feature> {
     Some(Feature::import(release, module))
 }
 
-fn new_export(module: &str, name: &str) -> Option<Feature> {
+fn feature_for_export(module: &str, name: &str) -> Option<Feature> {
     let release = match (module, name) {
         ("crypto", "scrypt" | "scryptSync") => Release::Format4,
         ("dgate/cache", "increment")
@@ -222,14 +228,19 @@ fn new_export(module: &str, name: &str) -> Option<Feature> {
 
 /// Detects uses of `ctx` that earlier releases accept but mishandle, for example by calling the
 /// route's service instead of the requested one.
-fn new_use_of_context(usage: &Usage) -> Option<&'static str> {
-    let uses = |name: &'static str| usage.uses.iter().filter(move |found| found.name == name);
+fn detect_context_feature(usage: &Usage) -> Option<&'static str> {
+    let uses = |name: &'static str| {
+        usage
+            .uses
+            .iter()
+            .filter(move |occurrence| occurrence.name == name)
+    };
     if chooses_service(usage) {
         return Some("`ctx.next` with `service`");
     }
-    let sets_log_field = uses("log").any(|found| {
-        matches!(found.owner, Owner::Context | Owner::Parameter(_))
-            && found.action == Action::AssignMember
+    let sets_log_field = uses("log").any(|occurrence| {
+        matches!(occurrence.owner, Owner::Context | Owner::Parameter(_))
+            && occurrence.action == Action::AssignMember
     });
     sets_log_field.then_some("`ctx.log`")
 }

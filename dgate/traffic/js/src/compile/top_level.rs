@@ -32,7 +32,7 @@ pub(super) fn collect(members: &[Arc<PreparedModule>]) -> Vec<TopLevel> {
             },
             is_script: member.transpiled.exports.is_empty(),
             hides_webassembly: member.has_fallback_for_webassembly(),
-            old: member
+            legacy: member
                 .is_v1()
                 .then(|| super::legacy::detect_usage(member, members)),
             missing_locales: Mutex::default(),

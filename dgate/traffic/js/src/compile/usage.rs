@@ -2,7 +2,7 @@
 //! variables have no effect.
 //!
 //! These features are enabled selectively because they would slow down other modules or change
-//! their behaviour. `own_names` and `legacy` use the same analysis.
+//! their behaviour. `custom_properties` and `legacy` use the same analysis.
 
 use super::{Modules, PreparedModule};
 use crate::builtins;
@@ -17,7 +17,7 @@ pub(super) const QUERY: Query = Query {
     names: &[
         // For this file.
         "addEventListener", "cf", "Promise", "then", "waitUntil", "WebAssembly", "webSocket",
-        // For `own_names`.
+        // For `custom_properties`.
         "endpoints", "env", "log", "next", "passThroughOnException", "setPersonal",
         // For `releases`.
         "authenticate", "credentials", "if_revision", "ifRevision", "requestComplete",
@@ -45,17 +45,19 @@ fn context_parameter(function: &str) -> Option<usize> {
 }
 
 /// Whether a use may access a property of an existing object.
-pub(super) fn is_access(found: &Use) -> bool {
-    !matches!(found.owner, Owner::GlobalScope | Owner::LocalScope) && found.action != Action::Define
+pub(super) fn is_access(occurrence: &Use) -> bool {
+    !matches!(occurrence.owner, Owner::GlobalScope | Owner::LocalScope)
+        && occurrence.action != Action::Define
 }
 
-/// The methods of `ctx` that a group may call without their object, as in `({ next }) => next()`.
-/// Binding one costs a closure per use, which direct calls do not need.
+/// Returns the `ctx` methods that must be bound because the code may call them without `this`, as in `({ next }) => next()`. Other methods stay unbound, because binding allocates a closure on every access.
 pub(super) fn bound_methods(members: &[Arc<PreparedModule>]) -> Vec<&'static str> {
     let mut methods = vec!["next", "passThroughOnException", "setPersonal", "waitUntil"];
     methods.retain(|&name| {
         let mut uses = members.iter().flat_map(|member| member.uses(name));
-        uses.any(|found| is_access(found) && !matches!(found.action, Action::Call(_)))
+        uses.any(|occurrence| {
+            is_access(occurrence) && !matches!(occurrence.action, Action::Call(_))
+        })
     });
     methods
 }
@@ -65,7 +67,7 @@ impl PreparedModule {
     pub(super) fn uses(&self, name: &'static str) -> impl Iterator<Item = &Use> {
         debug_assert!(QUERY.names.contains(&name), "add `{name}` to the query");
         let all = self.transpiled.usage.uses.iter();
-        all.filter(move |found| found.name == name)
+        all.filter(move |occurrence| occurrence.name == name)
     }
 
     /// Whether the module may access this property of any object.
@@ -76,7 +78,7 @@ impl PreparedModule {
     /// Whether the module may register a global event listener.
     pub(super) fn adds_listeners(&self) -> bool {
         self.uses("addEventListener")
-            .any(|found| found.owner != Owner::LocalScope)
+            .any(|occurrence| occurrence.owner != Owner::LocalScope)
     }
 
     /// Whether the module contains the package `@opentelemetry/api`.
@@ -88,22 +90,24 @@ impl PreparedModule {
     /// Whether the module may define its own `then`. A false positive only makes its promises
     /// slower.
     pub(super) fn defines_then(&self) -> bool {
-        let is_definition = |found: &Use| {
+        let is_definition = |occurrence: &Use| {
             // The string "then" may be used with `defineProperty` or in a `Proxy` trap.
-            found.owner == Owner::Literal || matches!(found.action, Action::Define | Action::Assign)
+            occurrence.owner == Owner::Literal
+                || matches!(occurrence.action, Action::Define | Action::Assign)
         };
         self.uses("then").any(is_definition)
             || self
                 .uses("Promise")
-                .any(|found| found.action == Action::Extend)
+                .any(|occurrence| occurrence.action == Action::Extend)
     }
 
     /// Whether the module tests for the global `WebAssembly`. It probably has a JavaScript
     /// fallback, which runs only if the global is missing. A Worker always gets the global, because
     /// code for Cloudflare may use it without a test.
     pub(super) fn has_fallback_for_webassembly(&self) -> bool {
-        let is_test = |found: &Use| {
-            is_access(found) || found.owner == Owner::GlobalScope && found.action == Action::Test
+        let is_test = |occurrence: &Use| {
+            is_access(occurrence)
+                || occurrence.owner == Owner::GlobalScope && occurrence.action == Action::Test
         };
         self.module.api != ModuleApi::Workers && self.uses("WebAssembly").any(is_test)
     }
@@ -111,10 +115,10 @@ impl PreparedModule {
     /// Whether the module reads `RegExp.$1` or a related property.
     pub(super) fn reads_last_match(&self) -> bool {
         let mut all = self.transpiled.usage.uses.iter();
-        all.any(|found| found.object == "RegExp")
+        all.any(|occurrence| occurrence.object == "RegExp")
             || self
                 .uses("RegExp")
-                .any(|found| found.action == Action::Index)
+                .any(|occurrence| occurrence.action == Action::Index)
     }
 
     /// Returns the nonexistent members of built-in modules that the module accesses through
@@ -143,8 +147,10 @@ impl PreparedModule {
         // names the option.
         let names_option = self.uses("service").next().is_some();
         self.uses("next")
-            .filter(|found| names_option || !matches!(found.owner, Owner::Literal))
-            .any(|found| is_access(found) && !matches!(found.action, Action::Call(0 | 1)))
+            .filter(|occurrence| names_option || !matches!(occurrence.owner, Owner::Literal))
+            .any(|occurrence| {
+                is_access(occurrence) && !matches!(occurrence.action, Action::Call(0 | 1))
+            })
     }
 }
 

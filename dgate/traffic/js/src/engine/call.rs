@@ -36,7 +36,7 @@ pub(crate) struct Call {
     /// Whether this is a request handler. Lets other hooks avoid locking `forwarding`.
     is_handler: bool,
     /// Whether the hook receives the response or the error, and so cannot stop the request.
-    pub(crate) sees_outcome: AtomicBool,
+    pub(crate) runs_after_upstream: AtomicBool,
     /// CPU time used so far, in nanoseconds.
     pub(crate) spent_nanos: AtomicU64,
     /// Wall-clock duration of the last entry, in nanoseconds.
@@ -144,7 +144,7 @@ impl Call {
             role,
             exchange,
             is_handler: forwarding.is_some(),
-            sees_outcome: AtomicBool::new(false),
+            runs_after_upstream: AtomicBool::new(false),
             forwarding: Mutex::new(forwarding),
             last_entry_nanos: AtomicU64::new(0),
             spent_nanos: AtomicU64::new(0),
@@ -170,8 +170,8 @@ impl Call {
     }
 
     /// Records that the hook has read the resolved path, on which it may base an access decision.
-    pub(crate) fn note_path_read(&self) {
-        if !self.sees_outcome.load(Relaxed) {
+    pub(crate) fn record_path_read(&self) {
+        if !self.runs_after_upstream.load(Relaxed) {
             self.exchange().set_path_checked();
         }
     }
@@ -289,7 +289,7 @@ impl Call {
     }
 
     /// Returns and clears the flag that `record_chunk` sets.
-    pub(crate) fn has_streamed(&self) -> bool {
+    pub(crate) fn take_stream_activity(&self) -> bool {
         self.streamed.load(Relaxed) && self.streamed.swap(false, Relaxed)
     }
 
@@ -314,23 +314,23 @@ impl Call {
 
     /// Checks that side effects are allowed. A shadow request fails this check, and is discarded
     /// even if the module catches the error.
-    pub(crate) fn may_write(&self, what: &str) -> std::result::Result<(), String> {
+    pub(crate) fn check_side_effect(&self, what: &str) -> std::result::Result<(), String> {
         let exchange = self.exchange();
         exchange.discard_shadow();
         if exchange.is_shadow() {
             return Err(format!(
-                "{what} is not possible in a shadow copy of a request"
+                "{what} is not allowed in a shadow copy of a request"
             ));
         }
         Ok(())
     }
 
-    /// Applies `may_write` to an outbound request, unless its method is GET or HEAD.
-    pub(crate) fn may_send(&self, ctx: &Ctx<'_>, method: &Method) -> Result<()> {
+    /// Applies `check_side_effect` to an outbound request, unless its method is GET or HEAD.
+    pub(crate) fn check_outbound_method(&self, ctx: &Ctx<'_>, method: &Method) -> Result<()> {
         if matches!(*method, Method::GET | Method::HEAD) {
             return Ok(());
         }
-        let allowed = self.may_write("fetch with a method other than GET or HEAD");
+        let allowed = self.check_side_effect("fetch with a method other than GET or HEAD");
         allowed.map_err(|message| Exception::throw_type(ctx, &message))
     }
 
@@ -355,14 +355,14 @@ impl Call {
     /// Registers a stream that is being sent. It ends with the invocation at the latest.
     pub(crate) fn add_stream(&self, stream: Arc<Channel>) {
         let mut streams = self.streams.lock();
-        streams.retain(|known| !known.is_over());
+        streams.retain(|known| !known.is_closed());
         streams.push(stream);
     }
 
     /// Number of streams that are being sent.
     pub(crate) fn open_streams(&self) -> usize {
         let streams = self.streams.lock();
-        streams.iter().filter(|stream| !stream.is_over()).count()
+        streams.iter().filter(|stream| !stream.is_closed()).count()
     }
 
     /// Whether the invocation has an open WebSocket to its client.
@@ -370,7 +370,7 @@ impl Call {
         let streams = self.streams.lock();
         streams
             .iter()
-            .any(|stream| stream.is_socket() && !stream.is_over())
+            .any(|stream| stream.is_socket() && !stream.is_closed())
     }
 
     /// Records an incoming WebSocket message. While serving a client's WebSocket, each message
@@ -493,24 +493,24 @@ impl Drop for UnsharedOperation {
 /// that the invocation wakes when the wait ends.
 pub(crate) struct Wait {
     call: Arc<Call>,
-    awaited: WaitKind,
+    wait_kind: WaitKind,
 }
 
 impl Wait {
     /// Starts a wait. Returns `None` if the module sets `limits.wall` explicitly, because that
     /// includes all waits.
-    pub(crate) fn begin(call: &Arc<Call>, awaited: WaitKind) -> Option<Self> {
+    pub(crate) fn begin(call: &Arc<Call>, wait_kind: WaitKind) -> Option<Self> {
         if !call.module.limits.is_default_wall {
             return None;
         }
-        call.waits.add(awaited);
+        call.waits.add(wait_kind);
         let call = call.clone();
-        Some(Self { call, awaited })
+        Some(Self { call, wait_kind })
     }
 }
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        self.call.waits.remove(self.awaited);
+        self.call.waits.remove(self.wait_kind);
     }
 }

@@ -39,8 +39,8 @@ impl<'js> CallSite<'js> {
         if !parts.all(|frame| frame.ends_with("(native)")) {
             return Ok(());
         }
-        let Text(own) = self.0.get("stack")?;
-        match own.split_once(FRAME) {
+        let Text(captured_stack) = self.0.get("stack")?;
+        match captured_stack.split_once(FRAME) {
             Some((_, frames)) => error.set("stack", format!("{head}{FRAME}{frames}")),
             None => Ok(()),
         }

@@ -99,7 +99,7 @@ impl<'js> Causes<'_, 'js> {
         self.count += 1;
         if self.count > MAX_ERRORS {
             if self.count == MAX_ERRORS + 1 {
-                self.add_lines("… further errors are left out");
+                self.add_lines("… further errors omitted");
             }
             return;
         }
@@ -132,7 +132,7 @@ impl<'js> Causes<'_, 'js> {
             _ = write!(head, ": {message}{hint}");
         }
         let mut text = redact_and_truncate(self.vm, &head, MAX_MESSAGE_BYTES);
-        let stack = self.vm.maps.stack(own_frames(&field("stack"), &message));
+        let stack = self.vm.maps.stack(strip_message(&field("stack"), &message));
         for frame in stack.lines().take(MAX_FRAMES) {
             _ = write!(text, "\n{frame}");
         }
@@ -164,7 +164,7 @@ fn is_error(object: &Object<'_>) -> bool {
 
 /// Strips a multiline message from the start of a stack trace, because the message may quote
 /// another error's frames.
-pub(super) fn own_frames<'a>(stack: &'a str, message: &str) -> &'a str {
+pub(super) fn strip_message<'a>(stack: &'a str, message: &str) -> &'a str {
     match stack.split_once(message) {
         Some((_, frames)) if message.contains('\n') => frames,
         _ => stack,

@@ -87,7 +87,7 @@ impl Channel {
     }
 
     /// Whether the body has ended or the receiver was dropped.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         let state = self.0.lock();
         state.receiver_dropped || state.end.is_some()
     }

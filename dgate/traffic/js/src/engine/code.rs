@@ -5,7 +5,7 @@ use super::env::Env;
 pub(crate) use super::hook::{HOOKS, Hook};
 use super::host_environment::HostEnvironment;
 use super::raw::{Bytecode, Script};
-use super::resources::{Lifetimes, OwnModules};
+use super::resources::{BackgroundIdentities, SocketLifetime};
 use super::source_maps::SourceMaps;
 use dgate_core::hook::HookSet;
 use parking_lot::Mutex;
@@ -22,8 +22,8 @@ pub(crate) struct Code {
     /// Used instead of `modules` if the group is a single classic script that calls
     /// `addEventListener`.
     pub(crate) script: Option<Script>,
-    pub(crate) lifetimes: Lifetimes,
-    pub(crate) own_modules: OwnModules,
+    pub(crate) socket_lifetime: SocketLifetime,
+    pub(crate) background_identities: BackgroundIdentities,
     /// Whether the sources may define custom thenables.
     pub(crate) has_thenables: bool,
     /// The `ctx` methods that must be bound, so that they work without `this`.
@@ -61,7 +61,7 @@ pub(crate) struct TopLevel {
     /// Whether the global `WebAssembly` must not exist.
     pub(crate) hides_webassembly: bool,
     /// Set for `api: v1`.
-    pub(crate) old: Option<LegacyUsage>,
+    pub(crate) legacy: Option<LegacyUsage>,
     /// The unsupported locales that have already caused a warning.
     pub(crate) missing_locales: Mutex<Vec<String>>,
 }

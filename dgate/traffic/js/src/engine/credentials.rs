@@ -1,6 +1,6 @@
-//! The `credentials` export of a module: where its `authenticate` reads the client's credential.
+//! Parses a module's `credentials` export, which declares the headers, query parameters and cookies that its `authenticate` hook reads, such as `[{ header: "x-api-key", hide: true }]`.
 //!
-//! Messages quote no values, because an unrelated export with this name may contain secrets.
+//! Error messages never include values, because an unrelated export with the same name may contain secrets.
 
 use dgate_core::internal::plugin::{CredentialLocation, DeclaredCredential};
 use http::HeaderName;
@@ -25,29 +25,29 @@ pub(crate) fn resolve(
             "expected a list of up to {MAX_ITEMS} items, such as `[{{ header: \"authorization\" }}]`"
         ));
     };
-    let mut all = Vec::<DeclaredCredential>::new();
+    let mut credentials = Vec::<DeclaredCredential>::new();
     for (index, item) in items.iter().enumerate() {
         let resolved = resolve_item(item, config, schema)
             .map_err(|detail| format!("`credentials[{index}]`: {detail}"))?;
         let Some(credential) = resolved else {
             continue;
         };
-        match all
+        match credentials
             .iter_mut()
-            .find(|known| known.location == credential.location)
+            .find(|existing| existing.location == credential.location)
         {
-            Some(known) => known.hide |= credential.hide,
-            None => all.push(credential),
+            Some(existing) => existing.hide |= credential.hide,
+            None => credentials.push(credential),
         }
     }
-    // The code probably has a default of its own, which an empty list would leave unchecked.
-    if all.is_empty() && !items.is_empty() {
+    // Every item refers to an unset `config` field, so the module probably falls back to a hard-coded name. Report this, because an empty list would claim that it reads no credentials.
+    if credentials.is_empty() && !items.is_empty() {
         return Err(
-            "`config` sets none of its names: set one, or add a `default` to `configSchema`"
+            "none of the `config` fields that it references is set: set one, or add a `default` to `configSchema`"
                 .to_owned(),
         );
     }
-    Ok(all)
+    Ok(credentials)
 }
 
 /// Returns `None` if the name comes from an optional field that the entry does not set.
@@ -71,9 +71,9 @@ fn resolve_item(
         },
         _ => return Err(EXPECTED_ITEM.to_owned()),
     };
-    let exception = referenced_field(&item["hide"], "unless", config, schema)?;
-    let hide = match exception {
-        Some(exception) => !flag(exception)?,
+    let unless_value = referenced_field(&item["hide"], "unless", config, schema)?;
+    let hide = match unless_value {
+        Some(unless_value) => !flag(unless_value)?,
         None => flag(setting(&item["hide"], config, schema)?)?,
     };
     let resolved = setting(name, config, schema)?;
@@ -115,7 +115,7 @@ fn referenced_field<'a>(
     };
     let is_misspelled = schema
         .get("properties")
-        .is_some_and(|known| known.get(field).is_none());
+        .is_some_and(|existing| existing.get(field).is_none());
     if is_misspelled && config.get(field).is_none() {
         return Err(format!(
             "`configSchema` has no property `{field}`: add it, or correct the name"

@@ -15,7 +15,7 @@ const MAX_SERIES: usize = 1000;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CustomSeries {
     pub(crate) kind: MetricKind,
-    /// Without prefix and suffix.
+    /// The name that the module chose, without the prefix and suffix added on export.
     pub(crate) name: String,
     pub(crate) labels: BTreeMap<String, String>,
 }
@@ -68,7 +68,7 @@ pub(crate) struct CustomMetrics {
 #[derive(Default)]
 struct Registry {
     handles: HashMap<CustomSeries, Handle>,
-    /// By histogram name, because series with different buckets cannot be aggregated.
+    /// Bucket bounds by histogram name. All series of a histogram share them, because series with different buckets cannot be aggregated.
     layouts: HashMap<String, BucketLayout>,
 }
 
@@ -89,7 +89,7 @@ enum Handle {
 }
 
 impl CustomMetrics {
-    /// `module_labels` returns `None` for a module whose metrics are not exported.
+    /// Records a measurement, registering the series on first use. `module_labels` returns `None` if the module's metrics are not exported.
     pub(super) fn record(
         &self,
         series: &CustomSeries,
@@ -135,7 +135,7 @@ impl CustomMetrics {
         let is_first = !self.has_overflowed.swap(true, Relaxed);
         let warning = is_first.then(|| {
             format!(
-                "the module has {MAX_SERIES} series, so new ones of `{}` and other metrics are dropped: use labels with fewer values",
+                "the module has {MAX_SERIES} series, so new series for `{}` and other metrics are dropped: use labels with fewer values",
                 series.name
             )
         });
@@ -176,8 +176,7 @@ impl Registry {
             .retain(|series, _| series.kind != MetricKind::Histogram || series.name != name);
     }
 
-    /// Each kind has its own form of name. An export allows one type per name, so one tenant's
-    /// gauge would otherwise hide another tenant's histogram.
+    /// Registers a series under a name that encodes its kind (`_total`, `current_` or `observed_`). Prometheus allows only one type per name, so one tenant's gauge could otherwise conflict with another tenant's histogram.
     fn register(
         &mut self,
         series: &CustomSeries,

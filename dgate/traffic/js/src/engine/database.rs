@@ -31,7 +31,7 @@ pub struct DatabaseUrl {
 /// the value.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error(
-    "is not the URL of a database: write `postgres://USER:PASSWORD@HOST:PORT/DATABASE` or the same with `mysql://`, \
+    "is not the URL of a database: write `postgres://USER:PASSWORD@HOST:PORT/DATABASE` or the `mysql://` equivalent, \
      with special characters of the password percent-encoded"
 )]
 pub struct DatabaseUrlError;

@@ -1,6 +1,6 @@
 //! Converts JavaScript exceptions to Rust failures.
 
-use super::causes::{self, own_frames, property, redact_and_truncate};
+use super::causes::{self, property, redact_and_truncate, strip_message};
 use super::failure::{Failure, Limit, Thrown};
 use super::rejection::Rejection;
 use super::text::{Text, text};
@@ -50,7 +50,7 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     let message = field("message");
     let mut thrown = Thrown {
         name: field("name"),
-        stack: own_frames(&field("stack"), &message).to_owned(),
+        stack: strip_message(&field("stack"), &message).to_owned(),
         message,
         code: field("code"),
         causes: String::new(),
@@ -59,7 +59,7 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     if thrown.name.is_empty() {
         thrown.name = "Error".to_owned();
     }
-    // The `AggregateError` of `Promise.any` has neither a message nor a stack.
+    // Show a thrown non-error object as JSON. `is_error` is needed because the `AggregateError` from `Promise.any` also has no message or stack.
     if thrown.message.is_empty() && thrown.stack.is_empty() && !object.is_error() {
         let json = ctx.json_stringify(value.clone()).ok().flatten();
         let json = json.and_then(|json| text(&json).ok());

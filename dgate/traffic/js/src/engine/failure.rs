@@ -14,7 +14,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// The `HttpError` that `hook` threw. After the response, it is an ordinary exception.
+    /// Returns the `HttpError` with which `hook` rejected the request, if any. `requestComplete` runs after the response is sent, so it cannot reject the request.
     pub(crate) fn rejection(&self, hook: Hook) -> Option<&Rejection> {
         match self {
             Self::Thrown(thrown) if hook != Hook::RequestComplete => thrown.rejection.as_ref(),

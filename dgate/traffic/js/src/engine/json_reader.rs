@@ -156,11 +156,11 @@ impl<'t> JsonReader<'t> {
     fn number(&mut self) -> Option<f64> {
         let start = self.position;
         let sign = if self.skip(b'-') { -1.0 } else { 1.0 };
-        let whole = self.digits()?;
-        if matches!(whole, [b'0', _, ..]) {
+        let integer_digits = self.digits()?;
+        if matches!(integer_digits, [b'0', _, ..]) {
             return None;
         }
-        let whole_end = self.position;
+        let integer_end = self.position;
         if self.skip(b'.') {
             self.digits()?;
         }
@@ -170,11 +170,11 @@ impl<'t> JsonReader<'t> {
             }
             self.digits()?;
         }
-        if self.position > whole_end || whole.len() > MAX_EXACT_DIGITS {
+        if self.position > integer_end || integer_digits.len() > MAX_EXACT_DIGITS {
             return self.text.get(start..self.position)?.parse().ok();
         }
         Some(
-            sign * whole.iter().fold(0, |number: i64, digit: &u8| {
+            sign * integer_digits.iter().fold(0, |number: i64, digit: &u8| {
                 number * 10 + i64::from(digit - b'0')
             }) as f64,
         )

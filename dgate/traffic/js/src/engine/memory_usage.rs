@@ -1,5 +1,4 @@
-//! Reports the memory of each module's engines. The allocator counts it anyway, so requests do no
-//! extra work.
+//! Reports each module's JavaScript memory usage for metrics. It reads the counters that the engines' allocators already maintain, so it adds no cost to requests.
 
 use super::raw::Memory;
 use parking_lot::Mutex;

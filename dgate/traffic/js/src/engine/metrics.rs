@@ -127,8 +127,8 @@ impl ModuleMetrics {
 
     /// Records a hook's outcome and duration.
     #[inline]
-    pub(crate) fn record_run(&self, hook: Hook, is_ok: bool, took: Duration) {
-        self.record(&self.durations[hook as usize], hook.name(), is_ok, took);
+    pub(crate) fn record_run(&self, hook: Hook, is_ok: bool, duration: Duration) {
+        self.record(&self.durations[hook as usize], hook.name(), is_ok, duration);
     }
 
     /// Records the CPU time of a socket or timer callback.
@@ -142,9 +142,9 @@ impl ModuleMetrics {
         durations: &OnceLock<Histogram>,
         hook: &'static str,
         is_ok: bool,
-        took: Duration,
+        duration: Duration,
     ) {
-        self.tally.ended(is_ok, took);
+        self.tally.ended(is_ok, duration);
         let labels = || self.labels(Some(("hook", hook)));
         durations
             .get_or_init(|| {
@@ -154,11 +154,11 @@ impl ModuleMetrics {
                     Histogram::noop()
                 }
             })
-            .record(took);
+            .record(duration);
     }
 
     /// Records how long the module blocked its thread.
-    pub(crate) fn record_blocking_time(&self, took: Duration) {
+    pub(crate) fn record_blocking_time(&self, duration: Duration) {
         self.entries
             .get_or_init(|| {
                 if self.is_registered {
@@ -167,7 +167,7 @@ impl ModuleMetrics {
                     Histogram::noop()
                 }
             })
-            .record(took);
+            .record(duration);
     }
 
     pub(crate) fn count_socket(self: &Arc<Self>) -> CountedSocket {
@@ -216,15 +216,17 @@ impl ModuleMetrics {
 
     fn labels(&self, extra_label: Option<(&'static str, &'static str)>) -> Vec<Label> {
         let [namespace, module, _] = self.names.clone();
-        let own = [
+        let module_labels = [
             Label::new("namespace", namespace),
             Label::new("module", module),
         ];
         let extra_label = extra_label.map(|(key, value)| Label::new(key, value));
         match extra_label {
             // Keep the released label order for compatibility.
-            Some(limit) if limit.key() == "limit" => [limit].into_iter().chain(own).collect(),
-            extra_label => own.into_iter().chain(extra_label).collect(),
+            Some(limit) if limit.key() == "limit" => {
+                [limit].into_iter().chain(module_labels).collect()
+            }
+            extra_label => module_labels.into_iter().chain(extra_label).collect(),
         }
     }
 }

@@ -1,9 +1,7 @@
 //! Adds a hint to errors caused by unimplemented members of built-in modules, which QuickJS reports
 //! only as "not a function".
 //!
-//! Such a member must stay `undefined`, because packages test for it before they choose a fallback.
-//! `watchMembers` in `runtime.js` therefore reports reads of a default export, and the compiler
-//! finds those through `import * as`.
+//! Accessing such a member cannot throw, because packages check for `undefined` to select a fallback. Accesses are recorded instead: at run time for default imports (`watchMembers` in `runtime.js`), and at compile time for `import * as`.
 
 use super::source_maps::SourceMaps;
 use std::cell::RefCell;

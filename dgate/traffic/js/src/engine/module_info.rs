@@ -66,14 +66,15 @@ pub(crate) fn restrict(
         return Some(target.public_only());
     };
     let host = target.host();
-    let allowing = entries.iter().filter(|entry| is_allowed(entry, host, port));
-    let widest = allowing.min_by_key(|entry| (entry.is_wildcard(), entry.is_only_public()))?;
-    if widest.is_only_public() {
+    let matching_entries = entries.iter().filter(|entry| is_allowed(entry, host, port));
+    let most_permissive =
+        matching_entries.min_by_key(|entry| (entry.is_wildcard(), entry.is_only_public()))?;
+    if most_permissive.is_only_public() {
         return Some(target.public_only());
     }
     // A domain's owner can point subdomains at any IP address, so wildcards never allow the local
     // machine.
-    if widest.is_wildcard() {
+    if most_permissive.is_wildcard() {
         return Some(target.elsewhere_only());
     }
     Some(target)
@@ -126,15 +127,15 @@ pub(crate) struct ModuleInfo {
     pub(crate) failures: Arc<LogRateLimit>,
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) read_secrets: Arc<ReadSecrets>,
-    pub(crate) own_names: OwnNames,
+    pub(crate) custom_properties: CustomProperties,
     /// The module's index in its group.
     pub(crate) index: usize,
 }
 
 /// The built-in `ctx` properties that a module overwrites with its own values, as detected by
-/// `compile/own_names.rs`.
+/// `compile/custom_properties.rs`.
 #[derive(Clone, Default)]
-pub(crate) struct OwnNames {
+pub(crate) struct CustomProperties {
     /// The built-in properties to hide from the module.
     pub(crate) hidden: Vec<&'static str>,
     /// Whether `ctx.log` must serve both as the module's own object and as the access log fields.
@@ -209,9 +210,9 @@ impl ModuleInfo {
     }
 
     /// Records how long the module blocked its thread. Callers skip short runs to save time.
-    pub(crate) fn record_blocking_time(&self, exchange: &Exchange, took: Duration) {
+    pub(crate) fn record_blocking_time(&self, exchange: &Exchange, duration: Duration) {
         if !exchange.is_shadow() {
-            self.metrics.record_blocking_time(took);
+            self.metrics.record_blocking_time(duration);
         }
     }
 

@@ -1,5 +1,4 @@
-//! Detects repeated failures of a module for the gateway's conditions. Successful hooks record
-//! nothing.
+//! Detects modules that fail repeatedly, and reports them as health conditions in the gateway's status. Only failures are recorded, so successful hooks have no overhead.
 
 use dgate_core::condition::Condition;
 use parking_lot::Mutex;
@@ -40,18 +39,19 @@ pub(crate) struct Outages {
 }
 
 impl Outages {
-    /// The details omit the errors, because those can quote requests and secrets.
+    /// Returns the module's active conditions. They omit the error messages, which may contain request data or secrets.
     pub(super) fn conditions(&self, namespace: &str, module: &str) -> Vec<Condition> {
         let detail = || format!("module {namespace}/{module}: see `dgate logs` for the cause");
-        let mut found = Vec::new();
+        let mut conditions = Vec::new();
         if self.ignored.are_frequent() {
             let summary = "a module keeps failing, and `on_error: continue` skips its hooks";
-            found.push(Condition::warning("module_failing_open", summary).with_detail(detail()));
+            conditions
+                .push(Condition::warning("module_failing_open", summary).with_detail(detail()));
         }
         if self.authentication.are_frequent() {
             let summary = "a module's authentication service is unavailable";
-            found.push(Condition::error("auth_unavailable", summary).with_detail(detail()));
+            conditions.push(Condition::error("auth_unavailable", summary).with_detail(detail()));
         }
-        found
+        conditions
     }
 }

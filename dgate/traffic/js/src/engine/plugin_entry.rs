@@ -1,7 +1,6 @@
-//! A `module/NAME` entry in a list of plugins. All entries of a module share its engines.
+//! Per-entry settings for a module that is listed as a `module/NAME` plugin. A module can be listed several times with different configurations, and all its entries share the same engines.
 //!
-//! `ctx.config` lives on a prototype that each engine creates once per entry. A hook therefore
-//! copies nothing, and the name stays free in modules that do not run as plugins.
+//! Each engine creates one `ctx` prototype per entry and stores `config` on it. This avoids copying the configuration for every hook call, and modules that do not run as plugins can still define their own `ctx.config`.
 
 use super::glue::Glue;
 use dgate_core::internal::plugin::DeclaredCredential;
@@ -30,10 +29,10 @@ pub(crate) struct EntryPrototypes<'js> {
 
 #[derive(JsLifetime)]
 struct EntryPrototype<'js> {
-    /// Also prevents the address from being reused.
+    /// Detects when the entry is dropped. It also keeps the allocation alive, so no other entry can get the same address.
     entry: Weak<PluginEntry>,
     object: Object<'js>,
-    /// An empty object with this prototype, because the engine drops a shape with its last object.
+    /// An empty object with this prototype. It keeps the shape (hidden class) cached, which QuickJS would otherwise free and rebuild between requests.
     _shape: Object<'js>,
 }
 
@@ -42,24 +41,24 @@ impl<'js> EntryPrototypes<'js> {
     /// `ctx.config` as a cache key.
     pub(crate) fn get(&self, entry: &Arc<PluginEntry>, glue: &Glue<'js>) -> Result<Object<'js>> {
         let address = Arc::as_ptr(entry) as usize;
-        if let Some(known) = self.by_address.borrow().get(&address) {
-            return Ok(known.object.clone());
+        if let Some(cached) = self.by_address.borrow().get(&address) {
+            return Ok(cached.object.clone());
         }
         let object: Object<'js> = glue
             .with_config
             .call((glue.context.clone(), entry.config.as_str()))?;
         let shape = Object::new_proto(object.ctx().clone(), Some(&object))?;
-        let mut all = self.by_address.borrow_mut();
-        // Scanning on every insertion would take quadratic time for thousands of entries.
-        if all.len().is_power_of_two() {
-            all.retain(|_, known| known.entry.strong_count() > 0);
+        let mut prototypes = self.by_address.borrow_mut();
+        // Prune dropped entries only occasionally, because scanning on every insertion would take quadratic time.
+        if prototypes.len().is_power_of_two() {
+            prototypes.retain(|_, cached| cached.entry.strong_count() > 0);
         }
         let prototype = EntryPrototype {
             entry: Arc::downgrade(entry),
             object: object.clone(),
             _shape: shape,
         };
-        all.insert(address, prototype);
+        prototypes.insert(address, prototype);
         Ok(object)
     }
 }

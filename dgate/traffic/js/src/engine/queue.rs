@@ -70,7 +70,7 @@ impl EngineQueue {
         self.offloads_left.load(Relaxed) > 0 && on_worker()
     }
 
-    /// Whether the next entry needs a [`EnginePermit`].
+    /// Whether the next entry needs an [`EnginePermit`].
     pub(crate) fn needs_permit(&self) -> bool {
         self.is_busy() || self.should_offload()
     }

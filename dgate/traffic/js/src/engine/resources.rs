@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// How long the sockets and timers of a group of modules live.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lifetimes {
+pub(crate) enum SocketLifetime {
     /// The modules import no socket API. Timers end with their request.
     NoSockets,
     /// Sockets and timers belong to the engine.
@@ -26,7 +26,7 @@ pub(crate) enum Lifetimes {
     PerRequest,
 }
 
-impl Lifetimes {
+impl SocketLifetime {
     pub(crate) fn has_sockets(self) -> bool {
         self != Self::NoSockets
     }
@@ -34,7 +34,7 @@ impl Lifetimes {
 
 /// For each module index, the module that supplies `env` and permissions to code running outside a
 /// request. Set after the group's first engine has loaded.
-pub(crate) type OwnModules = Arc<OnceLock<Vec<Arc<ModuleInfo>>>>;
+pub(crate) type BackgroundIdentities = Arc<OnceLock<Vec<Arc<ModuleInfo>>>>;
 
 /// The interface through which an engine manages a socket.
 pub(crate) trait Connection: Send + Sync {
@@ -63,8 +63,8 @@ struct Activity {
 
 /// An engine's lifecycle state, open sockets and I/O tasks.
 pub(crate) struct EngineResources {
-    pub(crate) lifetimes: Lifetimes,
-    pub(super) modules: OwnModules,
+    pub(crate) socket_lifetime: SocketLifetime,
+    pub(super) modules: BackgroundIdentities,
     is_retired: AtomicBool,
     is_broken: AtomicBool,
     is_closed: AtomicBool,
@@ -77,9 +77,9 @@ pub(crate) struct EngineResources {
 }
 
 impl EngineResources {
-    pub(crate) fn new(lifetimes: Lifetimes, modules: OwnModules) -> Arc<Self> {
+    pub(crate) fn new(socket_lifetime: SocketLifetime, modules: BackgroundIdentities) -> Arc<Self> {
         Arc::new(Self {
-            lifetimes,
+            socket_lifetime,
             modules,
             is_retired: AtomicBool::new(false),
             is_broken: AtomicBool::new(false),

@@ -84,7 +84,7 @@ pub(crate) fn replace_lone_escapes(json: &mut [u8]) {
                 json[at..next].copy_from_slice(ESCAPE);
                 next
             }
-            // The second byte may be a backslash too.
+            // Skip the escaped character too, so that the second half of `\\` does not start an escape.
             _ => at + 2,
         };
     }

@@ -19,16 +19,16 @@ pub(crate) enum WaitKind {
 pub(crate) struct Waits([AtomicU16; 3]);
 
 impl Waits {
-    pub(super) fn add(&self, awaited: WaitKind) {
-        self.0[awaited as usize].fetch_add(1, Relaxed);
+    pub(super) fn add(&self, kind: WaitKind) {
+        self.0[kind as usize].fetch_add(1, Relaxed);
     }
 
-    pub(super) fn remove(&self, awaited: WaitKind) {
-        self.0[awaited as usize].fetch_sub(1, Relaxed);
+    pub(super) fn remove(&self, kind: WaitKind) {
+        self.0[kind as usize].fetch_sub(1, Relaxed);
     }
 
-    pub(crate) fn has(&self, awaited: WaitKind) -> bool {
-        self.0[awaited as usize].load(Relaxed) > 0
+    pub(crate) fn has(&self, kind: WaitKind) -> bool {
+        self.0[kind as usize].load(Relaxed) > 0
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -83,18 +83,18 @@ impl WatchedEngine {
         if clock.is_due() || clock.is_slice_over() {
             self.interrupt_flag.request();
         }
-        let took = clock.since_pause();
-        if took < BLOCKING_THRESHOLD {
+        let blocked_for = clock.since_pause();
+        if blocked_for < BLOCKING_THRESHOLD {
             self.next_report = BLOCKING_THRESHOLD;
         }
-        if took >= self.next_report && self.code.isolated.is_none() {
-            self.next_report = took * 2;
+        if blocked_for >= self.next_report && self.code.isolated.is_none() {
+            self.next_report = blocked_for * 2;
             let module = self.code.names.get(index).or(self.code.test.as_ref());
             tracing::warn!(
                 target: LOG_TARGET,
                 namespace = &*self.code.namespace,
                 module = module.map(|name| name.trim_start_matches("./")),
-                seconds = took.as_secs_f64(),
+                seconds = blocked_for.as_secs_f64(),
                 "a module blocks its thread and delays other work",
             );
         }

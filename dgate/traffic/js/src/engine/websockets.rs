@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 pub(crate) struct ModuleSockets {
     /// Whether any module in the group accesses `webSocket`. Otherwise `fetch` proxies a client's
     /// WebSocket unchanged.
-    pub(crate) is_mentioned: bool,
+    pub(crate) is_used_in_source: bool,
     connections: Arc<AtomicUsize>,
     bytes: Arc<AtomicUsize>,
     lease: Mutex<Weak<Lease>>,
@@ -20,17 +20,17 @@ pub(crate) struct ModuleSockets {
 }
 
 impl ModuleSockets {
-    pub(crate) fn new(is_mentioned: bool) -> Arc<Self> {
+    pub(crate) fn new(is_used_in_source: bool) -> Arc<Self> {
         Arc::new(Self {
-            is_mentioned,
+            is_used_in_source,
             ..Self::default()
         })
     }
 
     /// Reserves a connection. Returns `None` if the limit is reached.
     pub(crate) fn count_connection(&self, limit: usize) -> Option<SocketReservation> {
-        let mut share = SocketReservation::new(&self.connections, limit);
-        share.resize(1).then_some(share)
+        let mut reservation = SocketReservation::new(&self.connections, limit);
+        reservation.resize(1).then_some(reservation)
     }
 
     /// Creates an empty memory reservation for buffered messages.
@@ -40,12 +40,12 @@ impl ModuleSockets {
 
     /// Returns the lease that a configuration holds while it contains this module version.
     pub(crate) fn lease(self: &Arc<Self>) -> Arc<Lease> {
-        let mut known = self.lease.lock();
-        if let Some(lease) = known.upgrade() {
+        let mut current_lease = self.lease.lock();
+        if let Some(lease) = current_lease.upgrade() {
             return lease;
         }
         let lease = Arc::new(Lease(self.clone()));
-        *known = Arc::downgrade(&lease);
+        *current_lease = Arc::downgrade(&lease);
         lease
     }
 
@@ -102,8 +102,8 @@ impl SocketReservation {
     /// Returns false, and changes nothing, if the total would exceed the limit.
     pub(crate) fn resize(&mut self, size: usize) -> bool {
         let change = |total: usize| {
-            let changed = total - self.size + size;
-            (changed <= self.limit).then_some(changed)
+            let new_total = total - self.size + size;
+            (new_total <= self.limit).then_some(new_total)
         };
         if self.total.fetch_update(Relaxed, Relaxed, change).is_err() {
             return false;

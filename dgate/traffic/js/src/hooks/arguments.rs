@@ -52,8 +52,8 @@ impl Arguments {
             return Err(rquickjs::Error::Unknown);
         };
         vm.states.borrow_mut().free_unused();
-        let sees_outcome = !matches!(self.extra, ExtraArgument::Nothing);
-        call.sees_outcome.store(sees_outcome, Relaxed);
+        let runs_after_upstream = !matches!(self.extra, ExtraArgument::Nothing);
+        call.runs_after_upstream.store(runs_after_upstream, Relaxed);
         let (response, second_argument) =
             match std::mem::replace(&mut self.extra, ExtraArgument::Nothing) {
                 ExtraArgument::Nothing => (None, None),
@@ -142,7 +142,7 @@ impl GatewayError {
         object.set("message", self.message)?;
         object.set("status", self.status)?;
         object.set("attempts", self.attempts)?;
-        // Not enumerable, because handlers send the error as JSON.
+        // Not enumerable, so that the headers are omitted when a handler serializes the error for the client.
         let headers = Property::from(headers_object(ctx, self.headers)?);
         object.prop("headers", headers.writable().configurable())?;
         if let Some(upstream) = self.upstream {

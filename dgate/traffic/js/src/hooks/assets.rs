@@ -91,8 +91,8 @@ impl JsModule {
 }
 
 fn asset_request(req: &Request) -> AssetRequest<'_> {
-    let sent = req.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let host = sent.or(req.uri().host()).unwrap_or_default();
+    let host_header = req.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let host = host_header.or(req.uri().host()).unwrap_or_default();
     let without_port = host.rsplit_once(':').filter(|_| !host.ends_with(']'));
     AssetRequest {
         method: req.method(),

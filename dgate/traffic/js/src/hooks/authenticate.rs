@@ -29,33 +29,35 @@ const MAX_NAME_BYTES: usize = 256;
 /// Maximum size of an identity as JSON. The exchange holds it outside the module's memory limit.
 const MAX_IDENTITY_BYTES: usize = 64 * 1024;
 
-const EXPECTED: &str = "authenticate must return { name, groups?, metadata? }, the name of a consumer, a Response or nothing";
+const INVALID_RESULT_MESSAGE: &str = "authenticate must return { name, groups?, metadata? }, the name of a consumer, a Response or nothing";
 
-const NO_CONSUMERS: &str = "authenticate returned a consumer's name, but no declared consumers are available here, so the request \
+const NO_CONSUMERS_MESSAGE: &str = "authenticate returned a consumer's name, but no declared consumers are available here, so the request \
     gets 401: return { name } instead, or declare the consumer and list the module in `plugins`";
 
 /// The result of `authenticate`.
-enum Verdict {
+enum AuthOutcome {
     Rejected,
     /// The name of a declared consumer.
     Declared(String),
     External(ExternalIdentity),
 }
 
-impl Verdict {
-    /// Whether the hook names an earlier plugin's `anonymous` consumer, or the owner of a
-    /// credential that a plugin supplied. That lets the request pass, but proves nothing.
+impl AuthOutcome {
+    /// Returns whether the hook merely returned the consumer that an earlier plugin assigned without verifying the client: either an `anonymous` consumer, or one whose credential a plugin injected. The request may continue, but must not be marked as verified.
     fn repeats_unverified_consumer(&self, ctx: &Exchange) -> bool {
-        let Some(earlier) = ctx.identity() else {
+        let Some(previous_identity) = ctx.identity() else {
             return false;
         };
-        let is_supplied = ctx.is_authenticated() && !ctx.is_verified();
+        let has_injected_credential = ctx.is_authenticated() && !ctx.is_verified();
         match self {
             Self::Rejected => false,
             Self::Declared(name) => {
-                *name == earlier.name && (is_supplied || !ctx.is_authenticated())
+                *name == previous_identity.name
+                    && (has_injected_credential || !ctx.is_authenticated())
             }
-            Self::External(external) => external.name == earlier.name && is_supplied,
+            Self::External(external) => {
+                external.name == previous_identity.name && has_injected_credential
+            }
         }
     }
 }
@@ -75,7 +77,7 @@ impl JsModule {
     pub(super) async fn authenticate(&self, ctx: &Exchange, req: &mut Request) -> Flow<()> {
         ctx.set_passed_module();
         let notable = NotableHeaders::from(req.headers());
-        if self.has(Hook::ErrorHandler) {
+        if self.has_hook(Hook::ErrorHandler) {
             self.save_head(ctx, req, notable, true);
         }
         let negotiation = Negotiation::new(req.method(), req.headers(), notable);
@@ -94,15 +96,18 @@ impl JsModule {
             request: Some(incoming(ctx, req.method(), req.uri(), headers, cursor)),
             extra: ExtraArgument::Nothing,
         };
-        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+        let invocation = self.invoke(ctx, arguments, None, move |finished, value| {
             if as_response(&value).is_some() {
-                return Ok((Verdict::Rejected, finished.request(value, &negotiation)?));
+                return Ok((
+                    AuthOutcome::Rejected,
+                    finished.request(value, &negotiation)?,
+                ));
             }
-            let verdict = finished.verdict(value)?;
+            let auth_outcome = finished.auth_outcome(value)?;
             let nothing = Value::new_undefined(finished.ctx.clone());
-            Ok((verdict, finished.request(nothing, &negotiation)?))
+            Ok((auth_outcome, finished.request(nothing, &negotiation)?))
         });
-        let (verdict, modified) = step.await.inspect_err(|error| {
+        let (auth_outcome, modified) = invocation.await.inspect_err(|error| {
             if error.kind() == ErrorKind::AuthUnavailable {
                 self.0.meta.metrics.outages.authentication.record();
             }
@@ -113,10 +118,10 @@ impl JsModule {
         for credential in revealed {
             credential.conceal(ctx, req)?;
         }
-        if verdict.repeats_unverified_consumer(ctx) {
+        if auth_outcome.repeats_unverified_consumer(ctx) {
             return Ok(());
         }
-        let proof = match self.identity(ctx, verdict) {
+        let proof = match self.identity(ctx, auth_outcome) {
             Some(identity) => Proof::Of {
                 identity,
                 credential: None,
@@ -127,17 +132,17 @@ impl JsModule {
         Ok(access.admit(ctx, req.headers_mut(), proof)?)
     }
 
-    fn identity(&self, ctx: &Exchange, verdict: Verdict) -> Option<Arc<Identity>> {
-        match verdict {
-            Verdict::Rejected => None,
-            Verdict::Declared(name) => {
+    fn identity(&self, ctx: &Exchange, auth_outcome: AuthOutcome) -> Option<Arc<Identity>> {
+        match auth_outcome {
+            AuthOutcome::Rejected => None,
+            AuthOutcome::Declared(name) => {
                 let Some(consumers) = ctx.route().and_then(|route| route.consumers.as_ref()) else {
-                    self.0.meta.warn_once(ctx, NO_CONSUMERS);
+                    self.0.meta.warn_once(ctx, NO_CONSUMERS_MESSAGE);
                     return None;
                 };
                 consumers.by_name(&name).cloned()
             }
-            Verdict::External(external) => {
+            AuthOutcome::External(external) => {
                 let mut identity = Identity::default();
                 identity.name = external.name;
                 identity.groups = external.groups.unwrap_or_default();
@@ -164,15 +169,14 @@ fn mark_outage(module: &JsModule, ctx: &Exchange, mut interrupt: Interrupt) -> I
 }
 
 impl<'js> FinishedHook<'_, 'js> {
-    fn verdict(&self, value: Value<'js>) -> rquickjs::Result<Verdict> {
+    fn auth_outcome(&self, value: Value<'js>) -> rquickjs::Result<AuthOutcome> {
         if value.is_undefined() || value.is_null() || value.as_bool() == Some(false) {
-            return Ok(Verdict::Rejected);
+            return Ok(AuthOutcome::Rejected);
         }
         let Some(name) = value.as_string() else {
-            return self.external_identity(value).map(Verdict::External);
+            return self.external_identity(value).map(AuthOutcome::External);
         };
-        // A Kubernetes Filter must not spend the quota of another team's consumer, or read its
-        // metadata.
+        // Private modules, such as Kubernetes Filters, may belong to different teams in one namespace. Authenticating as a declared consumer would let them use another team's quota and read its metadata.
         let is_private = !self
             .context
             .borrow()
@@ -187,15 +191,16 @@ impl<'js> FinishedHook<'_, 'js> {
         }
         let name = text(name)?;
         self.check_name(&name)?;
-        Ok(Verdict::Declared(name))
+        Ok(AuthOutcome::Declared(name))
     }
 
     fn external_identity(&self, value: Value<'js>) -> rquickjs::Result<ExternalIdentity> {
-        // Errors and functions have a `name` too.
+        // Require a plain object, so that an `Error` or function is not mistaken for an identity because of its `name` property.
         if value.is_array() || !value.as_object().is_some_and(is_plain) {
-            return Err(self.type_error(EXPECTED));
+            return Err(self.type_error(INVALID_RESULT_MESSAGE));
         }
-        let json = to_json(self.ctx, &value)?.ok_or_else(|| self.type_error(EXPECTED))?;
+        let json =
+            to_json(self.ctx, &value)?.ok_or_else(|| self.type_error(INVALID_RESULT_MESSAGE))?;
         if json.len() > MAX_IDENTITY_BYTES {
             let message = format!(
                 "the identity exceeds {MAX_IDENTITY_BYTES} bytes as JSON: return less metadata"
@@ -203,7 +208,7 @@ impl<'js> FinishedHook<'_, 'js> {
             return Err(self.type_error(&message));
         }
         let identity: ExternalIdentity = serde_json::from_slice(&json)
-            .map_err(|error| self.type_error(&format!("{EXPECTED}: {error}")))?;
+            .map_err(|error| self.type_error(&format!("{INVALID_RESULT_MESSAGE}: {error}")))?;
         self.check_name(&identity.name)?;
         Ok(identity)
     }

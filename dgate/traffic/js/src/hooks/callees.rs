@@ -71,7 +71,7 @@ impl Callees for ReachableModules {
         Ok(Box::pin(async move {
             match task.join_next().await {
                 Some(Ok(result)) => result,
-                _ => Err("the called module has ended without a response".to_owned()),
+                _ => Err("the called module ended without returning a response".to_owned()),
             }
         }))
     }
@@ -90,7 +90,7 @@ fn count_call(caller: &Caller, exchange: &Exchange) -> Result<(), String> {
     let NestedCalls(count) = vars.get_or_insert_default();
     if *count >= MAX_NESTED_CALLS {
         return Err(format!(
-            "this request has reached its limit of {MAX_NESTED_CALLS} nested calls of service bindings"
+            "this request has reached its limit of {MAX_NESTED_CALLS} nested service binding calls"
         ));
     }
     *count += 1;

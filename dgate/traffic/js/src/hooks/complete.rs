@@ -1,5 +1,6 @@
-//! Runs the `requestComplete` export. It is a hook only in plugins and layers, because a module in
-//! a route's `modules` may already use the name.
+//! Runs the `requestComplete` hook after a request has finished.
+//!
+//! The hook is enabled only when the module runs as a plugin or tower layer. For backward compatibility it is ignored in a route's `modules`, where existing code may export an unrelated function with this name.
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
@@ -30,13 +31,13 @@ impl JsModule {
 
     pub(super) async fn complete(&self, ctx: &Exchange, head: &Parts, result: &Completion) {
         let mut request = incoming(ctx, &head.method, &head.uri, head.headers.clone(), None);
-        request.body_gone = result.bytes_in > 0;
+        request.is_body_unavailable = result.bytes_in > 0;
         let arguments = Arguments {
             hook: Hook::RequestComplete,
             request: Some(request),
             extra: ExtraArgument::Completion(Box::new(result.clone())),
         };
-        // The invocation logs and counts a failure.
+        // Ignore the result, because `invoke` already logs failures and records them in metrics.
         let _ = self.invoke(ctx, arguments, None, |_, _| Ok(())).await;
     }
 }

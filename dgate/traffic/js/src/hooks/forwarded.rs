@@ -1,5 +1,6 @@
-//! The request that a module's response modifier and error handler see: the one that this module
-//! forwarded in this call. Inner modules and concurrent calls cannot change it.
+//! Saves the head of the request that a module forwards, so that its response modifier and error handler can later read it as `ctx.request`.
+//!
+//! Each module saves a separate copy each time a request passes through it, so the copy is unaffected by later modules and by concurrent `ctx.next` calls.
 
 use super::JsModule;
 use super::arguments::incoming;
@@ -13,8 +14,7 @@ use std::sync::Arc;
 
 #[derive(Clone, Default)]
 pub(super) struct ForwardedHead {
-    /// The request without its body. `None` if the module cannot use it, because the copy costs a
-    /// third as much as a hook.
+    /// The request without its body. `None` if the module's later hooks never read it, because copying it would add about a third to the cost of a hook call.
     pub(super) request: Option<Incoming>,
     pub(super) negotiation: Negotiation,
 }
@@ -24,23 +24,23 @@ pub(super) struct ForwardedHead {
 struct ForwardedHeads(SmallVec<[(usize, ForwardedHead); 2]>);
 
 impl JsModule {
-    /// Saves the request head for later hooks. `may_be_used` is true if they may access
+    /// Saves the request head for later hooks. `needs_request` is true if they may access
     /// `ctx.request`.
     pub(super) fn save_head(
         &self,
         ctx: &Exchange,
         req: &Request,
         notable: NotableHeaders,
-        may_be_used: bool,
+        needs_request: bool,
     ) {
         let mut head = ForwardedHead {
             request: None,
             negotiation: Negotiation::new(req.method(), req.headers(), notable),
         };
         // A response with a `webSocket` needs the headers of the handshake.
-        if may_be_used || notable.has_upgrade {
+        if needs_request || notable.has_upgrade {
             let mut copy = incoming(ctx, req.method(), req.uri(), req.headers().clone(), None);
-            copy.body_gone = !req.body().is_end_stream();
+            copy.is_body_unavailable = !req.body().is_end_stream();
             head.request = Some(copy);
         }
         let mut locals = ctx.locals();
@@ -49,7 +49,7 @@ impl JsModule {
             .iter_mut()
             .find(|(module, _)| *module == self.address())
         {
-            Some((_, earlier)) => *earlier = head,
+            Some((_, existing)) => *existing = head,
             None => heads.push((self.address(), head)),
         }
     }
@@ -60,13 +60,13 @@ impl JsModule {
         let Some(ForwardedHeads(heads)) = locals.get() else {
             return ForwardedHead::default();
         };
-        let own = heads.iter().find(|(module, _)| *module == self.address());
-        own.map(|(_, head)| head.clone()).unwrap_or_default()
+        let entry = heads.iter().find(|(module, _)| *module == self.address());
+        entry.map(|(_, head)| head.clone()).unwrap_or_default()
     }
 
     /// Returns a copy with a separate identity, so that one module can appear twice in a stack and
     /// save a head for each.
-    pub(super) fn for_new_position(&self) -> Self {
+    pub(super) fn with_new_identity(&self) -> Self {
         Self(Arc::new(super::Inner::clone(&self.0)))
     }
 

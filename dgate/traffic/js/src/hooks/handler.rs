@@ -27,7 +27,7 @@ impl JsModule {
     ) -> BoxFuture<'a, Flow<Response>> {
         let (mut parts, body) = req.into_parts();
         // The backup keeps the data that the hook reads, until the hook has ended.
-        let (body, backup) = BodyBackup::split(body, BodySource::Handled);
+        let (body, backup) = BodyBackup::split(body, BodySource::HandlerRequest);
         let body_start = body.as_ref().map(BodyCursor::origin);
         let notable = NotableHeaders::from(&parts.headers);
         let negotiation = Negotiation::new(&parts.method, &parts.headers, notable);
@@ -77,7 +77,7 @@ impl JsModule {
                     }
                     Ok(*response)
                 }
-                // Boxed, because few requests need it.
+                // Box this rarely used path, so that it does not enlarge every request's future.
                 Err(error) => Box::pin(self.pass_through(ctx, error, backup, fallback)).await,
             }
         })
@@ -96,7 +96,7 @@ impl JsModule {
         let Some(next) = next else {
             return Err(error.into());
         };
-        if error.kind() != ErrorKind::Module || backup.is_touched() {
+        if error.kind() != ErrorKind::Module || backup.was_read() {
             return Err(error.into());
         }
         let Some(head) = PassThrough::take(ctx, &self.0.meta) else {
@@ -117,13 +117,13 @@ fn set_connecting_ip(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<Forw
     let address = ctx
         .client_ip()
         .and_then(|ip| HeaderValue::try_from(format_ip(ip)).ok());
-    let sent = headers.remove(CONNECTING_IP);
+    let client_value = headers.remove(CONNECTING_IP);
     if let Some(address) = address {
         drop(headers.try_insert(CONNECTING_IP, address));
     }
-    sent.map(|sent| {
+    client_value.map(|client_value| {
         Box::new(ForwardingProgress {
-            connecting_ip: Some(sent),
+            connecting_ip: Some(client_value),
             ..ForwardingProgress::default()
         })
     })

@@ -42,17 +42,17 @@ struct RequestEngines(Vec<(usize, Arc<EngineInstance>)>);
 struct RequestThread(usize);
 
 /// A hook's result, which is either ready or still pending.
-type CalledHook<T> = Either<Ready<T>, Pausable<T>>;
+type HookFuture<T> = Either<Ready<T>, Pausable<T>>;
 
-/// Applies `rest` to a modifier's result, without allocating if the result is ready.
+/// Applies `continuation` to a modifier's result, without allocating if the result is ready.
 #[inline]
 pub(super) fn then<'a, T: Send + 'static>(
-    step: CalledHook<T>,
-    rest: impl FnOnce(T) -> Flow<()> + Send + 'a,
+    hook_result: HookFuture<T>,
+    continuation: impl FnOnce(T) -> Flow<()> + Send + 'a,
 ) -> Modification<'a> {
-    match step {
-        Either::Left(ended) => Either::Left(ready(rest(ended.into_inner()))),
-        Either::Right(waiting) => Either::Right(Box::pin(waiting.map(rest))),
+    match hook_result {
+        Either::Left(ended) => Either::Left(ready(continuation(ended.into_inner()))),
+        Either::Right(waiting) => Either::Right(Box::pin(waiting.map(continuation))),
     }
 }
 
@@ -63,7 +63,7 @@ impl JsModule {
         let group = self.0.group.for_request(ctx);
         if self.0.isolation != Isolation::Request {
             let is_already_pinned =
-                hook == Hook::ResponseModifier && self.has(Hook::RequestModifier);
+                hook == Hook::ResponseModifier && self.has_hook(Hook::RequestModifier);
             return Some(group.engine_for((!is_already_pinned).then_some(ctx)));
         }
         let key = Arc::as_ptr(group) as usize;
@@ -101,7 +101,7 @@ impl JsModule {
         convert: impl for<'js> Fn(&FinishedHook<'_, 'js>, Value<'js>) -> rquickjs::Result<T>
         + Send
         + 'static,
-    ) -> CalledHook<Result<T, Error>> {
+    ) -> HookFuture<Result<T, Error>> {
         let hook = arguments.hook;
         let isolation = self.0.isolation;
         let (exchange, started_at) = match isolation {
@@ -111,7 +111,7 @@ impl JsModule {
         };
         let call = Call::with_forwarding(self.0.meta.clone(), exchange, forwarding);
         let convert = as_convert_fn(move |ctx, vm, value| {
-            let context = context_of(vm, hook)?;
+            let context = hook_context(vm, hook)?;
             Context::store_state(&context, ctx)?;
             let finished = FinishedHook {
                 ctx,
@@ -211,13 +211,13 @@ impl JsModule {
             let mut entry = FirstEntry::new(engine, call);
             match entry.enter(|ctx, vm| arguments.call(ctx, vm), &convert) {
                 Ok(Some(value)) if entry.has_no_pending_work() => {
-                    let took =
+                    let duration =
                         started_at.map_or(entry.entry_time(), |started_at| started_at.elapsed());
-                    run.count(entry.call(), true, took);
+                    run.count(entry.call(), true, duration);
                     entry.close();
                     Either::Left(ready(Ok(value)))
                 }
-                entered => run.proceed(entry.into_invocation(started_at), entered, convert),
+                entered => run.run_slow_path(entry.into_invocation(started_at), entered, convert),
             }
         };
         match pausable::run(first_entry) {
@@ -254,25 +254,30 @@ impl HookRun {
         }
     }
 
-    fn count(self, call: &Call, is_ok: bool, took: Duration) {
+    fn count(self, call: &Call, is_ok: bool, duration: Duration) {
         if !self.is_shadow {
-            call.module.metrics.record_run(self.hook, is_ok, took);
+            call.module.metrics.record_run(self.hook, is_ok, duration);
         }
     }
 
-    fn end<T>(self, call: &Call, result: Result<T, Failure>, took: Duration) -> Result<T, Error> {
-        self.count(call, self.is_ok(&result), took);
+    fn end<T>(
+        self,
+        call: &Call,
+        result: Result<T, Failure>,
+        duration: Duration,
+    ) -> Result<T, Error> {
+        self.count(call, self.is_ok(&result), duration);
         result.map_err(|failure| call.error(self.hook, failure))
     }
 
     /// The slow path, for a hook that failed, is still pending, or started background work.
     #[inline(never)]
-    fn proceed<T: Send + 'static>(
+    fn run_slow_path<T: Send + 'static>(
         self,
         mut invocation: Invocation,
         entered: Result<Option<T>, Failure>,
         convert: impl Convert<T>,
-    ) -> CalledHook<Result<T, Error>> {
+    ) -> HookFuture<Result<T, Error>> {
         if self.hook == Hook::RequestComplete {
             invocation = invocation.without_client();
         }
@@ -295,7 +300,7 @@ impl HookRun {
 }
 
 /// Returns the `ctx` of the hook that has just finished.
-fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<Class<'js, Context<'js>>> {
+fn hook_context<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<Class<'js, Context<'js>>> {
     if let Some(call) = &*vm.current.borrow() {
         let context = match hook {
             Hook::Fetch => vm.contexts.borrow().get(call.id).cloned(),

@@ -15,12 +15,12 @@ impl<S: Inner> Layer<S> for JsModule {
 
     fn layer(&self, inner: S) -> HookService {
         if self.authenticates() {
-            return HookLayer::new(self.for_new_position())
+            return HookLayer::new(self.with_new_identity())
                 .with_authenticate_hook()
                 .layer(inner);
         }
         if !self.exports_authenticate() {
-            return HookLayer::new(self.for_new_position().with_completion_hook()).layer(inner);
+            return HookLayer::new(self.with_new_identity().with_completion_hook()).layer(inner);
         }
         match self.plugin(serde_json::json!({})) {
             Ok(plugin) => plugin.layer(inner),

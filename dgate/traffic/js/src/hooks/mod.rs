@@ -95,22 +95,22 @@ impl JsModule {
         }))
     }
 
-    fn has(&self, hook: Hook) -> bool {
+    fn has_hook(&self, hook: Hook) -> bool {
         self.0.exports.contains(Hook::set(hook as usize))
     }
 
     /// Whether the module needs the request head after the request was sent.
     fn needs_stored_head(&self) -> bool {
-        self.has(Hook::ResponseModifier) || self.has(Hook::ErrorHandler)
+        self.has_hook(Hook::ResponseModifier) || self.has_hook(Hook::ErrorHandler)
     }
 
     /// Saves the data that the module's later hooks need before the request is forwarded.
-    fn forward(&self, ctx: &Exchange, req: &mut Request) {
+    fn prepare_forwarding(&self, ctx: &Exchange, req: &mut Request) {
         if !self.needs_stored_head() {
             return;
         }
         let notable = NotableHeaders::from(req.headers());
-        if notable.has_if_match && self.has(Hook::ResponseModifier) {
+        if notable.has_if_match && self.has_hook(Hook::ResponseModifier) {
             restore_if_match(req.headers_mut());
         }
         self.save_head(ctx, req, notable, self.0.may_use_sent_request);
@@ -131,8 +131,8 @@ impl JsModule {
         ctx: &'a Exchange,
         req: &'a mut Request,
     ) -> Modification<'a> {
-        if !self.has(Hook::RequestModifier) {
-            self.forward(ctx, req);
+        if !self.has_hook(Hook::RequestModifier) {
+            self.prepare_forwarding(ctx, req);
             return Either::Left(ready(Ok(())));
         }
         ctx.set_passed_module();
@@ -140,7 +140,7 @@ impl JsModule {
             .continues_on_error()
             .then(|| Box::new(req.headers().clone()));
         let notable = NotableHeaders::from(req.headers());
-        if self.has(Hook::ErrorHandler) {
+        if self.has_hook(Hook::ErrorHandler) {
             // If this hook fails, the module's own error handler runs and sees the original
             // request.
             self.save_head(ctx, req, notable, true);
@@ -156,7 +156,7 @@ impl JsModule {
             request: Some(incoming(ctx, req.method(), req.uri(), headers, cursor)),
             extra: ExtraArgument::Nothing,
         };
-        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+        let hook_result = self.invoke(ctx, arguments, None, move |finished, value| {
             let upload =
                 PendingUpload::find(finished.ctx, finished.vm, body_start.as_ref(), &value);
             let mut modified = finished.request(value, &negotiation)?;
@@ -167,7 +167,7 @@ impl JsModule {
             }
             Ok(modified)
         });
-        let modification = then(step, move |modified| {
+        let modification = then(hook_result, move |modified| {
             match modified {
                 Ok(modified) => modified.apply_to(req)?,
                 Err(error) if is_rejection(&error) => return Err(error.into()),
@@ -183,7 +183,7 @@ impl JsModule {
                     *req.body_mut() = body;
                 }
             }
-            self.forward(ctx, req);
+            self.prepare_forwarding(ctx, req);
             Ok(())
         });
         if has_body {
@@ -206,7 +206,7 @@ impl InPlaceModifiers for JsModule {
     }
 
     fn note_request(&self, ctx: &Exchange, req: &mut Request) {
-        self.forward(ctx, req);
+        self.prepare_forwarding(ctx, req);
     }
 
     fn modify_response<'a>(&'a self, ctx: &'a Exchange, res: &'a mut Response) -> Modification<'a> {
@@ -229,12 +229,12 @@ impl InPlaceModifiers for JsModule {
                 body: cursor,
             })),
         };
-        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+        let hook_result = self.invoke(ctx, arguments, None, move |finished, value| {
             finished.response(value, &negotiation)
         });
-        then(step, move |modified| {
+        then(hook_result, move |modified| {
             match modified {
-                Ok(ModifiedResponse::Same(status, headers, body)) => {
+                Ok(ModifiedResponse::InPlace(status, headers, body)) => {
                     *res.status_mut() = status;
                     replace_map(res.headers_mut(), headers.into_map());
                     *res.body_mut() = body;
@@ -301,7 +301,7 @@ impl Hooks for JsModule {
         let has_body = length.is_some_and(|length| length != "0")
             || head.headers.contains_key(http::header::TRANSFER_ENCODING);
         let mut request = incoming(ctx, &head.method, &head.uri, head.headers.clone(), None);
-        request.body_gone = has_body;
+        request.is_body_unavailable = has_body;
         let arguments = Arguments {
             hook: Hook::FetchUpstream,
             request: Some(request),

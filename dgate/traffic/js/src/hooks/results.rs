@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub(super) enum ModifiedRequest {
     /// The hook has not accessed the request.
     Untouched(Arc<RequestHead>, Body),
-    Same(SharedHeaders, Body),
+    InPlace(SharedHeaders, Body),
     Replaced(Box<ReplacementRequest>),
     Reply(Box<Response>),
 }
@@ -37,7 +37,7 @@ impl ModifiedRequest {
                 replace_map(req.headers_mut(), Arc::unwrap_or_clone(head).headers);
                 *req.body_mut() = body;
             }
-            Self::Same(headers, body) => {
+            Self::InPlace(headers, body) => {
                 replace_map(req.headers_mut(), headers.into_map());
                 *req.body_mut() = body;
             }
@@ -55,7 +55,7 @@ impl ModifiedRequest {
 
 /// The result of `responseModifier`.
 pub(super) enum ModifiedResponse {
-    Same(StatusCode, SharedHeaders, Body),
+    InPlace(StatusCode, SharedHeaders, Body),
     Replaced(Box<Response>),
 }
 
@@ -91,9 +91,9 @@ impl<'js> FinishedHook<'_, 'js> {
         negotiation: &Negotiation,
     ) -> rquickjs::Result<Response> {
         let socket = response.try_borrow()?.socket.as_deref().cloned();
-        let mut sent = JsResponse::send(response, self.ctx, self.vm, negotiation)?;
+        let mut native_response = JsResponse::send(response, self.ctx, self.vm, negotiation)?;
         let Some(socket) = socket else {
-            return Ok(sent);
+            return Ok(native_response);
         };
         let request = self.context.borrow_mut().original_request(self.vm)?;
         let request = request.map(|request| request.borrow().header_map());
@@ -102,9 +102,9 @@ impl<'js> FinishedHook<'_, 'js> {
             self.vm,
             socket,
             &request.unwrap_or_default(),
-            sent.headers_mut(),
+            native_response.headers_mut(),
         )?;
-        Ok(sent)
+        Ok(native_response)
     }
 
     /// Converts a request handler's result.
@@ -157,7 +157,7 @@ impl<'js> FinishedHook<'_, 'js> {
             let (headers, body) = original_request
                 .borrow_mut()
                 .return_to_gateway(self.ctx, self.vm)?;
-            return Ok(ModifiedRequest::Same(headers, body));
+            return Ok(ModifiedRequest::InPlace(headers, body));
         };
         let replacement = original_request.borrow().replace(self.ctx, self.vm, new)?;
         Ok(ModifiedRequest::Replaced(Box::new(replacement)))
@@ -188,7 +188,7 @@ impl<'js> FinishedHook<'_, 'js> {
                 chosen
                     .borrow_mut()
                     .return_to_gateway(self.ctx, self.vm, negotiation)?;
-            return Ok(ModifiedResponse::Same(status, headers, body));
+            return Ok(ModifiedResponse::InPlace(status, headers, body));
         }
         let mut response = self.send(chosen, negotiation)?;
         if lacks_body {
@@ -200,6 +200,7 @@ impl<'js> FinishedHook<'_, 'js> {
     /// The target for an item of `ctx.endpoints`, or `None` if that is no longer available. The
     /// service's own endpoints need no permission.
     fn endpoint_target(&self, value: &Value<'js>) -> rquickjs::Result<Option<Target>> {
+        // The `tried` property distinguishes an item of `ctx.endpoints` from other objects with an `id`.
         let item = value
             .as_object()
             .filter(|o| o.contains_key("tried").unwrap_or(false));

@@ -20,7 +20,7 @@ const LOG_TARGET: &str = "dgate::js::hooks::scheduled";
 
 /// The runtime for the timers and connections of all scheduled runs. It never shuts down, because
 /// `fetch` pools connections between runs.
-static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("dgate-runs")
@@ -49,7 +49,7 @@ impl JsModule {
     /// # Errors
     /// A description of what the function threw, or of the limit that it exceeded.
     pub fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), String> {
-        let driver = DRIVER
+        let job_runtime = RUNTIME
             .as_ref()
             .map_err(|error| format!("cannot start a thread: {error}"))?;
         let meta = &self.0.meta;
@@ -58,7 +58,7 @@ impl JsModule {
             meta.clone(),
             ExchangeRef::Strong(Exchange::new(Client::default())),
         );
-        let result = driver
+        let result = job_runtime
             .handle()
             .block_on(self.scheduled(call.clone(), cron, time));
         meta.metrics
@@ -81,12 +81,12 @@ impl JsModule {
     }
 
     async fn scheduled(&self, call: Arc<Call>, cron: &str, time: i64) -> Result<(), Failure> {
-        let own = call.clone();
+        let hook_call = call.clone();
         let begin = as_begin_fn(move |ctx, vm| {
             let missing =
                 || Exception::throw_type(ctx, "the module exports no function `scheduled`");
             let function = vm
-                .hook(own.module.index, Hook::Scheduled)
+                .hook(hook_call.module.index, Hook::Scheduled)
                 .ok_or_else(missing)?;
             let event = Object::new(ctx.clone())?;
             event.set("cron", cron)?;
@@ -94,8 +94,8 @@ impl JsModule {
             event.set("type", "scheduled")?;
             // `noRetry` does nothing, because runs are never retried.
             event.prop("noRetry", Function::new(ctx.clone(), || {})?)?;
-            let env = env::object(ctx, vm, &own.module.env)?;
-            let context = Context::new(own, None, None).into_object(vm)?;
+            let env = env::object(ctx, vm, &hook_call.module.env)?;
+            let context = Context::new(hook_call, None, None).into_object(vm)?;
             function.call((event, env, context))
         });
         let mut invocation =

@@ -16,8 +16,8 @@ impl Invocation {
     /// Moves an unfinished hook to a background task. Returns false if the hook should end now
     /// instead.
     pub(super) fn continue_without_client(&mut self) -> bool {
-        let has_sockets = self.engine.resources.lifetimes.has_sockets();
-        if self.call.exceeded.get().is_some() || !has_sockets && !self.may_be_shared() {
+        let has_sockets = self.engine.resources.socket_lifetime.has_sockets();
+        if self.call.exceeded.get().is_some() || !has_sockets && !self.has_shareable_operations() {
             return false;
         }
         let Ok(runtime) = Handle::try_current() else {
@@ -49,7 +49,7 @@ impl Invocation {
             let operations = this.operations();
             let waits = this
                 .enter(|_, vm, call| Ok(Some(vm.is_waiting(call) && vm.are_timers(&operations))))?;
-            let continues = waits == Some(true) && this.may_be_shared();
+            let continues = waits == Some(true) && this.has_shareable_operations();
             Ok((!continues).then_some(()))
         };
         self.run_until(entry).await
@@ -95,9 +95,10 @@ impl Invocation {
             }
             self.stop_awaiting();
             self.run_timers().await?;
-            // The hook may have called `waitUntil`, and other hooks may have begun.
+            // Check again, because while the timers ran, the hook may have called `waitUntil`, or new hooks may have started that depend on its operations.
             is_needed = self.has_wait_until()
-                || self.may_be_shared() && self.engine.occupancy.awaited.load(Relaxed) > 0;
+                || self.has_shareable_operations()
+                    && self.engine.occupancy.awaited.load(Relaxed) > 0;
             if !is_needed {
                 return Ok(());
             }
@@ -106,7 +107,7 @@ impl Invocation {
 
     /// The body of the background task.
     async fn run_without_client(mut self, is_needed: bool) {
-        let ended = if self.engine.resources.lifetimes.has_sockets() {
+        let ended = if self.engine.resources.socket_lifetime.has_sockets() {
             self.run_to_end().await
         } else {
             self.run_abandoned(is_needed).await

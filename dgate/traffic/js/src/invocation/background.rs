@@ -6,6 +6,8 @@
 //! the active request, `waitUntil`, a stream's receiver, or another hook in the same engine that
 //! awaits a promise stored in a global. Exceeding a limit cancels them immediately.
 //!
+//! Each engine counts its *awaited* invocations: those whose result a request, `waitUntil` or a stream still needs. The gateway cannot tell which promises they depend on, so it keeps other invocations' leftover operations running until that count reaches zero.
+//!
 //! Cancelled work never looks complete: streams end with an error, and promises are rejected. If
 //! another invocation is active, it performs the rejections, so that rejection handlers can start
 //! new operations.
@@ -18,7 +20,7 @@ use crate::engine::code::Hook;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::metrics::{SENDING_STREAM, WAIT_UNTIL};
 use crate::engine::pausable::Pausable;
-use crate::engine::resources::Lifetimes;
+use crate::engine::resources::SocketLifetime;
 use dgate_core::internal::ExchangeInternals;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -42,7 +44,7 @@ impl Invocation {
     }
 
     /// Whether there are operations that another hook may wait for.
-    pub(super) fn may_be_shared(&self) -> bool {
+    pub(super) fn has_shareable_operations(&self) -> bool {
         self.operation_count() > self.call.unshared_operations()
     }
 
@@ -54,7 +56,7 @@ impl Invocation {
             Some(Hook::Authenticate | Hook::RequestModifier | Hook::FetchUpstream) => {
                 self.operation_count() > 0 || self.call.reactions.load(Relaxed) > 0
             }
-            Some(_) => self.may_be_shared() && self.call.exchange().is_tracked(),
+            Some(_) => self.has_shareable_operations() && self.call.exchange().is_tracked(),
         };
         has_work && !self.call.exchange().has_ended()
     }
@@ -74,7 +76,7 @@ impl Invocation {
             return true;
         }
         // The count includes this invocation.
-        self.may_be_shared() && self.engine.occupancy.awaited.load(Relaxed) > 1
+        self.has_shareable_operations() && self.engine.occupancy.awaited.load(Relaxed) > 1
     }
 
     /// Moves the remaining operations into a new invocation.
@@ -98,7 +100,7 @@ impl Invocation {
             let must_queue = poll_fn(|cx| {
                 loop {
                     if let Poll::Ready(end) = self.poll_entries(cx, entry) {
-                        if end.is_err() && self.is_idle_at_wall() {
+                        if end.is_err() && self.is_harmless_timeout() {
                             self.stop_awaiting();
                         }
                         return Poll::Ready(end.map(|_| true));
@@ -113,7 +115,7 @@ impl Invocation {
                     }
                     self.shadow_work = None;
                     self.stop_awaiting();
-                    if !self.may_be_shared() || occupancy.awaited.load(SeqCst) == 0 {
+                    if !self.has_shareable_operations() || occupancy.awaited.load(SeqCst) == 0 {
                         return Poll::Ready(Ok(false));
                     }
                     ready!(none_awaited.as_mut().poll(cx));
@@ -129,7 +131,7 @@ impl Invocation {
 
     /// Whether `limits.wall` cancelled only work that was not passed to `waitUntil`, such as a
     /// forgotten timer. This is not a failure.
-    fn is_idle_at_wall(&self) -> bool {
+    fn is_harmless_timeout(&self) -> bool {
         self.call.exceeded.get() == Some(&Limit::Wall) && self.call.background.load(Relaxed) == 0
     }
 
@@ -191,7 +193,7 @@ impl Invocation {
     /// Cancels all remaining operations.
     fn end(&mut self) {
         close(&self.call);
-        if self.engine.resources.lifetimes == Lifetimes::PerRequest {
+        if self.engine.resources.socket_lifetime == SocketLifetime::PerRequest {
             self.engine.resources.close_sockets_opened_by(&self.call);
         }
         self.call.take_inherited(&mut self.started);
@@ -249,7 +251,7 @@ impl Drop for Invocation {
         }
         self.call.take_inherited(&mut self.started);
         let resources = &self.engine.resources;
-        if resources.lifetimes == Lifetimes::PerEngine
+        if resources.socket_lifetime == SocketLifetime::PerEngine
             && self.is_awaited
             && self.call.exceeded.get().is_some()
             && resources.socket_count() > 0

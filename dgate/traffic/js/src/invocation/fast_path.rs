@@ -68,9 +68,9 @@ impl FirstEntry {
     /// Whether the hook left no operations, continuations or registration in the engine.
     #[inline]
     pub(crate) fn has_no_pending_work(&self) -> bool {
-        let is_known = self.call.registered.load(Relaxed) || self.call.settled.load(Relaxed);
+        let is_registered = self.call.registered.load(Relaxed) || self.call.settled.load(Relaxed);
         let may_resume = self.call.reactions.load(Relaxed) > 0 || self.call.has_inherited();
-        self.started.is_empty() && !is_known && !may_resume
+        self.started.is_empty() && !is_registered && !may_resume
     }
 
     /// Returns the duration measured by the engine, which saves most hooks from reading the clock

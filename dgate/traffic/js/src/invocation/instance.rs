@@ -21,7 +21,7 @@ use crate::engine::queue::{EngineQueue, on_worker};
 use crate::engine::raw::interrupts::InterruptHandler;
 use crate::engine::raw::promises::address;
 use crate::engine::raw::{self, Memory, fiber};
-use crate::engine::resources::{EngineResources, Lifetimes};
+use crate::engine::resources::{EngineResources, SocketLifetime};
 use crate::engine::vm::{Rejection, Vm, vm};
 use crate::engine::watchdog::{self, BLOCKING_THRESHOLD};
 use dgate_core::hook::HookSet;
@@ -106,14 +106,14 @@ impl EngineInstance {
         let runtime = context.runtime();
         let clock = Clock::new();
         runtime.set_max_stack_size(fiber::JAVASCRIPT_BYTES);
-        let watched = clock.clone();
+        let interrupt_clock = clock.clone();
         let heap = memory.clone();
         let queue = clock.queue.clone();
         let interrupts = InterruptHandler::install(&context, &memory, move || {
-            if may_continue(&watched) {
+            if may_continue(&interrupt_clock) {
                 return false;
             }
-            if watched.take_deferred_interrupt() {
+            if interrupt_clock.take_deferred_interrupt() {
                 heap.request_interrupt();
                 return false;
             }
@@ -140,7 +140,10 @@ impl EngineInstance {
             context,
             clock,
             memory,
-            resources: EngineResources::new(code.lifetimes, code.own_modules.clone()),
+            resources: EngineResources::new(
+                code.socket_lifetime,
+                code.background_identities.clone(),
+            ),
             affinity: WorkerAffinity::new(),
             slow: AtomicBool::new(false),
             occupancy: Occupancy::default(),
@@ -222,7 +225,7 @@ impl EngineInstance {
             && self
                 .clock
                 .running()
-                .is_some_and(|(took, _)| took > STALL_THRESHOLD)
+                .is_some_and(|(duration, _)| duration > STALL_THRESHOLD)
     }
 
     /// Runs an action in the engine for an invocation, followed by all pending jobs. New operations
@@ -277,7 +280,7 @@ impl EngineInstance {
                 message.unwrap_or_else(|| "a host function panicked".to_owned()),
             ))
         });
-        if self.resources.lifetimes == Lifetimes::PerEngine && call.role == Role::Hook {
+        if self.resources.socket_lifetime == SocketLifetime::PerEngine && call.role == Role::Hook {
             self.affinity.record_request(call);
         }
         for call in new_calls {
@@ -312,19 +315,19 @@ impl EngineInstance {
         // Run jobs even after an exception or interrupt, because other invocations may depend on
         // them.
         if vm.run_jobs(ctx) && !vm.unhandled.borrow().is_empty() {
-            workers::announce_rejections(ctx, vm);
+            workers::dispatch_rejection_events(ctx, vm);
             vm.run_jobs(ctx);
         }
         // A stale exception would make the next `import()` fail, even in another request.
         let has_stale_exception = cfg!(debug_assertions) && ctx.has_exception();
         vm.check_socket_callback();
-        let (took, mut spent) = self.clock.spent();
+        let (duration, mut spent) = self.clock.spent();
         call.add_cpu_time(spent);
         if let Some(summary) = vm.end_entry(call) {
             spent += summary.spent;
             *new_calls = summary.new_calls;
         }
-        self.record_time(call, took, spent);
+        self.record_time(call, duration, spent);
         // Check the flag, because an out-of-memory error can be caught or lost with its job.
         if self.memory.exceeded() {
             result = Err(Failure::Limit(Limit::Memory));
@@ -367,19 +370,20 @@ impl EngineInstance {
         }
         call.exchange().discard_shadow();
         vm.contexts.borrow_mut().remove(call.id);
-        Failure::error("sockets are not possible in a shadow copy of a request".to_owned())
+        Failure::error("sockets are not allowed in a shadow copy of a request".to_owned())
     }
 
     /// Records the duration and the CPU time of an entry, and reports a slow one.
     #[inline]
-    fn record_time(&self, call: &Call, took: Duration, spent: Duration) {
-        call.last_entry_nanos.store(took.as_nanos() as u64, Relaxed);
+    fn record_time(&self, call: &Call, duration: Duration, spent: Duration) {
+        call.last_entry_nanos
+            .store(duration.as_nanos() as u64, Relaxed);
         self.queue.record(spent);
-        self.slow.store(took > SLOW_ENTRY, Relaxed);
-        if took > SLOW_ENTRY {
-            call.module.record_blocking_time(&call.exchange(), took);
+        self.slow.store(duration > SLOW_ENTRY, Relaxed);
+        if duration > SLOW_ENTRY {
+            call.module.record_blocking_time(&call.exchange(), duration);
         }
-        if took > BLOCKING_THRESHOLD
+        if duration > BLOCKING_THRESHOLD
             && self.clock.since_pause() > BLOCKING_THRESHOLD
             && self.code.isolated.is_none()
         {
@@ -390,7 +394,7 @@ impl EngineInstance {
                 trace_id = call.exchange().trace_id(),
                 namespace = &*call.module.namespace,
                 module = &*call.module.name,
-                seconds = took.as_secs_f64(),
+                seconds = duration.as_secs_f64(),
                 "a module blocked its thread for a long time and delayed other work",
             );
         }

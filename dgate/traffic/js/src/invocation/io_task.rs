@@ -1,6 +1,8 @@
 //! The task that polls an engine's sockets and timers, even between requests.
 //!
 //! It holds only a weak reference to the engine and exits when the engine closes. If the engine
+//!
+//! The task also drains a *retired* engine, which is one that accepts no new requests. *Entering* an engine means locking it and running JavaScript.
 //! moves to another worker, the task follows, so that two workers never contend for one engine.
 
 use super::instance::EngineInstance;
@@ -28,7 +30,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(10);
 const SOCKET_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a retired engine may keep active sockets, as a multiple of `limits.wall`.
-const MAX_DRAIN_IN_WALLS: u32 = 10;
+const DRAIN_TIMEOUT_FACTOR: u32 = 10;
 
 struct EngineIoTask {
     engine: Weak<EngineInstance>,
@@ -117,7 +119,7 @@ impl EngineIoTask {
         let module = &self.call.module;
         self.resources.close_idle_sockets(module.limits.wall);
         let retired_at = *self.retired_at.get_or_insert_with(Instant::now);
-        let max_drain = module.limits.wall.saturating_mul(MAX_DRAIN_IN_WALLS);
+        let max_drain = module.limits.wall.saturating_mul(DRAIN_TIMEOUT_FACTOR);
         if retired_at.elapsed() < max_drain || self.resources.socket_count() == 0 {
             return;
         }

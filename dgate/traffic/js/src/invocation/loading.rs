@@ -25,9 +25,9 @@ pub(super) fn set_imports(runtime: &Runtime, code: &Arc<Code>) {
             return Some(name.to_owned());
         }
         let mut modules = resolver_code.names.iter().zip(&*resolver_code.top_level);
-        let is_v1 = modules.any(|(name, module)| module.old.is_some() && name == base);
-        if is_v1 && let Some(old) = builtins::v1::import(name) {
-            return Some(old.to_owned());
+        let is_v1 = modules.any(|(name, module)| module.legacy.is_some() && name == base);
+        if is_v1 && let Some(legacy) = builtins::v1::import(name) {
+            return Some(legacy.to_owned());
         }
         let lowercase = builtins::v1::lowercase_sibling(name).filter(|_| is_v1);
         let name = lowercase.as_deref().unwrap_or(name);
@@ -102,8 +102,8 @@ pub(super) fn load<'js>(
                     .and_then(|_| exported_json(ctx, &exports, "credentials")),
             );
         }
-        if let Some(old) = top_level.old {
-            exports = builtins::v1::adapt(ctx, exports, old)?;
+        if let Some(legacy) = top_level.legacy {
+            exports = builtins::v1::adapt(ctx, exports, legacy)?;
         }
         exports = workers::adapt_entrypoint(&vm, exports)?;
         let mut found = functions(&exports)?;
@@ -150,10 +150,10 @@ fn settled_value<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Resul
     if let Some(value) = promise.result::<Value>() {
         return value;
     }
-    let message = if vm.has_deferred() && vm.resources.lifetimes.has_sockets() {
-        "top-level await is not possible here, because connections and timers start with the first request: write `const ready = client.connect()`, and await `ready` in the handler"
+    let message = if vm.has_deferred() && vm.resources.socket_lifetime.has_sockets() {
+        "top-level await is not supported here, because connections and timers start with the first request: write `const ready = client.connect()`, and await `ready` in the handler"
     } else {
-        "top-level await is not possible here: use await inside hooks"
+        "top-level await is not supported here: use await inside hooks"
     };
     Err(rquickjs::Exception::throw_type(ctx, message))
 }

@@ -250,13 +250,13 @@ impl Invocation {
             if let Some(value) = poll_fn(|cx| self.poll_entries(cx, &mut entry)).await? {
                 return Ok(value);
             }
-            // Boxed, because few invocations need it.
+            // Box this rarely used path, so that it does not enlarge every invocation's future.
             let queued = Box::pin(self.enter_queued(move |this| (entry(this), entry)));
-            let (result, back) = queued.await?;
+            let (result, returned_entry) = queued.await?;
             if let Some(value) = result? {
                 return Ok(value);
             }
-            entry = back;
+            entry = returned_entry;
         }
     }
 
@@ -274,8 +274,8 @@ impl Invocation {
             self.call.take_inherited(&mut self.started);
             self.operations
                 .poll_all(cx, &mut self.started, &mut self.ended);
-            // Background work that sends nothing must end, even if it reads an endless stream.
-            if self.call.has_streamed()
+            // Stream activity resets the limits only while the hook is running or sending a stream. Otherwise, background work that reads an endless stream would never time out.
+            if self.call.take_stream_activity()
                 && self.renews_limits
                 && (self.stage == Stage::Running || self.call.open_streams() > 0)
             {

@@ -43,12 +43,12 @@ impl Operations {
         for started in started.drain(..) {
             self.push(started);
         }
-        let known = ended.len();
+        let previous_len = ended.len();
         while let Poll::Ready(end) = self.poll_next(cx) {
             ended.push_back(end);
         }
-        if ended.len() > known + 1 {
-            sort_immediate_timers(&mut ended.make_contiguous()[known..]);
+        if ended.len() > previous_len + 1 {
+            sort_immediate_timers(&mut ended.make_contiguous()[previous_len..]);
         }
     }
 

@@ -49,7 +49,7 @@ impl Invocation {
             return false;
         }
         let exchange = self.call.exchange();
-        // A shadow request can be abandoned without reporting its end.
+        // Suspend the clock only if the request is certain to report its end. A shadow request can be dropped without doing so, which would leave the invocation running forever.
         self.call.module.limits.is_default_wall && exchange.is_tracked() && !exchange.is_shadow()
     }
 

@@ -118,7 +118,7 @@ impl Gateway {
         collection: String,
         request: StateRequest,
     ) -> Result<Value, StateFailure> {
-        let collection = self.state.name_for(collection);
+        let collection = self.state.resolve_name(collection);
         request
             .execute(&*self.state, &self.namespace, &collection)
             .await
@@ -169,6 +169,7 @@ impl HostEnvironment for TestEnvironment {
         let request = std::mem::take(request);
         Some(Box::pin(async move {
             let file_context = file_context.upgrade().ok_or("the test has ended")?;
+            // ID 0 selects the test's `fetch` mocks instead of a mock upstream.
             super::mock_servers::serve(&file_context, 0, url, request).await
         }))
     }
@@ -221,7 +222,7 @@ impl HostEnvironment for TestEnvironment {
 #[derive(Default)]
 pub(super) struct Collections {
     /// `None` for the test code itself, which has no gateway.
-    known: Option<HashMap<String, CollectionSettings>>,
+    settings_by_name: Option<HashMap<String, CollectionSettings>>,
     /// Set when the gateway is built.
     bindings: OnceLock<Vec<KvBinding>>,
     documents: MemoryState,
@@ -257,15 +258,15 @@ impl Collections {
             let ttl = item["ttl"]
                 .as_str()
                 .and_then(|t| t.parse::<units::Duration>().ok());
-            let declared = CollectionSettings {
+            let settings = CollectionSettings {
                 schema: item.get("schema").cloned(),
                 ttl: ttl.map(Into::into),
             };
-            Some((item["name"].as_str()?.to_owned(), declared))
+            Some((item["name"].as_str()?.to_owned(), settings))
         };
         let items = options.as_array().into_iter().flatten();
         Self {
-            known: Some(items.filter_map(parse_collection).collect()),
+            settings_by_name: Some(items.filter_map(parse_collection).collect()),
             ..Self::default()
         }
     }
@@ -291,7 +292,7 @@ impl Collections {
     }
 
     /// Resolves a collection name, which tests may also give as the name of a KV binding.
-    fn name_for(&self, name: String) -> String {
+    fn resolve_name(&self, name: String) -> String {
         if self.find(&name).is_ok() {
             return name;
         }
@@ -303,9 +304,12 @@ impl Collections {
         let is_bound = self
             .bindings()
             .any(|binding| binding.collection == collection);
-        let declared = self.known.as_ref().and_then(|known| known.get(collection));
-        declared.or(is_bound.then_some(&NO_SETTINGS)).ok_or_else(|| {
-            if self.known.is_none() {
+        let settings = self
+            .settings_by_name
+            .as_ref()
+            .and_then(|settings_by_name| settings_by_name.get(collection));
+        settings.or(is_bound.then_some(&NO_SETTINGS)).ok_or_else(|| {
+            if self.settings_by_name.is_none() {
                 return no_stores();
             }
             let message = format!(
@@ -330,13 +334,13 @@ impl DocumentStore for Collections {
         condition: Precondition,
         ttl: Option<Duration>,
     ) -> Result<StateRecord, StateFailure> {
-        let declared = self.find(path.collection)?;
-        if declared.schema.is_some() {
+        let settings = self.find(path.collection)?;
+        if settings.schema.is_some() {
             let value: Value = serde_json::from_str(&data)
                 .map_err(|e| StoreError::new("invalid", e.to_string()))?;
-            declared.check(&value)?;
+            settings.check(&value)?;
         }
-        let ttl = ttl.or(declared.ttl);
+        let ttl = ttl.or(settings.ttl);
         self.documents.write(path, data, condition, ttl).await
     }
 
@@ -345,12 +349,12 @@ impl DocumentStore for Collections {
         path: DocumentPath<'_>,
         increment: &Increment,
     ) -> Result<i64, StateFailure> {
-        let declared = self.find(path.collection)?;
+        let settings = self.find(path.collection)?;
         let mut increment = increment.clone();
-        increment.ttl = increment.ttl.or(declared.ttl.map(Into::into));
+        increment.ttl = increment.ttl.or(settings.ttl.map(Into::into));
         Ok(self
             .documents
-            .increment_if(path, &increment, |data| declared.check(data))?)
+            .increment_if(path, &increment, |data| settings.check(data))?)
     }
 
     async fn remove(

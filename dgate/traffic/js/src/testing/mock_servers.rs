@@ -49,7 +49,7 @@ pub(super) fn listen(
         loop {
             tokio::select! {
                 accepted = listener.accept() => {
-                    // This is an error of the connection, not of the listener.
+                    // An accept error affects only that connection, so keep listening.
                     let Ok((stream, _)) = accepted else { continue };
                     let _ = stream.set_nodelay(true);
                     connections.spawn(serve_connection(file_context.clone(), id, address, stream));

@@ -17,7 +17,7 @@ use crate::engine::env::Env;
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::host_environment::LogRecord;
 use crate::engine::links::Links;
-use crate::engine::module_info::{Limits, ModuleInfo, OwnNames, Permissions};
+use crate::engine::module_info::{CustomProperties, Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
 use crate::invocation::Invocation;
@@ -329,7 +329,7 @@ impl FileContext {
             failures: ModuleInfo::failure_rate_limit(),
             warnings: Arc::default(),
             read_secrets: Arc::default(),
-            own_names: OwnNames::default(),
+            custom_properties: CustomProperties::default(),
             index: 0,
         };
         let exchange = ExchangeRef::Strong(Exchange::new(Client::default()));

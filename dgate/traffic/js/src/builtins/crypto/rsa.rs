@@ -55,7 +55,7 @@ impl KeyUsage {
     fn check(self) -> Result<(), CryptoError> {
         match self.padding {
             Padding::Oaep => Ok(()),
-            _ => signing(self, self.default_salt()).map(|_| ()),
+            _ => signature_encoding(self, self.default_salt()).map(|_| ()),
         }
     }
 
@@ -97,7 +97,7 @@ impl Public {
         if n.len() > MAX_COMPONENT_BYTES || n.len() * 8 < 2048 + n[0].leading_zeros() as usize {
             return Err(INVALID_KEY);
         }
-        let parameters = verifying(usage, usage.default_salt())?;
+        let parameters = verification_parameters(usage, usage.default_salt())?;
         let key = ParsedPublicKey::new(parameters, der).map_err(|_| INVALID_KEY)?;
         Ok(Self {
             usage,
@@ -115,7 +115,7 @@ impl Public {
     pub(super) fn from_jwk(usage: KeyUsage, jwk: &Jwk) -> Result<Self, CryptoError> {
         let n = number(jwk, "n")?;
         let e = number(jwk, "e")?;
-        let parameters = verifying(usage, usage.default_salt())?;
+        let parameters = verification_parameters(usage, usage.default_salt())?;
         // Encoded to DER, because the DER parser validates the key.
         let key = RsaPublicKeyComponents { n, e }.to_parsed_public_key(parameters);
         let key: PublicKeyX509Der = key
@@ -145,7 +145,10 @@ impl Public {
             return Ok(self.key.verify_sig(data, signature).is_ok());
         }
         let salt = self.usage.salt(salt, &self.n);
-        let key = ParsedPublicKey::new(verifying(self.usage, salt)?, self.key.as_ref());
+        let key = ParsedPublicKey::new(
+            verification_parameters(self.usage, salt)?,
+            self.key.as_ref(),
+        );
         Ok(key
             .map_err(|_| INVALID_KEY)?
             .verify_sig(data, signature)
@@ -242,7 +245,7 @@ impl Private {
     }
 
     pub(super) fn sign(&self, data: &[u8], salt: u32) -> Result<Vec<u8>, CryptoError> {
-        let encoding = signing(
+        let encoding = signature_encoding(
             self.usage,
             self.usage.salt(salt, self.modulus_and_exponent().0),
         )?;
@@ -346,7 +349,10 @@ const UNSUPPORTED_SHA1: CryptoError = CryptoError::NotSupported(
     "SHA-1 is not supported for RSA signatures, except to verify RSASSA-PKCS1-v1_5",
 );
 
-fn verifying(usage: KeyUsage, salt: Salt) -> Result<&'static RsaParameters, CryptoError> {
+fn verification_parameters(
+    usage: KeyUsage,
+    salt: Salt,
+) -> Result<&'static RsaParameters, CryptoError> {
     match (usage.padding, usage.hash) {
         (Padding::Pkcs1, Hash::Sha1) => {
             Ok(&signature::RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY)
@@ -370,7 +376,10 @@ fn verifying(usage: KeyUsage, salt: Salt) -> Result<&'static RsaParameters, Cryp
     }
 }
 
-fn signing(usage: KeyUsage, salt: Salt) -> Result<&'static RsaSignatureEncoding, CryptoError> {
+fn signature_encoding(
+    usage: KeyUsage,
+    salt: Salt,
+) -> Result<&'static RsaSignatureEncoding, CryptoError> {
     match (usage.padding, usage.hash) {
         (Padding::Oaep, _) => Err(CryptoError::Operation("this key cannot sign")),
         (_, Hash::Sha1) => Err(UNSUPPORTED_SHA1),

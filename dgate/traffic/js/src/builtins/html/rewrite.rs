@@ -56,11 +56,13 @@ fn start(
         return Err(Exception::throw_range(&ctx, message));
     }
     let vm = vm(&ctx)?;
+    // Estimate the parsers' memory as 8 KiB plus 128 bytes per byte of selector source.
     let fixed_charge = vm.charge(&ctx, 8 * 1024 + 128 * length)?;
     let mut plan = Plan {
         rules: Vec::new(),
         encoding,
         universal_selector: None,
+        // Allow one bit per rule in each of the two parsers, and (below) 16 bytes per combinator.
         element_bytes: ELEMENT_BYTES + rules.len() / 4,
     };
     for rule in rules {

@@ -26,6 +26,7 @@ static SYSTEM_ZONE: LazyLock<Option<String>> = LazyLock::new(|| {
     };
     let found = path.to_str()?.rsplit("zoneinfo/").next()?;
     let found = name(Text(found.trim_start_matches("posix/").to_owned()))?;
+    // `Factory` is the database's placeholder for an unconfigured time zone.
     (found != "Factory").then_some(found)
 });
 

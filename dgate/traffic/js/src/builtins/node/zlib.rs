@@ -39,7 +39,7 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 }
 
 /// Maps a `zlib_codec.ts` format to the HTTP content coding with the same memory requirements.
-fn coding_of(format: &str) -> Format {
+fn coding_for_format(format: &str) -> Format {
     match format {
         "brotli" => Format::Brotli,
         "zstd" => Format::Zstd,
@@ -48,7 +48,7 @@ fn coding_of(format: &str) -> Format {
 }
 
 fn encoder(ctx: Ctx<'_>, Text(format): Text, level: i32) -> Result<Class<'_, ZlibCodec>> {
-    let size = match coding_of(&format) {
+    let size = match coding_for_format(&format) {
         Format::Brotli | Format::Zstd => OTHER_ENCODER_BYTES,
         Format::Gzip | Format::Deflate => DEFLATE_ENCODER_BYTES,
     };
@@ -74,7 +74,7 @@ fn encoder(ctx: Ctx<'_>, Text(format): Text, level: i32) -> Result<Class<'_, Zli
 
 /// Creates a decoder. `first` is the first input byte, which determines the Brotli window size.
 fn decoder(ctx: Ctx<'_>, Text(format): Text, first: u8) -> Result<Class<'_, ZlibCodec>> {
-    let coding = coding_of(&format);
+    let coding = coding_for_format(&format);
     if coding == Format::Brotli && has_large_brotli_window(first) {
         return Err(Exception::throw_type(&ctx, "the window is too large"));
     }

@@ -37,7 +37,7 @@ pub(crate) struct Connecting {
 impl Connecting {
     /// Returns whether a `fetch` with `Upgrade` should give the module a `WebSocket` object.
     /// `has_client` is set if the `fetch` forwards the client's own upgrade request.
-    pub(crate) fn is_wanted(
+    pub(crate) fn should_expose_socket(
         call: &Call,
         protocol: &HeaderValue,
         headers: &HeaderMap,
@@ -48,7 +48,7 @@ impl Connecting {
         }
         // A request through a service binding may arrive over an in-memory pipe, which cannot be
         // tunnelled.
-        if call.module.sockets.is_mentioned || call.module.links.caller.is_some() {
+        if call.module.sockets.is_used_in_source || call.module.links.caller.is_some() {
             return true;
         }
         // Prefer a tunnel, which is cheaper and preserves WebSocket extensions.
@@ -62,7 +62,7 @@ impl Connecting {
     }
 
     pub(crate) fn new(ctx: &Ctx<'_>, call: &Call) -> Result<Box<Self>> {
-        let allowed = call.may_write("a WebSocket");
+        let allowed = call.check_side_effect("a WebSocket");
         allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
         let module = &call.module;
         let Some(permit) = module.count_socket() else {
@@ -110,8 +110,8 @@ impl Connecting {
     }
 
     /// Validates a 101 response and spawns the connection task.
-    pub(crate) fn finish(mut self, call: Arc<Call>, answer: FetchResponse) -> Outcome {
-        let headers = answer.response.headers();
+    pub(crate) fn finish(mut self, call: Arc<Call>, fetch_response: FetchResponse) -> Outcome {
+        let headers = fetch_response.response.headers();
         let is_valid = headers.get(UPGRADE).is_some_and(handshake::is_websocket)
             && headers.get(SEC_WEBSOCKET_ACCEPT) == Some(&handshake::accept(&self.key))
             && !headers.contains_key(SEC_WEBSOCKET_EXTENSIONS);
@@ -134,7 +134,7 @@ impl Connecting {
         });
         let close_guard = CloseOnDrop { end, call };
         Outcome::Object(Box::new(Connected {
-            answer,
+            fetch_response,
             close_guard,
         }))
     }
@@ -142,14 +142,14 @@ impl Connecting {
 
 /// A successful handshake, which becomes a `Response` with a `webSocket` property.
 struct Connected {
-    answer: FetchResponse,
+    fetch_response: FetchResponse,
     close_guard: CloseOnDrop,
 }
 
 impl IntoObject for Connected {
     fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         let Self {
-            answer,
+            fetch_response,
             close_guard,
         } = *self;
         let vm = vm(ctx)?;
@@ -164,7 +164,7 @@ impl IntoObject for Connected {
             drop(close_guard);
             Outcome::Undefined
         })?;
-        let value = Box::new(answer).into_object(ctx)?;
+        let value = Box::new(fetch_response).into_object(ctx)?;
         let socket = socket_function(ctx, "connected")?.call((handle, value.clone()))?;
         if let Some(response) = as_response(&value) {
             response.try_borrow_mut()?.socket = Some(Box::new(socket));

@@ -54,7 +54,7 @@ struct Shared {
     /// Counts towards the module's limit on sockets and WebSockets.
     permit: Option<SocketReservation>,
     /// Counts the socket in the module's metrics.
-    counted: Option<CountedSocket>,
+    metrics_guard: Option<CountedSocket>,
     bytes_written: u64,
     /// The total number of bytes sent and received.
     bytes_transferred: u64,
@@ -118,7 +118,7 @@ impl Connection {
             abort_handles: Vec::new(),
             registration: None,
             permit: None,
-            counted: None,
+            metrics_guard: None,
             bytes_written: 0,
             bytes_transferred: 0,
             write_waker: Waker::noop().clone(),
@@ -132,14 +132,18 @@ impl Connection {
         Arc::<Mutex<Shared>>::downgrade(&self.0)
     }
 
-    pub(super) fn count_in_engine(&self, registration: SocketRegistration) {
+    pub(super) fn set_registration(&self, registration: SocketRegistration) {
         self.0.lock().registration = Some(Arc::new(registration));
     }
 
-    pub(super) fn count_in_module(&self, permit: SocketReservation, counted: CountedSocket) {
+    pub(super) fn set_module_guards(
+        &self,
+        permit: SocketReservation,
+        metrics_guard: CountedSocket,
+    ) {
         let mut shared = self.0.lock();
         shared.permit = Some(permit);
-        shared.counted = Some(counted);
+        shared.metrics_guard = Some(metrics_guard);
     }
 
     /// Returns the socket's registration with its engine, or `None` after it was closed.
@@ -319,7 +323,7 @@ impl Connection {
 impl resources::Connection for Mutex<Shared> {
     fn close(&self) {
         let reason = "the gateway has closed this socket, because its request or its engine has ended, or a limit is exceeded; \
-            with a binding `hyperdrive`, create a client for each request";
+            with a `hyperdrive` binding, create a client for each request";
         let error = io::Error::new(io::ErrorKind::ConnectionAborted, reason);
         self.lock().fail(error);
     }
@@ -348,10 +352,10 @@ impl Shared {
     }
 
     fn is_drained(&self) -> bool {
-        let holds_nothing = self.withheld.as_ref().is_none_or(VecDeque::is_empty);
+        let has_no_withheld_writes = self.withheld.as_ref().is_none_or(VecDeque::is_empty);
         let is_sent = self.queue.is_empty() && !self.is_blocked;
         let is_open = !matches!(self.transport, Transport::Closed);
-        is_open && holds_nothing && is_sent && self.output != Output::Ending
+        is_open && has_no_withheld_writes && is_sent && self.output != Output::Ending
     }
 
     fn wait_for_drain<T>(&mut self, cx: &Context<'_>) -> Poll<T> {
@@ -386,9 +390,9 @@ impl Shared {
 
     /// Flushes as much of the queue as possible without blocking.
     fn send(&mut self) {
-        let sent = self.poll_send();
-        self.is_blocked = sent.is_pending();
-        match sent {
+        let result = self.poll_send();
+        self.is_blocked = result.is_pending();
+        match result {
             Poll::Ready(Ok(())) => self.drain_wakers.drain(..).for_each(Waker::wake),
             Poll::Ready(Err(error)) => self.fail(error),
             Poll::Pending => {}
@@ -454,7 +458,7 @@ impl Shared {
         self.queue.clear();
         self.withheld = None;
         self.permit = None;
-        self.counted = None;
+        self.metrics_guard = None;
         self.abort_handles
             .drain(..)
             .for_each(|handle| handle.abort());

@@ -37,7 +37,7 @@ impl Destination {
     ) -> Result<Outcome, OperationError> {
         // Deny all connections in shadow requests, because the gateway cannot distinguish database
         // reads from writes.
-        if let Err(message) = call.may_write("a TCP connection") {
+        if let Err(message) = call.check_side_effect("a TCP connection") {
             resources.discard_shadow_requests();
             return Err(node_error(DENIED, message));
         }
@@ -50,7 +50,7 @@ impl Destination {
             );
             return Err(log_and_reject(call, "EMFILE", message));
         };
-        connection.count_in_module(permit, module.metrics.count_socket());
+        connection.set_module_guards(permit, module.metrics.count_socket());
         if module.metrics.open_sockets() >= SOCKET_WARNING_THRESHOLD {
             let message = format!(
                 "the module has {SOCKET_WARNING_THRESHOLD} or more open sockets, because each worker has its own pool: lower the pool size, or use a pooler such as PgBouncer"
@@ -92,15 +92,14 @@ impl Destination {
         Ok(addresses)
     }
 
-    /// Checks that the module may read the host's SRV and TXT records. A name does not show whether
-    /// it is public, so `permissions.net` must list it.
+    /// Checks that the module may read the host's SRV and TXT records. These lookups yield no IP address that could be checked for being public, so `permissions.net` must list the host explicitly.
     pub(super) fn check_listed(&self, call: &Call) -> Result<(), OperationError> {
         self.permitted_target(call)?;
         let mut entries = call.module.permissions.net.iter().flatten();
         if entries.any(|entry| !entry.is_only_public() && entry.allows_host(&self.host)) {
             return Ok(());
         }
-        Err(self.not_permitted(call, "its DNS records need a permission"))
+        Err(self.not_permitted(call, "permission to read its DNS records is required"))
     }
 
     fn permitted_target(&self, call: &Call) -> Result<Target, OperationError> {
@@ -126,7 +125,7 @@ impl Destination {
     fn not_permitted(&self, call: &Call, reason: &str) -> OperationError {
         let address = self.address();
         let module = &call.module.name;
-        // A list replaces the default, which allows all public hosts.
+        // Setting `permissions.net` overrides the default, which allows all public hosts, so suggest `*` as well.
         let keep_public = match call.module.permissions.net {
             Some(_) => "",
             None => "list `*` to keep access to public hosts, and ",

@@ -18,7 +18,7 @@ pub(super) const DENIED: &str = "ERR_ACCESS_DENIED";
 
 /// Converts an I/O error. `syscall` names the failed operation, such as `read` or `write`.
 pub(super) fn from_io(syscall: &str, error: &io::Error) -> OperationError {
-    let code = code_of(error);
+    let code = error_code(error);
     // Errors without an OS error number come from TLS or the gateway, and already have a
     // descriptive message.
     match error.raw_os_error() {
@@ -62,7 +62,7 @@ pub(super) fn certificate_code(openssl_code: &'static str) -> &'static str {
 
 const UNKNOWN: &str = "EIO";
 
-fn code_of(error: &io::Error) -> &'static str {
+fn error_code(error: &io::Error) -> &'static str {
     match error.kind() {
         ErrorKind::AddrNotAvailable => "EADDRNOTAVAIL",
         ErrorKind::BrokenPipe => "EPIPE",

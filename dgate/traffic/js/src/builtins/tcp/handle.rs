@@ -26,7 +26,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 fn socket(ctx: Ctx<'_>) -> Result<TcpHandle> {
     let connection = Connection::new();
     let registration = vm(&ctx)?.add_socket(&ctx, connection.for_engine())?;
-    connection.count_in_engine(registration);
+    connection.set_registration(registration);
     Ok(TcpHandle { connection })
 }
 

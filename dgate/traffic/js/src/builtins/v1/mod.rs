@@ -12,7 +12,7 @@ use rquickjs::{Class, Ctx, Function, Object, Result, Value};
 
 /// The name of the generated export that holds the hooks that a module declares without exporting
 /// them.
-pub(crate) const DECLARED: &str = "__dgateHooks";
+pub(crate) const DECLARED_HOOKS_EXPORT: &str = "__dgateHooks";
 
 #[rustfmt::skip]
 pub(super) const MODULES: &[Builtin] = &[
@@ -50,7 +50,7 @@ fn unchecked_url<'js>(request: Class<'js, Request<'js>>) -> Result<String> {
 
 /// Returns the legacy replacement for an imported built-in module, if there is one.
 pub(crate) fn import(specifier: &str) -> Option<&'static str> {
-    let found = IMPORTS.iter().find(|(old, _)| *old == specifier);
+    let found = IMPORTS.iter().find(|(legacy, _)| *legacy == specifier);
     found.map(|(_, name)| *name)
 }
 
@@ -58,16 +58,16 @@ pub(crate) fn import(specifier: &str) -> Option<&'static str> {
 pub(crate) fn adapt<'js>(
     ctx: &Ctx<'js>,
     exports: Object<'js>,
-    old: LegacyUsage,
+    legacy: LegacyUsage,
 ) -> Result<Object<'js>> {
-    let declared: Value = exports.get(DECLARED)?;
+    let declared: Value = exports.get(DECLARED_HOOKS_EXPORT)?;
     let adapt: Function = super::load(ctx, "dgate:v1/hooks")?.get("adapt")?;
     adapt.call((
         exports,
         declared,
-        old.has_version_1_calls,
-        old.reads_request,
-        old.reads_response,
+        legacy.has_version_1_calls,
+        legacy.reads_request,
+        legacy.reads_response,
     ))
 }
 

@@ -194,6 +194,7 @@ impl CodecState {
             .iter()
             .zip(&GZIP_HEADER[..3])
             .all(|(a, b)| a == b);
+        // Byte 3 holds the flags, whose top three bits are reserved and must be zero.
         if !is_gzip || self.frame.get(3).is_some_and(|flags| *flags >= 0x20) {
             return Err("the data does not start with a gzip header");
         }

@@ -98,15 +98,15 @@ impl<'a> PartReader<'a> {
         let start = if is_last { 2 } else { 0 };
         let is_blank = |byte: &&u8| matches!(byte, b' ' | b'\t');
         let end = start + rest[start..].iter().take_while(is_blank).count();
-        let is_whole = match &rest[end..] {
+        let is_complete_delimiter = match &rest[end..] {
             [b'\r', b'\n', ..] => true,
             [] | [b'\n', ..] => is_last,
             _ => false,
         };
-        if is_whole {
+        if is_complete_delimiter {
             self.next = (!is_last).then_some(at + end + 2);
         }
-        is_whole
+        is_complete_delimiter
     }
 
     /// Advances past the next delimiter and returns its start.

@@ -91,21 +91,22 @@ fn set<'js>(
     url.map(|url| href_with_offsets(&ctx, &url)).transpose()
 }
 
+/// Sets one URL component. `part` is the component's index, as passed by `url.js`.
 fn with_part(href: &str, part: u8, value: &str) -> Option<Url> {
     let mut url = Url::parse(href).ok()?;
-    let mut changed = Ok(());
+    let mut result = Ok(());
     match part {
-        0 => changed = quirks::set_protocol(&mut url, value),
-        1 => changed = quirks::set_username(&mut url, value),
-        2 => changed = quirks::set_password(&mut url, value),
-        3 => changed = quirks::set_host(&mut url, value),
-        4 => changed = quirks::set_hostname(&mut url, value),
-        5 => changed = quirks::set_port(&mut url, value),
+        0 => result = quirks::set_protocol(&mut url, value),
+        1 => result = quirks::set_username(&mut url, value),
+        2 => result = quirks::set_password(&mut url, value),
+        3 => result = quirks::set_host(&mut url, value),
+        4 => result = quirks::set_hostname(&mut url, value),
+        5 => result = quirks::set_port(&mut url, value),
         6 => quirks::set_pathname(&mut url, value),
         7 => quirks::set_search(&mut url, value),
         _ => quirks::set_hash(&mut url, value),
     }
-    changed.ok().map(|()| url)
+    result.ok().map(|()| url)
 }
 
 /// Decodes `application/x-www-form-urlencoded` to a list of alternating names and values.

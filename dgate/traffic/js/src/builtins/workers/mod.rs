@@ -123,8 +123,8 @@ pub(crate) fn listener<'js>(
 
 /// Dispatches `unhandledrejection` events. Rejections that no listener cancels remain queued for
 /// logging.
-pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
-    let Some(Ok(announce)) = vm
+pub(crate) fn dispatch_rejection_events<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
+    let Some(Ok(dispatch)) = vm
         .loaded(EVENTS)
         .map(|exports| exports.get::<_, Function>("rejected"))
     else {
@@ -134,7 +134,7 @@ pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
     rejections.retain(|rejection| {
         let arguments = (rejection.promise.clone(), rejection.reason.clone());
         vm.run_as(ctx, rejection.call.as_ref(), || {
-            let is_unhandled = announce.call(arguments);
+            let is_unhandled = dispatch.call(arguments);
             is_unhandled
                 .inspect_err(|_| drop(ctx.catch()))
                 .unwrap_or(true)

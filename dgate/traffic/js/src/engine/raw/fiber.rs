@@ -102,7 +102,7 @@ pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Prog
     let Some(stack) = take_stack() else {
         return Progress::Done(work());
     };
-    // A coroutine can capture only small values.
+    // Pass `work` by pointer, because `corosensei` limits the size of a coroutine's closure.
     let mut work = Some(work);
     let work_ptr = &raw mut work;
     let mut coroutine =

@@ -95,26 +95,26 @@ impl InterruptHandler {
         let on_interrupt = move || {
             steps_since_check += steps;
             let was_requested = interrupt_flag.is_requested.load(Relaxed);
-            let mut stops = false;
+            let mut should_stop = false;
             if was_requested || steps_since_check >= MAX_STEPS_BETWEEN_CHECKS {
                 steps_since_check = 0;
                 interrupt_flag.is_requested.store(false, Relaxed);
-                stops = must_stop();
+                should_stop = must_stop();
             }
-            if stops {
+            if should_stop {
                 // `new Promise` turns the interruption into a rejection, so the next step must be
                 // interrupted too.
                 interrupt_flag.request();
             }
             // A request suggests that steps are slow, so the check interval restarts at one step.
-            steps = if was_requested || stops {
+            steps = if was_requested || should_stop {
                 1
             } else {
                 (steps * 2).min(MAX_STEPS)
             };
             // SAFETY: QuickJS calls this closure with the engine's lock held.
             unsafe { interrupt_flag.set_counter(steps) };
-            stops
+            should_stop
         };
         let runtime = context.runtime();
         runtime.set_interrupt_handler(Some(Box::new(on_interrupt)));
@@ -151,6 +151,7 @@ fn find_counter() -> Option<usize> {
         };
         let empty_function: Function = ctx.eval("() => {}").ok()?;
         let before = words();
+        // An arbitrary count by which no other word is likely to change.
         let calls = 37;
         for _ in 0..calls {
             empty_function.call::<_, ()>(()).ok()?;

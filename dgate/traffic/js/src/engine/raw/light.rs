@@ -160,10 +160,10 @@ impl<'c, 'js> LightValue<'c, 'js> {
         // SAFETY: the values are alive, and the result is ours. Only the pointers of objects are
         // compared.
         unsafe {
-            let own = qjs::JS_GetPrototype(pointer(self.ctx), self.raw);
-            let own = Self::from_result(self.ctx, own)?;
-            let wanted = qjs::JS_VALUE_GET_PTR(prototype.as_raw());
-            Ok(own.is_object() && qjs::JS_VALUE_GET_PTR(own.raw) == wanted)
+            let actual = qjs::JS_GetPrototype(pointer(self.ctx), self.raw);
+            let actual = Self::from_result(self.ctx, actual)?;
+            let expected = qjs::JS_VALUE_GET_PTR(prototype.as_raw());
+            Ok(actual.is_object() && qjs::JS_VALUE_GET_PTR(actual.raw) == expected)
         }
     }
 

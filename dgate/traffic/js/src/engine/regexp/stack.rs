@@ -100,26 +100,26 @@ impl Stack {
             .rposition(|frame| matches!(frame, Frame::Look { .. }))?;
         let look = self.frames[start];
         let end = self.frames.len();
-        let mut kept = start;
+        let mut new_len = start;
         for index in start..end {
             if let Frame::Restore { .. } = self.frames[index] {
-                self.frames[kept] = self.frames[index];
-                kept += 1;
+                self.frames[new_len] = self.frames[index];
+                new_len += 1;
             }
         }
-        self.frames.truncate(kept);
+        self.frames.truncate(new_len);
         Some((look, end - start))
     }
 
     #[cold]
     fn grow(&mut self, host: &dyn Host) -> Result<(), Exceeded> {
-        let more = RETAINED_FRAMES.max(self.frames.len() / 2);
+        let additional = RETAINED_FRAMES.max(self.frames.len() / 2);
         if !self.frames.is_empty() {
-            let charge = host.charge(more * size_of::<Frame>());
+            let charge = host.charge(additional * size_of::<Frame>());
             self.charges.push(charge.ok_or(Exceeded::Memory)?);
         }
         self.frames
-            .try_reserve_exact(more)
+            .try_reserve_exact(additional)
             .map_err(|_| Exceeded::Memory)
     }
 }

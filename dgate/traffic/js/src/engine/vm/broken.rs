@@ -4,7 +4,7 @@
 use super::Vm;
 use crate::engine::call::{Call, Role};
 use crate::engine::raw::promises::address;
-use crate::engine::resources::Lifetimes;
+use crate::engine::resources::SocketLifetime;
 use rquickjs::Value;
 use rquickjs::promise::PromiseState;
 
@@ -15,7 +15,9 @@ impl<'js> Vm<'js> {
     /// Tracks a promise that top-level code creates in an engine with persistent sockets.
     #[inline]
     pub(super) fn track_if_top_level(&self, promise: &Value<'js>) {
-        if self.resources.lifetimes != Lifetimes::PerEngine || self.current.borrow().is_some() {
+        if self.resources.socket_lifetime != SocketLifetime::PerEngine
+            || self.current.borrow().is_some()
+        {
             return;
         }
         if self.top_level_promises.borrow().len() == MAX_TRACKED {

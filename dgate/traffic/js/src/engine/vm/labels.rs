@@ -121,20 +121,20 @@ pub(super) struct Labels<'js> {
     frame: RefCell<Option<Value<'js>>>,
     /// The frame that the last label restored.
     labelled_frame: RefCell<Option<Value<'js>>>,
-    /// The cached label for the current frame and the owner with ID `current_for`.
+    /// The cached label for the current frame and the owner with ID `cached_owner_id`.
     current: RefCell<Option<Class<'js, Label<'js>>>>,
-    current_for: Cell<u64>,
+    cached_owner_id: Cell<u64>,
     /// A promise address and an owner ID. That owner's next reaction to the promise needs no label.
     skipped: Cell<(usize, u64)>,
     /// The address of the promise whose `constructor` was read last.
-    just_read: Cell<usize>,
+    last_constructor_read: Cell<usize>,
     /// Set while the gateway creates an internal promise that needs no label.
     is_creating: Cell<bool>,
     /// Whether the running job may be a reaction in module code, as opposed to a label.
     is_reaction: Cell<bool>,
     /// The rejection that the previous job labelled. It counts as handled if a real reaction runs
     /// next.
-    announced: RefCell<Option<Rejected<'js>>>,
+    pending_rejection: RefCell<Option<Rejected<'js>>>,
     /// The most recent rejection that was found to be handled.
     handled: RefCell<Option<Rejected<'js>>>,
     is_in_job: Cell<bool>,
@@ -195,7 +195,7 @@ impl<'js> Vm<'js> {
     /// Runs the next job. Returns false if there is none.
     pub(crate) fn run_job(&self, ctx: &Ctx<'js>) -> bool {
         let labels = &self.labels;
-        let announced = labels.announced.take();
+        let pending_rejection = labels.pending_rejection.take();
         labels.is_reaction.set(true);
         let was_in_job = labels.is_in_job.replace(true);
         let has_run = self
@@ -208,9 +208,9 @@ impl<'js> Vm<'js> {
             drop(ctx.catch());
         }
         if has_run && labels.is_reaction.get() {
-            if let Some(rejected) = announced {
+            if let Some(rejected) = pending_rejection {
                 let mut unhandled = self.unhandled.borrow_mut();
-                unhandled.retain(|known| !rejected.is(known));
+                unhandled.retain(|other| !rejected.is_same_as(other));
                 labels.handled.replace(Some(rejected));
             }
             if self.labels_all() {
@@ -240,7 +240,7 @@ impl<'js> Vm<'js> {
             labels.labelled_frame.take();
             self.set_frame(None);
         }
-        labels.announced.take();
+        labels.pending_rejection.take();
         labels.handled.take();
     }
 
@@ -290,9 +290,9 @@ impl<'js> Vm<'js> {
 
     /// Treats the next job as the rejection handler of a failed operation, because an operation's
     /// first reaction has no label.
-    pub(super) fn announce_if_rejected(&self, promise: &Promise<'js>) {
+    pub(super) fn expect_rejection_handler(&self, promise: &Promise<'js>) {
         if promise.state() == PromiseState::Rejected {
-            self.labels.announced.replace(Some(Rejected {
+            self.labels.pending_rejection.replace(Some(Rejected {
                 address: address(promise),
                 reason: rejection_reason(promise),
             }));
@@ -325,14 +325,14 @@ impl<'js> Vm<'js> {
     fn current_label(&self, ctx: &Ctx<'js>) -> Result<Class<'js, Label<'js>>> {
         let labels = &self.labels;
         let id = self.owner_id();
-        if labels.current_for.get() == id
+        if labels.cached_owner_id.get() == id
             && let Some(label) = &*labels.current.borrow()
         {
             return Ok(label.clone());
         }
         let label = self.new_label(ctx, self.owner(), None)?;
         labels.current.replace(Some(label.clone()));
-        labels.current_for.set(id);
+        labels.cached_owner_id.set(id);
         Ok(label)
     }
 
@@ -410,23 +410,23 @@ impl<'js> Vm<'js> {
             address: promise.address,
             reason,
         };
-        let is_known = promise.cause == LabelReason::LateHandler
+        let is_recorded = promise.cause == LabelReason::LateHandler
             || self.labels.handled.borrow().as_ref() == Some(&rejected)
             || self
                 .unhandled
                 .borrow()
                 .iter()
-                .any(|rejection| rejected.is(rejection));
-        if !is_known {
+                .any(|rejection| rejected.is_same_as(rejection));
+        if !is_recorded {
             self.add_unhandled(None, rejected.address, rejected.reason.clone());
         }
-        self.labels.announced.replace(Some(rejected));
+        self.labels.pending_rejection.replace(Some(rejected));
     }
 }
 
 impl<'js> Rejected<'js> {
-    fn is(&self, known: &Rejection<'js>) -> bool {
-        known.address == self.address && known.reason == self.reason
+    fn is_same_as(&self, other: &Rejection<'js>) -> bool {
+        other.address == self.address && other.reason == self.reason
     }
 }
 
@@ -442,7 +442,7 @@ fn promise_class<'js>(call: &NativeCall<'_, 'js>) -> Result<Returned<'js>> {
     let vm = vm(call.ctx())?;
     let promise = call.this_value();
     vm.label_reaction(promise)?;
-    vm.labels.just_read.set(address(promise));
+    vm.labels.last_constructor_read.set(address(promise));
     let class = vm.labels.promise_class.borrow();
     Ok(class.as_ref().map_or(Returned::UNDEFINED, Returned::shared))
 }
@@ -500,7 +500,7 @@ impl PromiseObserver for Observer {
             promise.prop(key.clone(), Property::from(vm.current_label(ctx)?))?;
         }
         if parent.is_object() {
-            if labels.just_read.take() == address(parent) {
+            if labels.last_constructor_read.take() == address(parent) {
                 return Ok(());
             }
             return vm.label_reaction(parent);

@@ -8,7 +8,7 @@ use super::owners::Owner;
 use super::{PendingOperation, Vm};
 use crate::engine::call::{Call, Role, UnsharedOperation};
 use crate::engine::operation::{Outcome, StartedOperation, throw_dom};
-use crate::engine::resources::{Connection, Lifetimes, SocketRegistration};
+use crate::engine::resources::{Connection, SocketLifetime, SocketRegistration};
 use futures_util::future::{AbortHandle, BoxFuture};
 use rquickjs::{Ctx, Exception, Promise, Result};
 use std::sync::{Arc, Weak};
@@ -49,8 +49,8 @@ impl<'js> Vm<'js> {
         connection: Weak<dyn Connection>,
     ) -> Result<SocketRegistration> {
         let resources = &self.resources;
-        if !resources.lifetimes.has_sockets() {
-            let message = "connect: a module must import its sockets: add `import \"node:net\"`";
+        if !resources.socket_lifetime.has_sockets() {
+            let message = "connect: sockets require a static import: add `import \"node:net\"`";
             return Err(Exception::throw_type(ctx, message));
         }
         let call = self.caller(ctx, "connect", false)?;
@@ -130,7 +130,7 @@ impl<'js> Vm<'js> {
     /// Returns the current call, or `None` if top-level code is running and its operation can be
     /// deferred.
     fn caller(&self, ctx: &Ctx<'js>, what: &str, may_defer: bool) -> Result<Option<Arc<Call>>> {
-        let is_persistent = self.resources.lifetimes == Lifetimes::PerEngine;
+        let is_persistent = self.resources.socket_lifetime == SocketLifetime::PerEngine;
         if is_persistent && self.resources.is_closed() {
             return Err(throw_dom(ctx, "AbortError", "the engine was replaced"));
         }
@@ -175,14 +175,15 @@ impl<'js> Vm<'js> {
 
     /// Returns the call that should poll a socket or timer started by `call`.
     fn poller(&self, module: usize, call: &Arc<Call>) -> Arc<Call> {
-        if self.resources.lifetimes != Lifetimes::PerEngine || call.role == Role::Engine {
+        if self.resources.socket_lifetime != SocketLifetime::PerEngine || call.role == Role::Engine
+        {
             return call.clone();
         }
         self.engine_call(module).unwrap_or_else(|| call.clone())
     }
 
     fn dispatch(&self, poller: &Arc<Call>, id: u64, mut work: BoxFuture<'static, Outcome>) {
-        if self.resources.lifetimes == Lifetimes::PerRequest {
+        if self.resources.socket_lifetime == SocketLifetime::PerRequest {
             // Other requests must not keep this operation alive.
             let unshared = UnsharedOperation::start(poller);
             work = Box::pin(async move {

@@ -147,9 +147,9 @@ pub(crate) struct Vm<'js> {
     pub(crate) clock: Arc<Clock>,
     pub(crate) parser: Parser<'js>,
     /// The original QuickJS `JSON.parse`.
-    pub(crate) engine_parse: RefCell<Option<Function<'js>>>,
+    pub(crate) quickjs_json_parse: RefCell<Option<Function<'js>>>,
     /// The object keys that were recently written as JSON, each with its quotes and colon.
-    pub(crate) written_keys: KeyCache<'js>,
+    pub(crate) serialized_keys: KeyCache<'js>,
     pub(crate) header_strings: HeaderStringCache<'js>,
     memory: Arc<Memory>,
     /// Source maps for `error.stack`.
@@ -212,8 +212,8 @@ impl<'js> Vm<'js> {
     ) -> Self {
         Self {
             parser: Parser::new(clock.clone()),
-            engine_parse: RefCell::default(),
-            written_keys: KeyCache::default(),
+            quickjs_json_parse: RefCell::default(),
+            serialized_keys: KeyCache::default(),
             clock,
             memory,
             maps,
@@ -290,7 +290,7 @@ impl<'js> Vm<'js> {
             None => Err(Exception::throw_type(
                 ctx,
                 &format!(
-                    "{what} is only possible during a request, not while the module is loaded"
+                    "{what} is only possible during a request, not while the module is loading"
                 ),
             )),
         }
@@ -407,7 +407,7 @@ impl<'js> Vm<'js> {
     }
 
     /// Captures the current stack trace for use if the operation fails.
-    pub(crate) fn keep_call_site(&self, ctx: &Ctx<'js>, id: u64) -> Result<()> {
+    pub(crate) fn capture_call_site(&self, ctx: &Ctx<'js>, id: u64) -> Result<()> {
         // Capture before borrowing, because this may run a module's `Error.prepareStackTrace`.
         let call_site = CallSite::capture(ctx)?;
         if let Some(pending) = self.pending.borrow_mut().get_mut(&id) {
@@ -449,7 +449,7 @@ impl<'js> Vm<'js> {
         self.owners.socket.set(pending.socket);
         let value = outcome.value(ctx, &self.parser);
         pending.resolvers.settle(ctx, value)?;
-        self.announce_if_rejected(&pending.promise);
+        self.expect_rejection_handler(&pending.promise);
         Ok(())
     }
 
@@ -646,8 +646,7 @@ impl<'js> Vm<'js> {
 
     /// Removes the secrets of the engine's namespace, and the request's credentials, from a string.
     pub(crate) fn without_secrets<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        // Dry runs return load errors, so redacting them would let a module without secrets confirm
-        // guessed values.
+        // Skip redaction while loading a module that has no secrets. Dry runs return load errors to the caller, who could otherwise throw a guessed value and see whether it is redacted as another module's secret.
         let mut secrets = self
             .top_level
             .iter()

@@ -13,7 +13,7 @@ use crate::engine::call::{Call, Role};
 use crate::engine::clock::GRACE_PERIOD;
 use crate::engine::failure::Limit;
 use crate::engine::raw;
-use crate::engine::resources::Lifetimes;
+use crate::engine::resources::SocketLifetime;
 use rquickjs::Ctx;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::Ordering::Relaxed;
@@ -47,7 +47,7 @@ pub(super) struct Owners {
     /// The engine-owned calls that have no task yet.
     unpolled: RefCell<Vec<Arc<Call>>>,
     /// Whether the current entry has modified this struct.
-    is_used: Cell<bool>,
+    is_dirty: Cell<bool>,
     /// CPU time used in this entry before the last switch.
     spent_before: Cell<Duration>,
     /// The cleanup time left for engine-owned calls after an interrupt in this entry.
@@ -102,18 +102,18 @@ impl<'js> Vm<'js> {
     /// Finds or creates a module's engine-owned call. Returns `None` while modules are loading.
     pub(super) fn engine_call(&self, module: usize) -> Option<Arc<Call>> {
         let owners = &self.owners;
-        owners.is_used.set(true);
+        owners.is_dirty.set(true);
         let modules = self.resources.modules.get();
         let module = match modules.and_then(|modules| modules.get(module)) {
             Some(module) => module.clone(),
             None => self.initiator()?.module.clone(),
         };
         let mut calls = owners.engine_owned.borrow_mut();
-        if let Some(known) = calls.iter().find(|call| call.module.index == module.index) {
-            return Some(known.clone());
+        if let Some(existing) = calls.iter().find(|call| call.module.index == module.index) {
+            return Some(existing.clone());
         }
         let initiator = self.initiator()?;
-        let is_persistent = self.resources.lifetimes == Lifetimes::PerEngine;
+        let is_persistent = self.resources.socket_lifetime == SocketLifetime::PerEngine;
         let role = if is_persistent {
             Role::Engine
         } else {
@@ -163,7 +163,8 @@ impl<'js> Vm<'js> {
         }
         // A closed call still runs its own cleanup code in its final entry.
         !call.closed.load(Relaxed)
-            || self.is_initiator(call) && self.resources.lifetimes != Lifetimes::PerEngine
+            || self.is_initiator(call)
+                && self.resources.socket_lifetime != SocketLifetime::PerEngine
     }
 
     fn switch_to(&self, call: Arc<Call>) {
@@ -177,7 +178,7 @@ impl<'js> Vm<'js> {
         let Some(previous) = self.current.replace(Some(next.clone())) else {
             return;
         };
-        self.owners.is_used.set(true);
+        self.owners.is_dirty.set(true);
         self.charge_time(&previous);
         let initiator = self
             .owners
@@ -239,7 +240,7 @@ impl<'js> Vm<'js> {
             self.run_job(ctx);
         }
         self.end_labels();
-        if !self.owners.is_used.get() {
+        if !self.owners.is_dirty.get() {
             return true;
         }
         let Some(initiator) = self.initiator() else {
@@ -293,12 +294,12 @@ impl<'js> Vm<'js> {
     #[inline]
     pub(crate) fn end_entry(&self, initiator: &Call) -> Option<EntrySummary> {
         self.current.replace(None);
-        (self.owners.is_used.get() || initiator.role == Role::Engine).then(|| self.take_summary())
+        (self.owners.is_dirty.get() || initiator.role == Role::Engine).then(|| self.take_summary())
     }
 
     fn take_summary(&self) -> EntrySummary {
         let owners = &self.owners;
-        owners.is_used.set(false);
+        owners.is_dirty.set(false);
         owners.socket.set(None);
         let is_ok = owners.grace.take().is_none();
         let mut calls = owners.engine_owned.borrow_mut();

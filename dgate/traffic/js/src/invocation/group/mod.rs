@@ -5,6 +5,8 @@
 //! idle one from another pool, so the number of engines scales with load instead of core count. If
 //! none is idle, a new engine is created on a helper thread, because evaluating the modules may
 //! take seconds. `sweeper` frees engines that stay idle.
+//!
+//! An engine is *stalled* if one run of JavaScript has occupied it for too long, *retired* if it accepts no new requests, and *broken* if a client created by top-level code, such as a database connection, has failed permanently.
 
 mod backoff;
 mod sweeper;
@@ -15,7 +17,7 @@ use crate::engine::config_schema::ExportedSchema;
 use crate::engine::failure::Failure;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::queue::{EnginePermit, on_worker};
-use crate::engine::resources::Lifetimes;
+use crate::engine::resources::SocketLifetime;
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
 use crate::engine::threads::{THREADS, Threads};
@@ -99,7 +101,8 @@ impl EnginePool {
             } else {
                 // A socket callback may still be running on the previous worker. Wait for it,
                 // because a new engine would open another connection pool.
-                !s.is_entered() || s.resources.lifetimes == Lifetimes::PerEngine && on_worker()
+                !s.is_entered()
+                    || s.resources.socket_lifetime == SocketLifetime::PerEngine && on_worker()
             }
         });
         let index = match free {
@@ -223,11 +226,11 @@ impl EngineChoice {
 
 impl Group {
     /// Creates a group and verifies that its modules can be evaluated. Pools that were in use in
-    /// the `older` version are prewarmed, so requests do not wait after a configuration change.
+    /// the `previous_version` version are prewarmed, so requests do not wait after a configuration change.
     pub(crate) fn new(
         code: Arc<Code>,
         services: Arc<Services>,
-        older: Option<&Self>,
+        previous_version: Option<&Self>,
     ) -> Result<Arc<Self>, Failure> {
         let first = Arc::new(EngineInstance::new(&code)?);
         let workers = dgate_core::upstream::workers();
@@ -259,7 +262,7 @@ impl Group {
         for (pool, other) in group
             .pools
             .iter()
-            .zip(older.iter().flat_map(|o| o.pools.iter()))
+            .zip(previous_version.iter().flat_map(|o| o.pools.iter()))
         {
             let used = !other.lock().engines.is_empty();
             if used && let Some(engine) = first.take().or_else(|| group.new_engine().ok()) {
@@ -368,8 +371,8 @@ impl Group {
     }
 
     /// Sets the modules that supply `env` and permissions to code running outside a request.
-    pub(crate) fn set_own_modules(&self, modules: Vec<Arc<ModuleInfo>>) {
-        let _ = self.code.own_modules.set(modules);
+    pub(crate) fn set_background_identities(&self, modules: Vec<Arc<ModuleInfo>>) {
+        let _ = self.code.background_identities.set(modules);
     }
 
     /// Whether requests should bypass this engine because it is stalled. Requests with several
@@ -399,9 +402,9 @@ impl Group {
     /// Returns an engine from this pool, or steals an idle one from another pool.
     fn find(&self, index: usize) -> Option<Arc<EngineInstance>> {
         let mut pool = self.pools[index].lock();
-        let own = pool.choose(self);
-        if own.is_some() || !pool.waiting.is_empty() {
-            return own;
+        let local_engine = pool.choose(self);
+        if local_engine.is_some() || !pool.waiting.is_empty() {
+            return local_engine;
         }
         let mut others = self.pools.iter().filter_map(Mutex::try_lock);
         let engine = others.find_map(|mut other| other.take_idle(Duration::ZERO))?;
@@ -450,8 +453,7 @@ impl Group {
     /// Creates an engine without adding it to a pool, as `isolation: request` requires.
     pub(crate) fn new_engine(&self) -> EngineResult {
         let created = EngineInstance::new(&self.code).map(Arc::new);
-        // No client waits for a shadow request, and its infinite loop must not delay the worker's
-        // live requests.
+        // Always run shadow requests on a blocking thread. Their latency does not matter, and an infinite loop in one must not delay the worker's live requests.
         if self.is_shadow
             && let Ok(engine) = &created
         {

@@ -11,14 +11,14 @@
 use super::imports::specifiers;
 use super::{PreparedModule, engine_name};
 use crate::engine::code::sibling;
-use crate::engine::module_info::OwnNames;
+use crate::engine::module_info::CustomProperties;
 use dgate_typescript::usage::{Action, Owner, Parameter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The properties added to `ctx` after the first release. Each new property must be listed here and
 /// in `usage.rs`, which `tests/modules/context.test.ts` checks.
-const LATER_NAMES: [(&str, PropertyKind); 6] = [
+const NEWER_PROPERTIES: [(&str, PropertyKind); 6] = [
     ("endpoints", PropertyKind::Values),
     ("env", PropertyKind::Values),
     ("log", PropertyKind::Fields),
@@ -42,7 +42,10 @@ enum PropertyKind {
 
 /// Returns the colliding properties that a module defines. Its imports are inspected too, because
 /// they may receive its `ctx`.
-pub(super) fn for_module(member: &PreparedModule, group: &[Arc<PreparedModule>]) -> OwnNames {
+pub(super) fn for_module(
+    member: &PreparedModule,
+    group: &[Arc<PreparedModule>],
+) -> CustomProperties {
     find(&with_imports(member, group))
 }
 
@@ -51,26 +54,28 @@ pub(super) fn with_imports<'a>(
     member: &'a PreparedModule,
     group: &'a [Arc<PreparedModule>],
 ) -> Vec<&'a PreparedModule> {
-    let mut reached = vec![member];
+    let mut reachable = vec![member];
     let mut next = 0;
-    while let Some(&importer) = reached.get(next) {
+    while let Some(&importer) = reachable.get(next) {
         next += 1;
         for other in group {
             let name = engine_name(&other.module.name);
             let mut imports = specifiers(&importer.transpiled);
             if imports.any(|import| sibling(import, |found| found == name).is_some())
-                && !reached.iter().any(|known| std::ptr::eq(*known, &**other))
+                && !reachable
+                    .iter()
+                    .any(|visited| std::ptr::eq(*visited, &**other))
             {
-                reached.push(other);
+                reachable.push(other);
             }
         }
     }
-    reached
+    reachable
 }
 
-fn find(modules: &[&PreparedModule]) -> OwnNames {
-    let mut own = OwnNames::default();
-    for (name, kind) in LATER_NAMES {
+fn find(modules: &[&PreparedModule]) -> CustomProperties {
+    let mut properties = CustomProperties::default();
+    for (name, kind) in NEWER_PROPERTIES {
         let accesses = accesses(modules, name);
         if !is_custom_property(&accesses, kind) {
             continue;
@@ -83,12 +88,12 @@ fn find(modules: &[&PreparedModule]) -> OwnNames {
                 .any(|access| access.action == Action::DefaultToEmptyObject)
             && accesses.iter().any(|access| sets_field(access.action));
         if is_ambiguous {
-            own.shares_log = true;
+            properties.shares_log = true;
         } else {
-            own.hidden.push(name);
+            properties.hidden.push(name);
         }
     }
-    own
+    properties
 }
 
 /// An access to a property of an object that is, or may be, a context.
@@ -131,6 +136,7 @@ fn receives_context(
         && usages.any(|usage| usage.context_arguments.contains(parameter))
 }
 
+/// Returns whether the code expects the property to be initially undefined: it tests for the property and then assigns a default, or uses `log` as an optional logger.
 fn is_custom_property(accesses: &[Access<'_>], kind: PropertyKind) -> bool {
     let is_called = accesses
         .iter()
@@ -146,10 +152,10 @@ fn is_custom_property(accesses: &[Access<'_>], kind: PropertyKind) -> bool {
     if context_has(Action::Test) && context_has(Action::Assign) {
         return true;
     }
-    let tested = objects(accesses, |action| action == Action::Test);
-    let with_default = &tested & &objects(accesses, |action| action == Action::Assign);
-    let expects_logger =
-        kind == PropertyKind::Fields && !tested.is_disjoint(&objects(accesses, is_use_as_logger));
+    let tested_objects = objects(accesses, |action| action == Action::Test);
+    let with_default = &tested_objects & &objects(accesses, |action| action == Action::Assign);
+    let expects_logger = kind == PropertyKind::Fields
+        && !tested_objects.is_disjoint(&objects(accesses, is_use_as_logger));
     let may_use_built_in = |access: &Access<'_>| match (kind, access.action) {
         (_, Action::Assign) | (PropertyKind::Fields, Action::Test) => false,
         (PropertyKind::Fields, action) if is_use_as_logger(action) => false,
