@@ -77,8 +77,8 @@ impl From<Found<'_>> for Proof {
 /// one, and the first authenticated consumer takes precedence over later ones.
 #[derive(Clone, Debug)]
 pub struct Access {
-    missing: HeaderValue,
-    wrong: HeaderValue,
+    missing_challenge: HeaderValue,
+    invalid_challenge: HeaderValue,
     anonymous: Option<String>,
     consumers: Option<Arc<Consumers>>,
 }
@@ -88,8 +88,8 @@ impl Access {
     /// `WWW-Authenticate` header for 401 responses (RFC 9110 §11.6.1).
     pub fn new(challenge: HeaderValue) -> Self {
         Self {
-            missing: challenge.clone(),
-            wrong: challenge,
+            missing_challenge: challenge.clone(),
+            invalid_challenge: challenge,
             anonymous: None,
             consumers: None,
         }
@@ -98,7 +98,7 @@ impl Access {
     /// Sets a different challenge for invalid credentials, such as `error="invalid_token"` (RFC
     /// 6750 §3).
     pub fn challenge_when_wrong(mut self, challenge: HeaderValue) -> Self {
-        self.wrong = challenge;
+        self.invalid_challenge = challenge;
         self
     }
 
@@ -146,16 +146,18 @@ impl Access {
                 identity,
                 credential,
             } => (identity, credential),
-            Proof::Wrong(reason) => return Err(refusal(&self.wrong).with_detail(reason)),
+            Proof::Wrong(reason) => {
+                return Err(refusal(&self.invalid_challenge).with_detail(reason));
+            }
             Proof::Missing => match &self.anonymous {
                 Some(name) => (self.anonymous_identity(ctx, name)?, None),
-                None => return Err(refusal(&self.missing)),
+                None => return Err(refusal(&self.missing_challenge)),
             },
         };
         let route = ctx.route().map_or("", |route| &*route.name);
         if identity.is_disabled() || !identity.may_use_route(route) {
             if !is_authenticated {
-                return Err(refusal(&self.missing));
+                return Err(refusal(&self.missing_challenge));
             }
             let detail = if identity.is_disabled() {
                 "the consumer is disabled: contact the operator of this API"
@@ -172,14 +174,14 @@ impl Access {
         };
         // The first authenticated consumer takes precedence, and replaces an anonymous one.
         let earlier = ctx.primary_authentication();
-        let kept = earlier.filter(|earlier| !earlier.is_anonymous || !is_authenticated);
-        match kept {
+        let primary = earlier.filter(|earlier| !earlier.is_anonymous || !is_authenticated);
+        match primary {
             None => set_identity_headers(&authentication, headers)?,
             Some(_) if headers.contains_key(X_CONSUMER_USERNAME) => {}
-            // An application may have set an identity that is not valid in a header.
-            Some(kept) => drop(set_identity_headers(kept, headers)),
+            // Ignore the error, because an application may have set an identity that is not a valid header value.
+            Some(primary) => drop(set_identity_headers(primary, headers)),
         }
-        if is_authenticated || kept.is_none() {
+        if is_authenticated || primary.is_none() {
             ctx.record_authentication(authentication);
         }
         Ok(())
@@ -269,7 +271,7 @@ pub fn omits_claim(claims: &Map<String, Value>, name: &str) -> bool {
     is_distributed || name == "groups" && claims.contains_key("hasgroups")
 }
 
-/// Like [`HiddenHeaders`], for single cookies in the form `name=value`.
+/// Credential cookies (`name=value`) that plugins have removed from the request. They are saved so that inner authentication plugins can still read them.
 #[derive(Clone, Default)]
 struct HiddenCookies(SmallVec<[HeaderValue; 1]>);
 
@@ -317,7 +319,7 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     if ctx.handler_depth() > 0 {
         let mut request_locals = ctx.request_locals();
         let HiddenHeaders(in_any_call) = request_locals.get_or_insert_default();
-        in_any_call.retain(|known| !hidden.contains(known));
+        in_any_call.retain(|existing| !hidden.contains(existing));
         in_any_call.extend(hidden.iter().cloned());
     }
 }
@@ -342,7 +344,7 @@ pub fn hide_cookies(ctx: &Exchange, headers: &mut HeaderMap, names: &[String]) {
 /// Records cookies that the caller has removed, so that [`shown`] still includes them.
 pub(crate) fn record_hidden_cookies(ctx: &Exchange, pairs: &[HeaderValue]) {
     let record = |HiddenCookies(hidden): &mut HiddenCookies| {
-        hidden.retain(|known| !pairs.contains(known));
+        hidden.retain(|existing| !pairs.contains(existing));
         hidden.extend(pairs.iter().cloned());
     };
     record(ctx.locals().get_or_insert_default());
@@ -379,21 +381,20 @@ pub fn hide_again(ctx: &Exchange, headers: &mut HeaderMap) {
 }
 
 impl Exchange {
-    /// Removes the credentials that plugins hid in a handler's other calls, so that the key for one
-    /// service does not reach the next.
+    /// Removes credentials that plugins stripped from other requests sent by the same handler. If a handler calls two services, the API key for the first must not leak to the second.
     pub(crate) fn remove_credentials_of_other_calls(&self, headers: &mut HeaderMap) {
         let cookies = self.request_locals().get::<HiddenCookies>().cloned();
         if let Some(HiddenCookies(mut others)) = cookies {
-            if let Some(HiddenCookies(own)) = self.locals().get() {
-                others.retain(|pair| !own.contains(pair));
+            if let Some(HiddenCookies(current_call)) = self.locals().get() {
+                others.retain(|pair| !current_call.contains(pair));
             }
             remove_cookies(headers, &others);
         }
         let Some(HiddenHeaders(mut others)) = self.request_locals().get().cloned() else {
             return;
         };
-        if let Some(HiddenHeaders(own)) = self.locals().get() {
-            others.retain(|credential| !own.contains(credential));
+        if let Some(HiddenHeaders(current_call)) = self.locals().get() {
+            others.retain(|credential| !current_call.contains(credential));
         }
         for (name, hidden) in &others {
             retain_values(headers, name, |value| value != hidden);
@@ -413,8 +414,8 @@ pub fn retain_values(
         return;
     };
     let (name, values) = entry.remove_entry_mult();
-    let kept: SmallVec<[HeaderValue; 1]> = values.filter(keep).collect();
-    for value in kept {
+    let retained_values: SmallVec<[HeaderValue; 1]> = values.filter(keep).collect();
+    for value in retained_values {
         headers.append(&name, value);
     }
 }
@@ -434,12 +435,12 @@ pub fn shown_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
         .unwrap_or(path)
 }
 
-/// Replaces the request URI with `without`, a copy that omits the credentials. [`shown_target`]
+/// Replaces the request URI with `stripped_uri`, a copy that omits the credentials. [`shown_target`]
 /// still returns the original URI.
-pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, without: Uri) {
-    let with = std::mem::replace(target, without);
+pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, stripped_uri: Uri) {
+    let original_uri = std::mem::replace(target, stripped_uri);
     if ctx.call_var::<UriWithCredentials>().is_none() {
-        ctx.set_call_var(UriWithCredentials(with));
+        ctx.set_call_var(UriWithCredentials(original_uri));
     }
 }
 
@@ -461,9 +462,9 @@ pub fn hide_parameters(ctx: &Exchange, target: &mut Uri, names: &[String]) -> Re
         .filter(|parameter| !is_listed(parameter))
         .map(|parameter| parameter.raw)
         .collect();
-    let without = query::replace(target, &rest.join("&"))
+    let stripped_uri = query::replace(target, &rest.join("&"))
         .map_err(|error| Error::new(ErrorKind::BadRequest).with_cause(error.to_string()))?;
-    hide_in_target(ctx, target, without);
+    hide_in_target(ctx, target, stripped_uri);
     Ok(())
 }
 
@@ -499,10 +500,10 @@ pub fn is_of_family(name: &HeaderName, words: &[&str]) -> bool {
 /// `remote_user` and `remote-user`. CGI, WSGI, PHP and Rack replace every non-alphanumeric
 /// character with `_`.
 #[inline]
-pub fn is_same_name(one: &str, other: &str) -> bool {
+pub fn is_same_name(name: &str, other: &str) -> bool {
     let is_same =
         |(a, b): (u8, u8)| a == b || !(a.is_ascii_alphanumeric() || b.is_ascii_alphanumeric());
-    one.len() == other.len() && one.bytes().zip(other.bytes()).all(is_same)
+    name.len() == other.len() && name.bytes().zip(other.bytes()).all(is_same)
 }
 
 /// Removes all headers whose names match the predicate.
@@ -562,8 +563,8 @@ mod tests {
 
     #[test]
     fn challenges_missing_and_invalid_credentials() {
-        let wrong = HeaderValue::from_static("Key error=\"x\"");
-        let access = access().challenge_when_wrong(wrong);
+        let invalid_challenge = HeaderValue::from_static("Key error=\"x\"");
+        let access = access().challenge_when_wrong(invalid_challenge);
         for (key, challenge) in [(None, "Key"), (Some("k-eve"), "Key error=\"x\"")] {
             let (ctx, mut headers) = empty_request();
             let proof = key.map_or(Proof::Missing, |key| proof(&access, key));

@@ -1,7 +1,6 @@
 //! `fetch_upstream`: selects the target of a call's attempts.
 //!
-//! The selection is stored in the call, either as a fixed target or as hooks that the upstream
-//! invokes before each attempt. It therefore persists across retries and ends with the call.
+//! A *call* is one pass through the middleware stack, and may make several upstream attempts. The selection is stored in the call, either as a fixed target or as hooks that run before each attempt, so it persists across retries.
 //!
 //! ```
 //! use dgate_core::{Exchange, Flow, Target, hook::FetchUpstreamLayer};
@@ -67,7 +66,7 @@ impl FetchUpstreamLayer {
 
 /// A call's `fetch_upstream` hooks, in invocation order.
 #[derive(Clone, Default)]
-struct RecordedHooks {
+struct DeferredHooks {
     hooks: Vec<Arc<dyn Hooks>>,
     /// The index at which the next hook is inserted.
     position: usize,
@@ -75,12 +74,16 @@ struct RecordedHooks {
 
 /// Registers a hook to run before each upstream attempt.
 pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
-    ctx.note_recorded_hook();
+    ctx.note_deferred_hook();
     ctx.report_upstream_selector();
     let mut locals = ctx.locals();
-    let recorded = locals.get_or_insert_default::<RecordedHooks>();
-    // An application's `Answer` may send one call through the same layer again.
-    if !recorded.hooks.iter().any(|known| Arc::ptr_eq(known, hooks)) {
+    let recorded = locals.get_or_insert_default::<DeferredHooks>();
+    // Avoid duplicates, because an application's `Answer` may send a request through the same layer twice.
+    if !recorded
+        .hooks
+        .iter()
+        .any(|existing| Arc::ptr_eq(existing, hooks))
+    {
         recorded.hooks.insert(recorded.position, hooks.clone());
         recorded.position += 1;
     }
@@ -96,7 +99,7 @@ pub fn enter_chosen_service(
     is_plugin_of_own_service: impl Fn(&str) -> bool,
 ) {
     ctx.take_target();
-    if let Some(recorded) = ctx.locals().get_mut::<RecordedHooks>() {
+    if let Some(recorded) = ctx.locals().get_mut::<DeferredHooks>() {
         if is_nested {
             recorded.hooks.drain(..recorded.position);
         }
@@ -117,14 +120,14 @@ impl Exchange {
         }
         let locals = self.locals();
         locals
-            .get::<RecordedHooks>()
+            .get::<DeferredHooks>()
             .is_some_and(|recorded| !recorded.hooks.is_empty())
     }
 
     /// Leaves the choice of an endpoint to the load balancer.
     pub(crate) fn clear_upstream_selection(&self) {
         self.take_target();
-        self.locals().remove::<RecordedHooks>();
+        self.locals().remove::<DeferredHooks>();
     }
 }
 
@@ -142,7 +145,7 @@ fn run_hook(
     mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
     let ctx = Exchange::ensure(&mut req);
-    // An outer cache must know even if the hook selects nothing, because a hit would skip the hook.
+    // Notify outer caches even if the hook selects nothing this time. It may select a target for another request, and a cache hit would bypass it.
     if let Some(outer) = ctx.parent() {
         outer.report_upstream_selector();
     }
@@ -171,8 +174,8 @@ impl<X: Send, S: Step<X> + OfferEndpoints<X>> Step<X> for FetchUpstream<S> {
         let mut original_headers = None;
         if call.ctx.has_target() {
             call.target = call.ctx.target().map(Box::new);
-        } else if call.ctx.has_recorded_hook()
-            && let Some(recorded) = call.ctx.call_var::<RecordedHooks>()
+        } else if call.ctx.has_deferred_hook()
+            && let Some(recorded) = call.ctx.call_var::<DeferredHooks>()
         {
             self.0.inner.offer_endpoints(&call.ctx, state);
             let interrupted = choose_target(&recorded.hooks, call, &mut original_headers).await;
@@ -203,12 +206,12 @@ async fn choose_target(
     original_headers: &mut Option<Box<HeaderMap>>,
 ) -> Option<Result<Response, BoxError>> {
     for hooks in hooks {
-        let chosen = hooks.fetch_upstream(&call.ctx, &call.head).await;
+        let selection = hooks.fetch_upstream(&call.ctx, &call.head).await;
         if let Some(headers) = call.ctx.take_attempt_headers() {
             let replaced = replace(&mut call.head.headers, headers);
             original_headers.get_or_insert_with(|| Box::new(replaced));
         }
-        match chosen {
+        match selection {
             Ok(None) => {}
             Ok(Some(target)) => {
                 call.target = Some(Box::new(target));

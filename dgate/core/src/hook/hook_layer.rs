@@ -99,22 +99,22 @@ impl HookLayer {
         let hooks = &self.modifiers.hooks;
         if hooks.points().contains(HookSet::REQUEST_HANDLER) {
             self.check_position(outline);
-            let timed = TracedHooks {
+            let traced = TracedHooks {
                 hooks: hooks.clone(),
                 kind: self.modifiers.kind,
             };
             stack = Pipeline::of(CallHandler {
-                plain: into_handler(hooks.clone()),
-                timed: into_handler(Arc::new(timed)),
+                untraced: into_handler(hooks.clone()),
+                traced: into_handler(Arc::new(traced)),
                 inner: stack,
             });
         }
         stack = self.modifiers.around(stack);
         if let Some(plugin) = &self.plugin {
             stack = plugin.layers.layer(stack);
-            outline = outline.behind(plugin.authentication);
+            outline = outline.with_outer_authentication(plugin.authentication);
         }
-        stack.with_outline(outline.behind(self.modifiers.authentication))
+        stack.with_outline(outline.with_outer_authentication(self.modifiers.authentication))
     }
 
     /// Warns if the request handler of a plugin can bypass authentication.
@@ -152,9 +152,9 @@ impl std::fmt::Debug for HookLayer {
 }
 
 struct CallHandler {
-    plain: Arc<dyn Handler>,
+    untraced: Arc<dyn Handler>,
     /// The same handler with a span, for traced requests.
-    timed: Arc<dyn Handler>,
+    traced: Arc<dyn Handler>,
     inner: Pipeline,
 }
 
@@ -165,8 +165,8 @@ impl Answer for CallHandler {
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let handler = match ctx.timeline() {
-            None => &self.plain,
-            Some(_) => &self.timed,
+            None => &self.untraced,
+            Some(_) => &self.traced,
         };
         call_in_place(handler.clone(), ctx, self.inner.clone(), req)
     }

@@ -171,14 +171,14 @@ impl HookSet {
     }
     /// Returns the names of the hooks in this set, in snake case.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        let named = if self.contains(Self::GUARD) {
+        let listed_hooks = if self.contains(Self::GUARD) {
             self | Self::REQUEST_MODIFIER
         } else {
             self
         };
         Self::NAMES
             .into_iter()
-            .filter(move |(set, _)| named.contains(*set))
+            .filter(move |(set, _)| listed_hooks.contains(*set))
             .map(|(_, name)| name)
     }
 }

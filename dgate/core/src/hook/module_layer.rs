@@ -101,8 +101,8 @@ impl ModuleLayer {
         let points = self.hooks.points().without(self.skipped);
         let others = points.without(HookSet::REQUEST_COMPLETE);
         let stack = Pipeline::of(TraceableModule {
-            plain: Module::new(self.hooks.clone(), others, inner),
-            timed: OnceLock::new(),
+            untraced: Module::new(self.hooks.clone(), others, inner),
+            traced: OnceLock::new(),
             kind: self.kind,
         });
         if points.contains(HookSet::REQUEST_COMPLETE) {
@@ -117,7 +117,9 @@ impl<S: Inner> Layer<S> for ModuleLayer {
     fn layer(&self, inner: S) -> Pipeline {
         let inner = Pipeline::new(inner);
         self.check_position(&inner);
-        let outline = inner.outline().behind(self.authentication);
+        let outline = inner
+            .outline()
+            .with_outer_authentication(self.authentication);
         self.around(inner).with_outline(outline)
     }
 }
@@ -125,23 +127,23 @@ impl<S: Inner> Layer<S> for ModuleLayer {
 /// Plain and instrumented versions of a module, so that untraced requests carry no spans in their
 /// futures.
 struct TraceableModule {
-    plain: Module,
-    /// Cached because the exchange identifies a handler by its address.
-    timed: OnceLock<Box<Module>>,
+    untraced: Module,
+    /// Built on first use and then reused, because the exchange deduplicates handlers by memory address and would treat a new instance as a different handler.
+    traced: OnceLock<Box<Module>>,
     kind: &'static str,
 }
 
 impl TraceableModule {
     #[cold]
-    fn timed(&self) -> &Module {
-        self.timed.get_or_init(|| {
-            let hooks = self.plain.hooks.clone();
+    fn traced(&self) -> &Module {
+        self.traced.get_or_init(|| {
+            let hooks = self.untraced.hooks.clone();
             let kind = self.kind;
-            let timed = Arc::new(TracedHooks { hooks, kind });
+            let traced = Arc::new(TracedHooks { hooks, kind });
             Box::new(Module::new(
-                timed,
-                self.plain.points,
-                self.plain.inner.clone(),
+                traced,
+                self.untraced.points,
+                self.untraced.inner.clone(),
             ))
         })
     }
@@ -154,8 +156,8 @@ impl Answer for TraceableModule {
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let module = match ctx.timeline() {
-            None => &self.plain,
-            Some(_) => self.timed(),
+            None => &self.untraced,
+            Some(_) => self.traced(),
         };
         module.answer_in(ctx, req)
     }
@@ -266,7 +268,7 @@ pub(super) async fn run_response_hooks(
 ) -> Result<Response, BoxError> {
     let result = match future.await {
         Ok(mut res) if points.contains(HookSet::RESPONSE_MODIFIER) && !is_for_error(&res) => {
-            let is_part = partial::is_consistent_partial(&res);
+            let is_partial = partial::is_consistent_partial(&res);
             let flow = match hooks.in_place() {
                 Some(modifiers) => modifiers.modify_response(ctx, &mut res).await.map(|()| res),
                 None => {
@@ -279,7 +281,9 @@ pub(super) async fn run_response_hooks(
                 }
             };
             match flow {
-                Ok(part) if is_part => partial::check(ctx, part, hooks.name(), "response_modifier"),
+                Ok(part) if is_partial => {
+                    partial::check(ctx, part, hooks.name(), "response_modifier")
+                }
                 Ok(response) => Ok(response),
                 Err(interrupt) => interrupt.into_result(hooks, "response_modifier"),
             }
@@ -310,10 +314,10 @@ fn remove_outdated_length(response: &mut Response, old_length: u64) {
 
 impl Module {
     fn new(hooks: Arc<dyn Hooks>, points: HookSet, inner: Pipeline) -> Self {
-        let handles = points.contains(HookSet::REQUEST_HANDLER);
+        let has_handler = points.contains(HookSet::REQUEST_HANDLER);
         Self {
             inner,
-            handler: handles.then(|| request_handler::into_handler(hooks.clone())),
+            handler: has_handler.then(|| request_handler::into_handler(hooks.clone())),
             hooks,
             points,
         }
@@ -322,10 +326,10 @@ impl Module {
     /// Runs the guard. A guard without a `request_modifier` must decide every request.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let error = match catch_panic(|| self.hooks.guard(ctx, req))? {
-            Ok(Guard::Undecided) if !self.points.contains(HookSet::REQUEST_MODIFIER) => {
-                Error::new(ErrorKind::Internal)
-                    .with_cause("a guard did not decide, and the plugin has no request_modifier")
-            }
+            Ok(Guard::Undecided) if !self.points.contains(HookSet::REQUEST_MODIFIER) => Error::new(
+                ErrorKind::Internal,
+            )
+            .with_cause("`guard` returned `Undecided`, but the plugin has no request_modifier"),
             Err(Interrupt::Fail(error)) => Error::module(error, self.hooks.name(), "guard"),
             flow => return flow,
         };
@@ -352,7 +356,7 @@ impl Module {
     /// Registers the hooks that are deferred to the end of the stack.
     fn register_deferred_hooks(&self, ctx: &Exchange) {
         if let Some(handler) = &self.handler {
-            next::record(ctx, handler);
+            next::defer(ctx, handler);
         }
         if self.points.contains(HookSet::FETCH_UPSTREAM) {
             fetch_upstream::record(ctx, &self.hooks);

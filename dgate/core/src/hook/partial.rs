@@ -24,8 +24,8 @@ type Resend = Box<dyn FnOnce(Request) -> BoxFuture<Result<Response, BoxError>> +
 #[derive(Default)]
 pub(super) struct RangeRequest {
     /// The function that resends the request, and the saved request head.
-    sent: Mutex<Option<(Resend, http::request::Parts)>>,
-    needs_whole: AtomicBool,
+    saved_request: Mutex<Option<(Resend, http::request::Parts)>>,
+    needs_full_response: AtomicBool,
     has_failed: AtomicBool,
 }
 
@@ -33,7 +33,7 @@ impl RangeRequest {
     pub(super) fn new(ctx: &Exchange) -> Arc<Self> {
         let request = Arc::<Self>::default();
         request.make_current(ctx);
-        next::record_first(ctx, Arc::new(Arc::downgrade(&request)));
+        next::defer_first(ctx, Arc::new(Arc::downgrade(&request)));
         request
     }
 
@@ -46,13 +46,12 @@ impl RangeRequest {
     pub(super) fn save_for_resend(&self, req: Request, resend: Resend) -> Request {
         let (head, body) = req.into_parts();
         if head.method.is_safe() && head.headers.contains_key(header::RANGE) && is_empty(&body) {
-            *self.sent.lock() = Some((resend, head.clone()));
+            *self.saved_request.lock() = Some((resend, head.clone()));
         }
         Request::from_parts(head, body)
     }
 
-    /// Records that the first attempt failed, so that limits apply to a repetition even if a hook
-    /// hides the failure.
+    /// Records that the range request failed, even if a hook later hides the failure. Quotas may not have counted a failed request, so the repeated request must not be exempt from them.
     pub(super) fn mark_failed(&self) {
         self.has_failed.store(true, Relaxed);
     }
@@ -62,10 +61,10 @@ impl RangeRequest {
         self: Arc<Self>,
         was_served: bool,
     ) -> Option<BoxFuture<Result<Response, BoxError>>> {
-        if !self.needs_whole.load(Relaxed) {
+        if !self.needs_full_response.load(Relaxed) {
             return None;
         }
-        let (resend, mut head) = self.sent.lock().take()?;
+        let (resend, mut head) = self.saved_request.lock().take()?;
         head.headers.remove(header::RANGE);
         head.headers.remove(header::IF_RANGE);
         if was_served && !self.has_failed.load(Relaxed) {
@@ -118,8 +117,8 @@ pub fn request_full_response(ctx: &Exchange) -> bool {
     let Some(request) = request else {
         return false;
     };
-    request.needs_whole.store(true, Relaxed);
-    request.sent.lock().is_some()
+    request.needs_full_response.store(true, Relaxed);
+    request.saved_request.lock().is_some()
 }
 
 /// Returns the body length implied by a 206 response's `Content-Range`.

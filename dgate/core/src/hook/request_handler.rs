@@ -104,8 +104,7 @@ impl Handler for Arc<dyn Hooks> {
         Box::pin(async move {
             let flow = self.request_handler_with_next(&ctx, req, next).await;
             match flow {
-                // Handlers such as `cache` forward the upstream's response even if it is
-                // inconsistent.
+                // Verify that a 206 body still matches its range. Built-in handlers such as `cache` are exempt, because they only relay the upstream's response and must not be blamed if it is inconsistent.
                 Ok(part)
                     if part.status() == StatusCode::PARTIAL_CONTENT && !self.admits_everybody() =>
                 {
@@ -157,7 +156,7 @@ impl Answer for Handlers {
             // Thread-local, so that workers do not contend on a reference count.
             static NOT_FOUND: Pipeline = Pipeline::of(NotFound);
         }
-        match NOT_FOUND.with(|service| next::recorded(&ctx, service)) {
+        match NOT_FOUND.with(|service| next::first_deferred(&ctx, service)) {
             Some((handler, next)) => handler.call(next, req),
             None => {
                 let cause = "the route has neither a service nor a request handler";

@@ -20,8 +20,7 @@ pub(super) struct TracedHooks {
 }
 
 impl TracedHooks {
-    /// The span is named after the phase, because hooks have different names in Rust and
-    /// JavaScript.
+    /// Starts a hook's span. It is named after the phase, because hooks have different names in Rust and JavaScript.
     fn begin(&self, ctx: &Exchange, phase: Phase) -> HookSpan {
         let name = self.hooks.name();
         let mut timing = ctx
@@ -31,7 +30,7 @@ impl TracedHooks {
         if let Some(step) = &step {
             step.update(|step| {
                 if self.hooks.is_internal() {
-                    "gateway".clone_into(&mut step.shown.name);
+                    "gateway".clone_into(&mut step.output.name);
                     step.is_optional = true;
                 } else {
                     let module = name
@@ -104,7 +103,7 @@ impl Hooks for TracedHooks {
             span.trace(Step::set_optional);
         }
         match (flow, span) {
-            // `request_modifier` follows, with a span of the same name.
+            // Discard the span to avoid a duplicate: `request_modifier` runs next and records one with the same name.
             (Ok(Guard::Undecided), HookSpan(Some(timing))) => {
                 timing.discard();
                 Ok(Guard::Undecided)

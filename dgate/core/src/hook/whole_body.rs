@@ -20,18 +20,18 @@ static PARTIAL_HEADERS: [HeaderName; 4] = [RANGE, IF_RANGE, IF_NONE_MATCH, IF_MO
 /// Ensures that a plugin that transforms bodies receives the full response instead of a 206, 304 or
 /// 416.
 ///
-/// `is_changed` inspects the head of a 206, a 304 or the full response, and returns whether the
+/// `will_transform` inspects the head of a 206, a 304 or the full response, and returns whether the
 /// plugin would transform the body.
 pub fn require_whole_body(
     ctx: &Exchange,
     req: &mut Request,
-    is_changed: impl Fn(&Response) -> bool + Send + Sync + 'static,
+    will_transform: impl Fn(&Response) -> bool + Send + Sync + 'static,
 ) {
     if !req.method().is_safe() {
         // On a write, conditional headers are preconditions and must be preserved.
         return;
     }
-    next::record_first(ctx, Arc::new(WholeBody { is_changed }));
+    next::defer_first(ctx, Arc::new(WholeBody { will_transform }));
 }
 
 fn remove_partial_headers(headers: &mut HeaderMap) {
@@ -46,7 +46,7 @@ fn has_several_ranges(response: &Response) -> bool {
 }
 
 struct WholeBody<F> {
-    is_changed: F,
+    will_transform: F,
 }
 
 impl<F: Fn(&Response) -> bool> WholeBody<F> {
@@ -55,7 +55,9 @@ impl<F: Fn(&Response) -> bool> WholeBody<F> {
             // 416 and multi-range responses do not reveal the full body's content type.
             StatusCode::RANGE_NOT_SATISFIABLE => true,
             _ if has_several_ranges(response) => true,
-            StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => (self.is_changed)(response),
+            StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
+                (self.will_transform)(response)
+            }
             _ => false,
         }
     }
@@ -67,31 +69,34 @@ impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> 
         let mut unconditional_head = head.clone();
         remove_partial_headers(&mut unconditional_head.headers);
         if !is_empty(&body) {
-            // A body can be sent only once.
+            // A request with a body cannot be repeated, so ask for the full response on the first attempt.
             return next.forward(Request::from_parts(unconditional_head, body));
         }
         Box::pin(async move {
-            let first = next
+            let first_response = next
                 .forward(Request::from_parts(head.clone(), body))
                 .await?;
-            if !self.needs_full_response(&first) {
-                return Ok(first);
+            if !self.needs_full_response(&first_response) {
+                return Ok(first_response);
             }
-            let first = drop_body(first);
-            let whole = next
+            let first_response = drop_body(first_response);
+            let full_response = next
                 .forward(Request::from_parts(unconditional_head, Body::empty()))
                 .await?;
-            let is_changed = (self.is_changed)(&whole);
-            if has_several_ranges(&first) && whole.status() == StatusCode::OK && !is_changed {
+            let will_transform = (self.will_transform)(&full_response);
+            if has_several_ranges(&first_response)
+                && full_response.status() == StatusCode::OK
+                && !will_transform
+            {
                 // The body is not transformed, so request the ranges again instead of sending a
                 // potentially large file.
-                drop(whole);
+                drop(full_response);
                 return next.forward(Request::from_parts(head, Body::empty())).await;
             }
-            if first.status() == StatusCode::PARTIAL_CONTENT || is_changed {
-                return Ok(whole);
+            if first_response.status() == StatusCode::PARTIAL_CONTENT || will_transform {
+                return Ok(full_response);
             }
-            Ok(first)
+            Ok(first_response)
         })
     }
 }

@@ -54,12 +54,12 @@ impl Answer for WholeResponses {
             return self.inner.answer_in(ctx, req);
         }
         let request = RangeRequest::new(&ctx);
-        let part = self.inner.answer_in(ctx.clone(), req);
+        let partial_response = self.inner.answer_in(ctx.clone(), req);
         Box::pin(partial_or_full_response(
             ctx,
             request,
             self.modules.clone(),
-            part,
+            partial_response,
         ))
     }
 }
@@ -98,12 +98,12 @@ impl Answer for PluginResponses {
         }
         let request = Arc::<RangeRequest>::default();
         req.extensions_mut().insert(request.clone());
-        let part = self.inner.answer_in(ctx.clone(), req);
+        let partial_response = self.inner.answer_in(ctx.clone(), req);
         Box::pin(partial_or_full_response(
             ctx,
             request,
             self.module.clone(),
-            part,
+            partial_response,
         ))
     }
 }
@@ -127,15 +127,18 @@ impl Answer for Repeatable {
             req,
             Box::new(move |mut req: Request| inner.answer_in(exchange.new_call(&mut req), req)),
         );
-        let part = self.0.answer_in(ctx.new_call(&mut req), req);
+        let partial_response = self.0.answer_in(ctx.new_call(&mut req), req);
         Box::pin(async move {
-            let part = part.await;
-            if !part.as_ref().is_ok_and(|part| part.status().is_success()) {
+            let partial_response = partial_response.await;
+            if !partial_response
+                .as_ref()
+                .is_ok_and(|partial_response| partial_response.status().is_success())
+            {
                 request.mark_failed();
             }
             // Register the request only now, because the inner call must not inherit it.
             request.make_current(&ctx);
-            part
+            partial_response
         })
     }
 }
@@ -145,21 +148,24 @@ async fn partial_or_full_response(
     ctx: Exchange,
     request: Arc<RangeRequest>,
     modules: Arc<[Arc<dyn Hooks>]>,
-    part: BoxFuture<Result<Response, BoxError>>,
+    partial_response: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
-    let part = part.await;
-    // A range beyond the end of the original may be within the changed body.
-    let original_length = part.as_ref().ok().and_then(unsatisfiable_range_length);
+    let partial_response = partial_response.await;
+    // After a 416, fetch the full body too: a module may lengthen it enough to contain the requested range.
+    let original_length = partial_response
+        .as_ref()
+        .ok()
+        .and_then(unsatisfiable_range_length);
     if original_length.is_some() {
         request_full_response(&ctx);
     }
-    // A quota may not have charged a 416.
+    // Quotas may not have counted a request that got 416, so its repetition must not be exempt from them.
     let was_served = original_length.is_none();
-    let Some(whole) = request.repeat(was_served) else {
-        return part;
+    let Some(full_response) = request.repeat(was_served) else {
+        return partial_response;
     };
-    let first = part.map(drop_body);
-    let mut result = whole.await;
+    let first_response = partial_response.map(drop_body);
+    let mut result = full_response.await;
     for module in modules.iter().rev() {
         let future = Box::pin(ready(result));
         result = run_response_hooks(&**module, module.points(), &ctx, future).await;
@@ -167,9 +173,9 @@ async fn partial_or_full_response(
     if let Some(length) = original_length
         && !result
             .as_ref()
-            .is_ok_and(|whole| has_other_length(whole, length))
+            .is_ok_and(|full_response| has_different_length(full_response, length))
     {
-        return first;
+        return first_response;
     }
     result
 }
@@ -184,7 +190,7 @@ fn unsatisfiable_range_length(response: &Response) -> Option<u64> {
 }
 
 /// Whether this is a whole response whose length is unknown, or differs from `length`.
-fn has_other_length(response: &Response, length: u64) -> bool {
-    let own_length = declared_length(response.headers()).or(response.body().size_hint().exact());
-    response.status() == StatusCode::OK && own_length != Some(length)
+fn has_different_length(response: &Response, length: u64) -> bool {
+    let actual_length = declared_length(response.headers()).or(response.body().size_hint().exact());
+    response.status() == StatusCode::OK && actual_length != Some(length)
 }

@@ -219,7 +219,7 @@ pub(super) fn key_from_credential(credential: &JwtCredential) -> Result<Key, Fie
             return Err(FieldError::new("", format!("{algorithm} needs a `secret`")));
         }
         (_, Some(_), _) => {
-            let detail = format!("{algorithm} takes a `public_key` and no secret");
+            let detail = format!("{algorithm} requires a `public_key`, not a secret");
             return field_error("secret", detail);
         }
         (_, None, Some(pem)) => Key::pem(algorithm, pem).map_err(|error| ("public_key", error)),

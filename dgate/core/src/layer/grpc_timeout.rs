@@ -90,7 +90,7 @@ async fn until_deadline(
 
 fn timeout_error(deadline: Deadline) -> BoxError {
     let cause = format!(
-        "the call outlasted its grpc-timeout of {:?}",
+        "the call exceeded its grpc-timeout of {:?}",
         deadline.timeout
     );
     Error::new(ErrorKind::UpstreamTimeout)

@@ -107,20 +107,22 @@ struct ResponseFormat {
 
 /// Translates a request. `None` if it is not gRPC-Web.
 fn to_grpc(req: &mut Request) -> Option<ResponseFormat> {
-    let sent = Variant::of_call(req).filter(|variant| variant.is_web())?;
+    let request_variant = Variant::of_call(req).filter(|variant| variant.is_web())?;
     let headers = req.headers_mut();
     let sent_type = headers.get(header::CONTENT_TYPE)?.clone();
     let (_, suffix) = Variant::parse(&sent_type)?;
     let accepted = headers.remove(header::ACCEPT);
     let accepted = accepted.as_ref().and_then(Variant::of_type);
-    let variant = accepted.filter(|variant| variant.is_web()).unwrap_or(sent);
+    let variant = accepted
+        .filter(|variant| variant.is_web())
+        .unwrap_or(request_variant);
     // An HTTP-compressed body cannot be translated. gRPC negotiates compression with
     // `grpc-accept-encoding` instead.
     headers.remove(header::ACCEPT_ENCODING);
     // Both fail only if the map is full.
     let _ = headers.try_insert(header::CONTENT_TYPE, Variant::Native.media_type(suffix));
     let _ = headers.try_insert(header::TE, HeaderValue::from_static("trailers"));
-    if sent == Variant::WebText && !req.body().is_end_stream() {
+    if request_variant == Variant::WebText && !req.body().is_end_stream() {
         req.headers_mut().remove(header::CONTENT_LENGTH);
         let body = std::mem::take(req.body_mut());
         let decoder = Decoder::default();

@@ -171,7 +171,7 @@ impl Target {
         let target = target.map_err(|error| fail(error.reason))?;
         if rest.strip_suffix('/').unwrap_or(rest) != target.authority() {
             return Err(fail(
-                "a tcp:// URL has no path: write only host and port, as in `tcp://10.0.0.5:5432`",
+                "a tcp:// URL cannot have a path: specify only the host and port, as in `tcp://10.0.0.5:5432`",
             ));
         }
         let has_port = target

@@ -43,6 +43,7 @@ fn md5_crypt(password: &[u8], method: &str, salt: &[u8]) -> String {
         let skip_every = |divisor: u32, part| if round % divisor == 0 { &[][..] } else { part };
         sum = Md5::digest([start, skip_every(3, salt), skip_every(7, password), end].concat());
     }
+    // MD5-crypt encodes the digest bytes in this fixed order, six bits per character.
     let groups: [&[usize]; 6] = [
         &[0, 6, 12],
         &[1, 7, 13],

@@ -66,11 +66,11 @@ struct QueueEntry<'a> {
 impl<'a> QueueEntry<'a> {
     fn take(verifier: &'a Verifier, client: u128) -> Option<Self> {
         let mut all = verifier.queued_per_client.lock();
-        let taken = all.entry(client).or_default();
-        if *taken >= verifier.max_queued_per_client {
+        let queued_count = all.entry(client).or_default();
+        if *queued_count >= verifier.max_queued_per_client {
             return None;
         }
-        *taken += 1;
+        *queued_count += 1;
         Some(Self { verifier, client })
     }
 }
@@ -78,9 +78,9 @@ impl<'a> QueueEntry<'a> {
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
         let mut all = self.verifier.queued_per_client.lock();
-        if let Some(taken) = all.get_mut(&self.client) {
-            *taken -= 1;
-            if *taken == 0 {
+        if let Some(queued_count) = all.get_mut(&self.client) {
+            *queued_count -= 1;
+            if *queued_count == 0 {
                 all.remove(&self.client);
             }
         }
@@ -111,11 +111,12 @@ impl Drop for SharedVerification<'_> {
         let mut running = self.verifier.running.lock();
         // Release the reference under the lock, so that one of two concurrently cancelled requests
         // always sees itself as the last.
-        let own = std::mem::take(&mut self.verdict);
+        let cell = std::mem::take(&mut self.verdict);
         let is_current = running
             .get(&self.digest)
-            .is_some_and(|entry| Arc::ptr_eq(entry, &own));
-        if is_current && (own.initialized() || Arc::strong_count(&own) == 2) {
+            .is_some_and(|entry| Arc::ptr_eq(entry, &cell));
+        // A count of 2 means that only the map and this request still refer to the verification.
+        if is_current && (cell.initialized() || Arc::strong_count(&cell) == 2) {
             running.remove(&self.digest);
         }
     }
@@ -161,7 +162,7 @@ impl Verifier {
             return Verdict::Right;
         }
         let shared = SharedVerification::start_or_join(self, digest);
-        // If this request is cancelled, another one continues with its own future.
+        // If this request is cancelled, `OnceCell` runs the initializer of another waiting request.
         let verdict = shared.verdict.get_or_init(async || {
             match self.verify_in_queue(hash, password, client).await {
                 Verdict::Right if exists => {
@@ -232,7 +233,7 @@ mod tests {
         // An unknown user is rejected even if the password matches the hash and is cached.
         assert_eq!(verify("open sesame", false).await, Verdict::Wrong);
         // With a full queue, only cached passwords pass.
-        let held = verifier
+        let held_permits = verifier
             .waiting
             .try_acquire_many(LIMITS.waiting as u32)
             .unwrap();
@@ -240,7 +241,7 @@ mod tests {
         for (password, exists) in [("open", true), ("open sesame", false)] {
             assert_eq!(verify(password, exists).await, Verdict::Busy);
         }
-        drop(held);
+        drop(held_permits);
         assert_eq!(verify("open", true).await, Verdict::Wrong);
     }
 
@@ -248,19 +249,19 @@ mod tests {
     async fn reports_busy_after_the_maximum_waiting_time() {
         let verifier = Verifier::new(LIMITS);
         let all = verifier.permits.available_permits() as u32;
-        let held = verifier.permits.clone().acquire_many_owned(all).await;
+        let held_permits = verifier.permits.clone().acquire_many_owned(all).await;
         let verdict = verifier
             .verify(&HASH, "open sesame".to_owned(), true, 1)
             .await;
         assert_eq!(verdict, Verdict::Busy);
-        drop(held);
+        drop(held_permits);
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_client_cannot_fill_the_queue() {
         let verifier = Verifier::new(LIMITS);
         let all = verifier.permits.available_permits() as u32;
-        let held = verifier.permits.clone().acquire_many_owned(all).await;
+        let held_permits = verifier.permits.clone().acquire_many_owned(all).await;
         let guesses = futures_util::future::join_all(
             (0..2 * LIMITS.waiting).map(|n| verifier.verify(&HASH, format!("guess {n}"), true, 1)),
         );
@@ -268,7 +269,7 @@ mod tests {
         let guesses = tokio::task::unconstrained(guesses);
         let other_client = async {
             tokio::task::yield_now().await;
-            drop(held);
+            drop(held_permits);
             verifier
                 .verify(&HASH, "open sesame".to_owned(), true, 2)
                 .await

@@ -1,8 +1,6 @@
 //! A pipeline that forwards the readiness of its innermost service.
 //!
-//! A plugin's layers are applied once, because they may create state, but tower requires each call
-//! to reach the instance that was polled. So `call` reserves that instance for its exchange, and
-//! the end of the pipeline picks it up.
+//! Tower requires `call` to reach the same service instance that `poll_ready` was called on. The plugin's layers cannot be rebuilt around that instance for each request, because they may hold state. Instead, `call` stores the polled instance in the exchange as a *reservation*, and the innermost stage of the pipeline retrieves it.
 
 use super::compat::ServiceShape;
 use super::foreign::{self, Recipient, take_polled};
@@ -22,7 +20,7 @@ type ResponseFuture = BoxFuture<Result<Response, BoxError>>;
 /// ready.
 pub struct HookService {
     pub(crate) stack: Pipeline,
-    /// `None` around a pipeline, which is always ready.
+    /// `None` if the inner service is a pipeline, which is always ready.
     readiness: Option<Box<dyn Readiness>>,
 }
 
@@ -30,8 +28,8 @@ impl HookService {
     /// Wraps a service, without any hooks yet.
     pub(crate) fn new<S: Inner>(service: S) -> Self {
         let any: &dyn Any = &service;
-        if let Some(hooked) = any.downcast_ref::<Self>() {
-            return hooked.clone();
+        if let Some(hook_service) = any.downcast_ref::<Self>() {
+            return hook_service.clone();
         }
         if let Some(pipeline) = any.downcast_ref::<Pipeline>() {
             return Self {
@@ -39,15 +37,15 @@ impl HookService {
                 readiness: None,
             };
         }
-        // Needed only for outer layers that defer their handlers, such as global plugins.
+        // The shape determines where deferred request handlers run. It matters only if an outer layer, such as a global plugin, has deferred a handler.
         let shape = ServiceShape::from_service(&service);
-        let end = Arc::new(InnerService {
+        let innermost = Arc::new(InnerService {
             service: service.clone(),
             recipient: shape.recipient,
         });
         Self {
-            stack: shape.into_pipeline(end.clone()),
-            readiness: Some(Box::new(Instance { service, end })),
+            stack: shape.into_pipeline(innermost.clone()),
+            readiness: Some(Box::new(Instance { service, innermost })),
         }
     }
 }
@@ -110,7 +108,7 @@ trait Readiness: Send + Sync {
 #[derive(Clone)]
 struct Instance<S> {
     service: S,
-    end: Arc<InnerService<S>>,
+    innermost: Arc<InnerService<S>>,
 }
 
 impl<S: Inner> Readiness for Instance<S> {
@@ -121,7 +119,7 @@ impl<S: Inner> Readiness for Instance<S> {
     fn call_reserved(&mut self, stack: &Pipeline, mut req: Request) -> ResponseFuture {
         let reservation = Arc::new(Reservation {
             polled: Mutex::new(Some(take_polled(&mut self.service))),
-            end: self.end.clone(),
+            innermost: self.innermost.clone(),
         });
         Exchange::ensure(&mut req)
             .locals()
@@ -129,7 +127,7 @@ impl<S: Inner> Readiness for Instance<S> {
             .push(Arc::downgrade(&reservation));
         let response = stack.answer(req);
         Box::pin(async move {
-            // Releases the capacity if a hook responds without calling the inner service.
+            // The future owns the reservation, so that any capacity acquired by `poll_ready` is released even if a hook responds without calling the inner service.
             let _reservation = reservation;
             response.await
         })
@@ -142,7 +140,7 @@ impl<S: Inner> Readiness for Instance<S> {
 
 struct Reservation<S> {
     polled: Mutex<Option<S>>,
-    end: Arc<InnerService<S>>,
+    innermost: Arc<InnerService<S>>,
 }
 
 type Reservations<S> = Vec<Weak<Reservation<S>>>;
@@ -160,7 +158,7 @@ impl<S: Inner> InnerService<S> {
             .get::<Reservations<S>>()?
             .iter()
             .filter_map(Weak::upgrade)
-            .filter(|reservation| std::ptr::eq(&*reservation.end, self))
+            .filter(|reservation| std::ptr::eq(&*reservation.innermost, self))
             .find_map(|reservation| reservation.polled.lock().take())
     }
 }

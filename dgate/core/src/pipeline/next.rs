@@ -1,7 +1,7 @@
 //! Request handlers, and the [`Next`] through which they call the rest of a stack.
 //!
 //! A `HookLayer` calls its handler [in place](call_in_place). A configured route defers its
-//! handlers so that all request modifiers run first: each layer [records](record) its handler in
+//! handlers so that all request modifiers run first: each layer [stores](defer) its handler in
 //! the call, and the end of the stack calls them.
 
 use super::handler_report::HandlerReport;
@@ -169,10 +169,10 @@ impl Next {
         let handler_report = Arc::<HandlerReport>::default();
         let interceptor = Interceptor {
             handler_report: handler_report.clone(),
-            traced_as: self
+            trace_step_name: self
                 .ctx
                 .current_step()
-                .and_then(|step| step.update(|step| step.shown.name.clone())),
+                .and_then(|step| step.update(|step| step.output.name.clone())),
             wrapper,
         };
         self.handlers.insert(position + 1, Arc::new(interceptor));
@@ -235,7 +235,7 @@ impl std::fmt::Debug for Next {
 /// The handler inserted by [`Next::intercept`].
 struct Interceptor<F> {
     /// The name of the plugin that inserted it, if the request is traced live.
-    traced_as: Option<String>,
+    trace_step_name: Option<String>,
     handler_report: Arc<HandlerReport>,
     wrapper: F,
 }
@@ -247,7 +247,7 @@ where
     fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         self.handler_report.has_passed_on.store(true, Relaxed);
         let step = self
-            .traced_as
+            .trace_step_name
             .as_ref()
             .and_then(|name| next.ctx.enter_step(name, Phase::Handler));
         let Some(step) = step else {
@@ -274,22 +274,25 @@ where
 struct PendingHandlers(SmallVec<[Arc<dyn Handler>; 2]>);
 
 /// Defers a handler to the end of the stack.
-pub(crate) fn record(ctx: &Exchange, handler: &Arc<dyn Handler>) {
-    ctx.note_recorded_hook();
+pub(crate) fn defer(ctx: &Exchange, handler: &Arc<dyn Handler>) {
+    ctx.note_deferred_hook();
     if handler.may_authenticate() {
         ctx.set_passed_module();
     }
     let mut locals = ctx.locals();
     let PendingHandlers(pending) = locals.get_or_insert_default();
-    // An application's `Answer` may send one call through the same layer again.
-    if !pending.iter().any(|known| Arc::ptr_eq(known, handler)) {
+    // Avoid duplicates, because an application's `Answer` may send a request through the same layer twice.
+    if !pending
+        .iter()
+        .any(|existing| Arc::ptr_eq(existing, handler))
+    {
         pending.push(handler.clone());
     }
 }
 
 /// Defers a handler so that it runs before all other deferred handlers.
-pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
-    ctx.note_recorded_hook();
+pub(crate) fn defer_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
+    ctx.note_deferred_hook();
     let mut locals = ctx.locals();
     let PendingHandlers(pending) = locals.get_or_insert_default();
     pending.insert(0, handler);
@@ -297,8 +300,11 @@ pub(crate) fn record_first(ctx: &Exchange, handler: Arc<dyn Handler>) {
 
 /// Returns the first deferred handler, and a `Next` that runs the remaining handlers and then
 /// `service`.
-pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Handler>, Next)> {
-    if !ctx.has_recorded_hook() {
+pub(crate) fn first_deferred(
+    ctx: &Exchange,
+    service: &Pipeline,
+) -> Option<(Arc<dyn Handler>, Next)> {
+    if !ctx.has_deferred_hook() {
         return None;
     }
     let locals = ctx.locals();
@@ -314,17 +320,17 @@ pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Ha
 }
 
 fn has_pending(ctx: &Exchange) -> bool {
-    ctx.has_recorded_hook() && ctx.locals().get::<PendingHandlers>().is_some()
+    ctx.has_deferred_hook() && ctx.locals().get::<PendingHandlers>().is_some()
 }
 
-/// Returns how many times [`recorded`] has returned a handler, or `None` if no handler is pending.
+/// Returns how many times [`first_deferred`] has returned a handler, or `None` if no handler is pending.
 pub(super) fn handler_run_count(ctx: &Exchange) -> Option<u32> {
     has_pending(ctx).then(|| ctx.handler_runs())
 }
 
-/// Whether a recorded handler that may authenticate the request has yet to run.
+/// Whether a deferred handler that may authenticate the request has yet to run.
 pub(super) fn awaits_authentication(ctx: &Exchange) -> bool {
-    ctx.has_recorded_hook()
+    ctx.has_deferred_hook()
         && ctx.locals().get().is_some_and(|PendingHandlers(pending)| {
             pending.iter().any(|handler| handler.may_authenticate())
         })
@@ -332,9 +338,7 @@ pub(super) fn awaits_authentication(ctx: &Exchange) -> bool {
 
 /// Calls a handler immediately, with `inner` as its [`Next`].
 ///
-/// Outer layers, such as global plugins, may have deferred their handlers. Handlers that may
-/// authenticate run first, because this handler may respond. A cache stays deferred, because this
-/// handler or an inner layer may authenticate.
+/// Outer layers, such as global plugins, may have deferred their handlers. Any that may authenticate must run first, because `handler` could otherwise respond to an unauthenticated client. A cache stays deferred, because a cache hit would bypass authentication in `handler` or an inner layer.
 pub(crate) fn call_in_place(
     handler: Arc<dyn Handler>,
     ctx: Exchange,
@@ -345,8 +349,8 @@ pub(crate) fn call_in_place(
         ctx.set_passed_module();
     }
     // Makes the gateway report a client that disconnects while the handler runs.
-    ctx.note_recorded_hook();
-    let Some((first, rest)) = recorded(&ctx, &inner) else {
+    ctx.note_deferred_hook();
+    let Some((first, rest)) = first_deferred(&ctx, &inner) else {
         return handler.call(Next::new(ctx, inner), req);
     };
     let all = std::iter::once(first).chain(rest.handlers);
@@ -361,7 +365,7 @@ pub(crate) fn call_in_place(
     .forward(req)
 }
 
-/// Records handlers for the end of `inner`, because a handler's call starts without any.
+/// Defers handlers again, to the end of `inner`. This is needed because `Next` clears the pending handlers when it starts a child call.
 struct DeferAgain {
     deferred: Vec<Arc<dyn Handler>>,
     inner: Pipeline,
@@ -371,7 +375,7 @@ impl Answer for DeferAgain {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let ctx = Exchange::ensure(&mut req);
         for handler in &self.deferred {
-            record(&ctx, handler);
+            defer(&ctx, handler);
         }
         self.inner.answer(req)
     }

@@ -43,7 +43,10 @@ impl From<End> for Outline {
 
 impl Outline {
     /// Adds an outer authentication plugin, if there is one.
-    pub(crate) fn behind(mut self, authentication: Option<&'static str>) -> Self {
+    pub(crate) fn with_outer_authentication(
+        mut self,
+        authentication: Option<&'static str>,
+    ) -> Self {
         self.authentication = authentication.or(self.authentication);
         self
     }

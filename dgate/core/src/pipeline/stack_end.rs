@@ -1,7 +1,7 @@
 //! The end of a stack, where deferred request handlers run.
 
 use super::compat::lost;
-use super::next::recorded;
+use super::next::first_deferred;
 use super::{Answer, Pipeline};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
@@ -11,7 +11,7 @@ pub(super) struct StackEnd(pub(super) Pipeline);
 
 impl Answer for StackEnd {
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        match Exchange::of(&req).and_then(|ctx| recorded(ctx, &self.0)) {
+        match Exchange::of(&req).and_then(|ctx| first_deferred(ctx, &self.0)) {
             Some((handler, next)) => handler.call(next, req),
             None if lost::has_lost_handler() => lost::reject(),
             None => self.0.answer(req),
@@ -20,7 +20,7 @@ impl Answer for StackEnd {
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         ctx.set_reached_handler();
-        match recorded(&ctx, &self.0) {
+        match first_deferred(&ctx, &self.0) {
             Some((handler, next)) => handler.call(next, req),
             None => self.0.answer_in(ctx, req),
         }

@@ -1,10 +1,8 @@
-//! Steps: layers that form a statically typed stack, which is boxed only once.
+//! Statically typed middleware for the upstream path, which is boxed only once per request.
 //!
-//! A tower service owns its request and its future. A retry would therefore copy the head and clone
-//! the inner stack for each attempt. A [`Step`] borrows both, so a stack of steps is one future.
+//! A tower service owns its request and its future, so a retry layer would have to copy the request head and clone the inner stack for each attempt. A [`Step`] is like a service, but borrows both the request and the inner stack, so a whole stack of steps compiles to one future.
 //!
-//! A layer implements its policy once, as a step. As a tower service, it runs that step around
-//! [`TowerStep`].
+//! Layers such as retry and timeout are implemented once, as steps. To act as a tower service, a layer wraps [`TowerStep`], which adapts the inner tower service.
 
 use super::{Inner, call_when_ready};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};
@@ -24,7 +22,7 @@ pub(crate) struct Call {
     /// The progress of the body, after [`Self::track_upload`].
     pub(crate) upload: Upload,
     /// Whether an outer step needs the request head for another attempt.
-    pub(crate) is_retried: bool,
+    pub(crate) may_be_retried: bool,
     /// Whether the request is a gRPC call.
     pub(crate) is_grpc: bool,
     /// The length of the path prefix that is stripped before forwarding.
@@ -42,7 +40,7 @@ impl Call {
             head,
             body: RequestBody::new(body),
             upload: Upload::default(),
-            is_retried: false,
+            may_be_retried: false,
             is_grpc,
             stripped_bytes: 0,
             target: None,
@@ -51,7 +49,7 @@ impl Call {
 
     /// The number of attempts so far.
     pub(crate) fn attempts(&self) -> u32 {
-        if self.is_retried {
+        if self.may_be_retried {
             self.ctx.attempt() + 1
         } else {
             1
@@ -131,7 +129,7 @@ pub(crate) struct TowerStep;
 
 impl<S: Inner> Step<S> for TowerStep {
     async fn run(&self, call: &mut Call, service: &mut S) -> Result<Response, BoxError> {
-        let head = if call.is_retried {
+        let head = if call.may_be_retried {
             call.head.clone()
         } else {
             replace(&mut call.head, http::Request::new(()).into_parts().0)

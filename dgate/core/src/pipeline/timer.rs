@@ -61,7 +61,7 @@ impl Timer {
             .setting
             .map(|name| format!(" (`{name}`)"))
             .unwrap_or_default();
-        Poll::Ready(if self.upload.is_awaited() {
+        Poll::Ready(if self.upload.is_waiting_for_client() {
             Error::new(ErrorKind::RequestTimeout).with_cause(format!(
                 "no request body data received for {limit:?}{setting}"
             ))

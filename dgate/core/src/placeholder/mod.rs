@@ -46,7 +46,7 @@ pub struct Template {
     parts: Vec<Part>,
     escape: Escape,
     form: UrlForm,
-    reads: RequestParts,
+    required_parts: RequestParts,
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ enum Part {
     Value {
         name: Name,
         /// The placeholder as written, with its braces.
-        written: String,
+        source: String,
         quoting: Quoting,
         /// Whether the name starts with `raw.`, which inserts the value into a URL query without
         /// re-encoding it.
@@ -63,7 +63,7 @@ enum Part {
     },
     /// `{{NAME}}`, which renders as a literal `{NAME}` if the route has that parameter, and
     /// unchanged otherwise.
-    Doubled(String),
+    EscapedParameter(String),
 }
 
 impl Template {
@@ -80,21 +80,21 @@ impl Template {
             let (before, braces) = rest.split_at(open);
             quoting = quoting.after(before);
             push_text(&mut parts, before);
-            let doubled = in_braces(&braces[1..]).filter(|(_, after)| after.starts_with('}'));
-            rest = if let Some((word, after)) = doubled {
+            let double_braced = in_braces(&braces[1..]).filter(|(_, after)| after.starts_with('}'));
+            rest = if let Some((word, after)) = double_braced {
                 match Name::parse(without_raw(word)) {
                     Ok(None) => push_text(&mut parts, &format!("{{{{{word}}}}}")),
-                    Ok(Some(Name::Bare(name))) => parts.push(Part::Doubled(name)),
+                    Ok(Some(Name::Bare(name))) => parts.push(Part::EscapedParameter(name)),
                     _ => push_text(&mut parts, &format!("{{{word}}}")),
                 }
                 &after[1..]
             } else if let Some((word, after)) = in_braces(braces)
                 && let Some(name) = Name::parse(without_raw(word))?
             {
-                let written = format!("{{{word}}}");
+                let source = format!("{{{word}}}");
                 parts.push(Part::Value {
                     name,
-                    written,
+                    source,
                     quoting,
                     is_raw: word.starts_with(RAW),
                 });
@@ -109,7 +109,7 @@ impl Template {
         let names = parts.iter().filter_map(Part::name);
         Ok(Self {
             form: UrlForm::detect(&texts.collect::<String>()),
-            reads: names
+            required_parts: names
                 .map(RequestParts::needed_for)
                 .max()
                 .unwrap_or_default(),
@@ -123,7 +123,7 @@ impl Template {
     /// makes that call before any plugin runs.
     #[doc(alias = "capture")]
     pub fn keep<B>(&self, ctx: &Exchange, req: &http::Request<B>) {
-        self.reads.keep(ctx, req);
+        self.required_parts.keep(ctx, req);
     }
 
     /// Renders the template with values from the exchange. Missing values render as empty strings.
@@ -131,25 +131,27 @@ impl Template {
     /// # Errors
     /// Only for [`Escape::Url`]: a value is not valid in the host of the URL, or is a dot segment.
     pub fn render(&self, ctx: &Exchange) -> Result<Vec<u8>, Error> {
-        let values = Values::new(ctx, self.reads);
+        let values = Values::new(ctx, self.required_parts);
         let is_url = matches!(self.escape, Escape::Url | Escape::Path);
         let mut url = Url::new(self.form, self.escape == Escape::Url);
         for (at, part) in self.parts.iter().enumerate() {
             match part {
                 Part::Text(text) if is_url => url.push_text(text),
                 Part::Text(text) => url.out.extend(text.as_bytes()),
-                Part::Doubled(name) if values.is_parameter(name) => {
+                Part::EscapedParameter(name) if values.is_parameter(name) => {
                     url.out.extend(format!("{{{name}}}").as_bytes());
                 }
-                Part::Doubled(name) => url.out.extend(format!("{{{{{name}}}}}").as_bytes()),
+                Part::EscapedParameter(name) => {
+                    url.out.extend(format!("{{{{{name}}}}}").as_bytes())
+                }
                 // An unknown `{NAME}` is literal text, except in a path, which cannot contain
                 // braces.
                 Part::Value {
                     name: Name::Bare(name),
-                    written,
+                    source,
                     ..
                 } if self.escape != Escape::Path && !values.is_parameter(name) => {
-                    url.out.extend(written.as_bytes());
+                    url.out.extend(source.as_bytes());
                 }
                 Part::Value {
                     name, is_raw: true, ..
@@ -190,7 +192,7 @@ impl Template {
     // Used by `dgate-snapshot`.
     #[doc(hidden)]
     pub fn needed_request_parts(&self) -> RequestParts {
-        self.reads
+        self.required_parts
     }
 
     /// Returns whether any placeholder refers to the consumer.
@@ -211,7 +213,7 @@ impl Template {
     /// the parameter name.
     pub fn placeholders(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Value { name, written, .. } => Some((&**written, name.parameter())),
+            Part::Value { name, source, .. } => Some((&**source, name.parameter())),
             _ => None,
         })
     }

@@ -131,14 +131,14 @@ impl Name {
         if !matches!(first, "client" | "request" | "consumer" | "params") {
             return Ok(None);
         }
-        let fixed = FIXED.into_iter().find(|(known, _)| *known == word);
-        let named = || {
+        let fixed_match = FIXED.into_iter().find(|(candidate, _)| *candidate == word);
+        let prefix_match = || {
             let mut prefixes = PREFIXES.iter();
-            prefixes.find_map(|(prefix, named)| {
-                named(word.strip_prefix(prefix).filter(|name| !name.is_empty())?)
+            prefixes.find_map(|(prefix, parse_name)| {
+                parse_name(word.strip_prefix(prefix).filter(|name| !name.is_empty())?)
             })
         };
-        match fixed.map(|(_, name)| name).or_else(named) {
+        match fixed_match.map(|(_, name)| name).or_else(prefix_match) {
             None => Err(PlaceholderError(format!(
                 "unknown placeholder `{{{word}}}`: did you mean `{{{}}}`? `{{{{{word}}}}}` produces the literal text",
                 closest_match(word)
@@ -166,14 +166,14 @@ impl Name {
 
 /// Suggests the known placeholder that is most similar to `word`.
 fn closest_match(word: &str) -> String {
-    let named = PREFIXES.iter().map(|(prefix, _)| {
+    let prefix_match = PREFIXES.iter().map(|(prefix, _)| {
         let name = word
             .splitn(prefix.split('.').count(), '.')
             .nth(prefix.matches('.').count());
         // If the prefix is correct, the name after it must be invalid, so suggest `NAME` instead.
         let name = name.filter(|name| !name.is_empty() && !word.starts_with(prefix));
-        let written = word.len() - name.map_or(0, str::len);
-        let distance = strsim::osa_distance(&word[..written], prefix);
+        let prefix_len = word.len() - name.map_or(0, str::len);
+        let distance = strsim::osa_distance(&word[..prefix_len], prefix);
         (
             if word.starts_with(prefix) {
                 0
@@ -183,10 +183,11 @@ fn closest_match(word: &str) -> String {
             [prefix, name.unwrap_or("NAME")].concat(),
         )
     });
-    let fixed = FIXED.map(|(known, _)| (strsim::osa_distance(word, known), known.to_owned()));
-    let closest_match = fixed
+    let fixed_match =
+        FIXED.map(|(candidate, _)| (strsim::osa_distance(word, candidate), candidate.to_owned()));
+    let closest_match = fixed_match
         .into_iter()
-        .chain(named)
+        .chain(prefix_match)
         .min_by_key(|(distance, _)| *distance);
     closest_match.map(|(_, name)| name).unwrap_or_default()
 }

@@ -55,10 +55,10 @@ pub(super) struct Url {
     /// Whether the URL is sent to a client, as in `Location`, rather than used as an upstream path.
     is_location: bool,
     /// Whether the last value was an empty query, which leaves a dangling `?` or `&`.
-    lacks_query: bool,
+    has_dangling_separator: bool,
 }
 
-fn ends_part(byte: &u8) -> bool {
+fn is_delimiter(byte: &u8) -> bool {
     matches!(byte, b'/' | b'?' | b'#')
 }
 
@@ -68,12 +68,12 @@ impl Url {
             out: Vec::with_capacity(64),
             form,
             is_location,
-            lacks_query: false,
+            has_dangling_separator: false,
         }
     }
 
     pub(super) fn push_text(&mut self, text: &str) {
-        self.lacks_query = false;
+        self.has_dangling_separator = false;
         match text.strip_prefix('?') {
             // An earlier value already started the query, so append to it.
             Some(more) if self.out.contains(&b'?') => {
@@ -93,7 +93,7 @@ impl Url {
         let value = values.get(name);
         if self.is_in_query() {
             let is_query = *name == Name::Query && matches!(self.out.last(), Some(b'?' | b'&'));
-            self.lacks_query = is_query && value.is_empty();
+            self.has_dangling_separator = is_query && value.is_empty();
             self.push(&value, if is_query { INVALID_IN_URL } else { RESERVED });
             return Ok(());
         }
@@ -105,13 +105,13 @@ impl Url {
                 self.push(&value, RESERVED);
                 return Ok(());
             }
-            Some(host) if !host.iter().any(ends_part) => {
+            Some(host) if !host.iter().any(is_delimiter) => {
                 if *name == Name::PortSuffix {
                     self.out.extend(value.iter());
                     return Ok(());
                 }
                 // In `https://example.com{rest}`, the value must not extend the host name.
-                let is_whole = host
+                let host_may_be_complete = host
                     .last()
                     .is_some_and(|last| last.is_ascii_alphanumeric() || *last == b']');
                 // A suffix such as `.html` belongs to the path, but in `https://shard{n}.internal`
@@ -121,10 +121,11 @@ impl Url {
                     .split(['/', '?', '#'])
                     .next()
                     .unwrap_or("");
-                let is_last =
+                let is_at_host_end =
                     after.is_empty() || host.contains(&b'.') && after.matches('.').count() < 2;
                 let is_port = matches!(name, Name::Port | Name::DirectPort);
-                let ends_host = is_whole && is_last && !name.is_host() && !is_port;
+                let ends_host =
+                    host_may_be_complete && is_at_host_end && !name.is_host() && !is_port;
                 if !is_path && !ends_host {
                     return self.push_host(name, &value);
                 }
@@ -140,14 +141,14 @@ impl Url {
                 .with_detail("a request value is not valid in the path of a URL"));
         }
         // Decoding is safe here, because the host has already been terminated by a slash.
-        let decodes =
+        let should_decode =
             self.is_location && self.form == UrlForm::WithHost && values.has_normalized_path();
         match name.parameter().and_then(|name| values.raw_parameter(name)) {
-            Some(sent) if decodes => self.push_normalized(sent.as_bytes()),
-            None if decodes && matches!(name, Name::Path | Name::Uri) => {
+            Some(raw_value) if should_decode => self.push_normalized(raw_value.as_bytes()),
+            None if should_decode && matches!(name, Name::Path | Name::Uri) => {
                 self.push_normalized(&value)
             }
-            Some(sent) => self.push(sent.as_bytes(), INVALID_IN_URL),
+            Some(raw_value) => self.push(raw_value.as_bytes(), INVALID_IN_URL),
             None if is_path || begins_path && value.starts_with(b"/") => {
                 self.push(&value, INVALID_IN_URL)
             }
@@ -168,15 +169,15 @@ impl Url {
         const INVALID_IN_QUERY: &AsciiSet = &INVALID_IN_URL.add(b'#');
         // A literal `+` from the path would be decoded as a space in the query.
         const INVALID_FROM_PATH: &AsciiSet = &INVALID_IN_QUERY.add(b'+');
-        self.lacks_query = false;
+        self.has_dangling_separator = false;
         match name.parameter().and_then(|name| values.raw_parameter(name)) {
-            Some(sent) => self.push(sent.as_bytes(), INVALID_FROM_PATH),
+            Some(raw_value) => self.push(raw_value.as_bytes(), INVALID_FROM_PATH),
             None => self.push(&values.get(name), INVALID_IN_QUERY),
         }
     }
 
     pub(super) fn finish(mut self) -> Result<Vec<u8>, Error> {
-        if self.lacks_query {
+        if self.has_dangling_separator {
             self.out.pop();
         }
         match self.form {
@@ -184,7 +185,7 @@ impl Url {
             UrlForm::WithHost
                 if self.after_slashes().is_some_and(|host| {
                     host.first()
-                        .is_none_or(|first| ends_part(first) || *first == b'.')
+                        .is_none_or(|first| is_delimiter(first) || *first == b'.')
                 }) =>
             {
                 return Err(invalid_host());
@@ -192,7 +193,7 @@ impl Url {
             UrlForm::Relative if self.is_location => {
                 let slashes = self.out.iter().take_while(|byte| **byte == b'/').count();
                 self.out.drain(..slashes.saturating_sub(1));
-                let first = self.out.split(ends_part).next().unwrap_or_default();
+                let first = self.out.split(is_delimiter).next().unwrap_or_default();
                 // A colon would make the first segment a scheme (RFC 3986 §4.2).
                 if first.contains(&b':') || self.out.is_empty() {
                     self.out.insert(0, b'/');
@@ -209,7 +210,7 @@ impl Url {
         if self.form != UrlForm::WithHost {
             return None;
         }
-        let at = self.out.iter().position(ends_part)?;
+        let at = self.out.iter().position(is_delimiter)?;
         self.out.get(at + 2..)
     }
 

@@ -58,13 +58,13 @@ impl RequestParts {
             return;
         }
         let mut locals = ctx.locals();
-        let known = locals.get::<OriginalHead>();
-        if known.is_some_and(|head| self == Self::Target || head.headers.is_some()) {
+        let recorded = locals.get::<OriginalHead>();
+        if recorded.is_some_and(|head| self == Self::Target || head.headers.is_some()) {
             return;
         }
         let head = OriginalHead {
-            method: known.map_or(req.method(), |head| &head.method).clone(),
-            uri: known.map_or(req.uri(), |head| &head.uri).clone(),
+            method: recorded.map_or(req.method(), |head| &head.method).clone(),
+            uri: recorded.map_or(req.uri(), |head| &head.uri).clone(),
             host: req.headers().get(header::HOST).cloned(),
             headers: (self == Self::Headers).then(|| req.headers().clone()),
         };
@@ -130,12 +130,12 @@ struct RawParameters(Vec<(String, String)>);
 
 /// Records a path parameter's original percent-encoded form, because the exchange stores only the
 /// decoded value.
-pub fn record_raw_parameter(ctx: &Exchange, name: &str, sent: &str) {
+pub fn record_raw_parameter(ctx: &Exchange, name: &str, original: &str) {
     let mut locals = ctx.locals();
     locals
         .get_or_insert_default::<RawParameters>()
         .0
-        .push((name.to_owned(), sent.to_owned()));
+        .push((name.to_owned(), original.to_owned()));
 }
 
 /// The original URI of a request that the router has rewritten.
@@ -150,7 +150,9 @@ pub fn record_original_uri(ctx: &Exchange, uri: &Uri) {
 /// Returns the original request URI if the router has rewritten it.
 pub fn replaced_uri(ctx: &Exchange) -> Option<Uri> {
     let locals = ctx.locals();
-    locals.get::<OriginalUri>().map(|sent| sent.0.clone())
+    locals
+        .get::<OriginalUri>()
+        .map(|original| original.0.clone())
 }
 
 /// Resolves placeholder values for one exchange.
@@ -176,7 +178,7 @@ impl<'a> Values<'a> {
             .route()
             .map_or(&[][..], |route| &route.internals.parameters);
         self.ctx.unchecked_param(name).is_some()
-            || route_parameters.iter().any(|known| known == name)
+            || route_parameters.iter().any(|recorded| recorded == name)
     }
 
     pub(super) fn has_normalized_path(&self) -> bool {
@@ -192,15 +194,15 @@ impl<'a> Values<'a> {
         const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#');
         let value = self.ctx.unchecked_param(name)?;
         let locals = self.ctx.locals();
-        let mut known = locals
+        let mut recorded = locals
             .get::<RawParameters>()
             .into_iter()
             .flat_map(|all| &all.0);
-        let decodes_to_value = |(known, sent): &&(String, String)| {
-            known == name && percent_decode_str(sent).decode_utf8_lossy() == value
+        let decodes_to_value = |(recorded, original): &&(String, String)| {
+            recorded == name && percent_decode_str(original).decode_utf8_lossy() == value
         };
-        Some(match known.find(decodes_to_value) {
-            Some((_, sent)) => sent.clone().into(),
+        Some(match recorded.find(decodes_to_value) {
+            Some((_, original)) => original.clone().into(),
             None => utf8_percent_encode(value, SPECIAL).into(),
         })
     }
@@ -256,7 +258,7 @@ impl<'a> Values<'a> {
                     .raw_value
             }
             Name::DirectHost => {
-                let (host, _) = split_host(self.own_host()?);
+                let (host, _) = split_host(self.direct_authority()?);
                 return owned(host.to_ascii_lowercase());
             }
             Name::DirectPort => return owned(ctx.client().listener_port.to_string()),
@@ -337,15 +339,15 @@ impl<'a> Values<'a> {
     /// Returns the host and port that the client requested, as reported by a trusted proxy if there
     /// is one.
     fn host_and_port(&self) -> Option<(&str, Option<&str>)> {
-        let whole = match &self.ctx.client().address {
+        let authority = match &self.ctx.client().address {
             Some(address) => address.host.to_str().ok()?,
-            None => self.own_host()?,
+            None => self.direct_authority()?,
         };
-        Some(split_host(whole))
+        Some(split_host(authority))
     }
 
     /// Returns the host and port from the request itself, ignoring proxy headers.
-    fn own_host(&self) -> Option<&str> {
+    fn direct_authority(&self) -> Option<&str> {
         let head = self.head.as_ref()?;
         match &head.host {
             Some(host) => host.to_str().ok(),
@@ -380,11 +382,11 @@ fn claimed_user(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 /// Splits an authority into its host, without any trailing dot, and its port.
-fn split_host(whole: &str) -> (&str, Option<&str>) {
-    let (host, port) = match whole.rsplit_once(':') {
+fn split_host(authority: &str) -> (&str, Option<&str>) {
+    let (host, port) = match authority.rsplit_once(':') {
         Some((host, "")) => (host, None),
         Some((host, port)) if !port.ends_with(']') => (host, Some(port)),
-        _ => (whole, None),
+        _ => (authority, None),
     };
     (host.strip_suffix('.').unwrap_or(host), port)
 }

@@ -1,7 +1,6 @@
 //! Reveals, hides and redacts the credentials that an authentication module declares.
 //!
-//! A native plugin calls [`shown`] and [`hide`] itself. A module sees
-//! only its request, so the gateway puts hidden credentials back for the duration of the hook.
+//! To *hide* a credential is to remove it from the request and save it in the exchange, so that the upstream does not receive it. A native plugin does that with [`hide`], and reads saved values with [`shown`]. A module can see only its request, so the gateway *reveals* hidden credentials by putting them back for the duration of the hook.
 
 use super::role::{Fact, Login};
 use crate::authenticate::{hide, hide_in_target, record_hidden_cookies, shown, shown_target};
@@ -14,7 +13,7 @@ use http::{HeaderName, HeaderValue, Uri};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 
-/// Shorter values would match ordinary text.
+/// Shorter credentials are not redacted, because they would match ordinary text by chance.
 const MIN_REDACTED_BYTES: usize = 6;
 
 /// Bounds the work per log line, because a client can repeat a parameter.
@@ -69,10 +68,10 @@ impl DeclaredCredential {
         let current = self.location.read(req);
         let values = self.location.read_including_hidden(ctx, req);
         let target = req.uri().clone();
-        let mut displaced = None;
+        let mut replaced_values = None;
         if values != current {
             self.location.write(req, &values)?;
-            displaced = Some(current);
+            replaced_values = Some(current);
         }
         for value in &values {
             self.register_for_redaction(ctx, value);
@@ -80,7 +79,7 @@ impl DeclaredCredential {
         Ok(RevealedCredential {
             declared: self,
             values,
-            displaced,
+            replaced_values,
             target,
         })
     }
@@ -91,9 +90,9 @@ impl DeclaredCredential {
             is_pair: !matches!(self.location, CredentialLocation::Header(_)),
         };
         let mut locals = ctx.request_locals();
-        let RedactedValues(known) = locals.get_or_insert_default();
-        if known.len() < MAX_REDACTED_VALUES && !known.contains(&value) {
-            known.push(value);
+        let RedactedValues(registered_values) = locals.get_or_insert_default();
+        if registered_values.len() < MAX_REDACTED_VALUES && !registered_values.contains(&value) {
+            registered_values.push(value);
         }
     }
 }
@@ -103,7 +102,7 @@ pub struct RevealedCredential<'a> {
     declared: &'a DeclaredCredential,
     values: RawValues,
     /// The values that the credential temporarily replaced, if it had been hidden.
-    displaced: Option<RawValues>,
+    replaced_values: Option<RawValues>,
     /// The request target before the hook.
     target: Uri,
 }
@@ -117,7 +116,7 @@ impl RevealedCredential<'_> {
     pub fn conceal(mut self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
         let location = &self.declared.location;
         let hides = self.declared.hide && !self.values.is_empty();
-        if !hides && self.displaced.is_none() {
+        if !hides && self.replaced_values.is_none() {
             return Ok(());
         }
         let mut remaining = location.read(req);
@@ -125,9 +124,9 @@ impl RevealedCredential<'_> {
         let has_replacement =
             matches!((&*remaining, &*self.values), ([new], [old]) if !location.is_same(new, old));
         if !has_replacement {
-            remaining = self.displaced.clone().unwrap_or_default();
+            remaining = self.replaced_values.clone().unwrap_or_default();
         }
-        if self.displaced.is_none() {
+        if self.replaced_values.is_none() {
             match location {
                 CredentialLocation::Header(name) => {
                     // The hook may have removed or replaced the header.

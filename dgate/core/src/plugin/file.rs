@@ -43,7 +43,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         namespace: Option<String>,
         parse: Parse<T>,
     ) -> (Self, Vec<String>) {
-        let watched = FileState {
+        let state = FileState {
             path,
             namespace,
             parse,
@@ -53,8 +53,8 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
             next_check_ms: CHECK_INTERVAL_MS.into(),
             check_permit: Arc::new(Semaphore::new(1)),
         };
-        let warnings = watched.update();
-        (Self(Arc::new(watched)), warnings)
+        let warnings = state.update();
+        (Self(Arc::new(state)), warnings)
     }
 
     /// Returns the most recently loaded contents, or `None` if the file could not be read.
@@ -77,14 +77,14 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         if !self.is_due() {
             return;
         }
-        let watched = self.0.clone();
+        let state = self.0.clone();
         let update = move || {
-            for warning in watched.update() {
-                tracing::warn!(namespace = watched.namespace.as_deref(), "{warning}");
+            for warning in state.update() {
+                tracing::warn!(namespace = state.namespace.as_deref(), "{warning}");
             }
-            watched
+            state
                 .next_check_ms
-                .store(watched.now() + CHECK_INTERVAL_MS, Relaxed);
+                .store(state.now() + CHECK_INTERVAL_MS, Relaxed);
             drop(check_permit);
         };
         // If the runtime is shutting down, the previous contents remain in use.
@@ -99,13 +99,13 @@ impl<T> FileState<T> {
 
     /// Reloads the file if it has changed, and returns any new warnings.
     fn update(&self) -> Vec<String> {
-        let mut known = self.version.lock();
+        let mut last_version = self.version.lock();
         let version = self
             .path
             .metadata()
             .and_then(|file| Ok((file.modified()?, file.len())));
         let version = version.map_err(|error| error.kind());
-        if *known == Some(version) {
+        if *last_version == Some(version) {
             return Vec::new();
         }
         let mut warnings = Vec::new();
@@ -113,13 +113,13 @@ impl<T> FileState<T> {
             Ok(bytes) => {
                 self.content
                     .store(Some(Arc::new((self.parse)(bytes, &mut warnings))));
-                *known = Some(version);
+                *last_version = Some(version);
             }
             Err(error) => {
                 self.content.store(None);
                 // Store the error so that the next check retries, because fixing permissions
                 // changes neither the modification time nor the size.
-                if known.replace(Err(error.kind())) != Some(Err(error.kind())) {
+                if last_version.replace(Err(error.kind())) != Some(Err(error.kind())) {
                     warnings.push(format!("cannot be read: {error}"));
                 }
             }

@@ -347,7 +347,7 @@ impl Plugged {
 
     fn with_own_layer(&self, inner: Pipeline) -> Pipeline {
         match &self.layer {
-            Some(own) => timed::around(own, self.hooks.name(), inner),
+            Some(plugin_layer) => timed::around(plugin_layer, self.hooks.name(), inner),
             None => inner,
         }
     }

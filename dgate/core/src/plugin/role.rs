@@ -86,11 +86,13 @@ impl Fact {
             None => name == pattern,
         };
         match (self, other) {
-            (Self::Header(own), Self::Header(other)) => {
-                matches(&own.to_ascii_lowercase(), &other.to_ascii_lowercase())
+            (Self::Header(this_name), Self::Header(other)) => {
+                matches(&this_name.to_ascii_lowercase(), &other.to_ascii_lowercase())
             }
-            (Self::Query(own), Self::Query(other)) => matches(own, other),
-            (Self::Header(own), Self::Cookie(_)) => matches(&own.to_ascii_lowercase(), "cookie"),
+            (Self::Query(this_name), Self::Query(other)) => matches(this_name, other),
+            (Self::Header(this_name), Self::Cookie(_)) => {
+                matches(&this_name.to_ascii_lowercase(), "cookie")
+            }
             _ => self == other,
         }
     }
@@ -294,7 +296,7 @@ pub struct Output {
 impl Output {
     /// Returns whether this output changes any part of `fact`.
     pub fn affects(&self, fact: &Fact) -> bool {
-        self.fact.overlaps(fact) && !self.except.iter().any(|kept| kept.includes(fact))
+        self.fact.overlaps(fact) && !self.except.iter().any(|exception| exception.includes(fact))
     }
 }
 

@@ -197,9 +197,8 @@ impl Setup {
         let parsed = Template::parse(text, escape);
         if !enabled {
             for (written, parameter) in parsed.iter().flat_map(Template::placeholders) {
-                let detail = format!(
-                    "`{written}` is sent literally: set `placeholders: true` for its value"
-                );
+                let detail =
+                    format!("`{written}` is sent literally: set `placeholders: true` to expand it");
                 self.notice(pointer.to_owned(), detail, parameter.zip(Some(true)));
             }
             return Ok(None);
@@ -292,8 +291,8 @@ impl Setup {
     /// `_` and `.`.
     pub fn serve_path(&self, pointer: &str, path: &str, stack: Pipeline) -> Result<(), FieldError> {
         let is_segment = |text: &str| {
-            let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-            text.chars().all(is_plain) && !matches!(text, "" | "." | "..")
+            let is_segment_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+            text.chars().all(is_segment_char) && !matches!(text, "" | "." | "..")
         };
         if !path
             .strip_prefix('/')

@@ -43,7 +43,9 @@ pub fn layer<P: Plugin>(config: P::Config) -> Result<PipelineLayer, BoxError> {
     let hooks = ModuleLayer::from_plugin(plugin.hooks.clone());
     Ok(PipelineLayer::new(layer_fn(move |inner: Pipeline| {
         hooks.check_position(&inner);
-        let mut outline = inner.outline().behind(authentication::<P>(&declared));
+        let mut outline = inner
+            .outline()
+            .with_outer_authentication(authentication::<P>(&declared));
         outline.has_tower_layer |= plugin.layer.is_some();
         with_declared_layers(&declared, plugin.layer(inner)).with_outline(outline)
     })))

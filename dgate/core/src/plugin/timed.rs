@@ -30,7 +30,7 @@ struct LayerTrace {
     plugin: Arc<str>,
     /// The call that entered the layer, which may differ from the call that the layer forwards.
     ctx: Exchange,
-    timing: Option<SpanGuard>,
+    span_guard: Option<SpanGuard>,
     /// The current live trace step, or `None` while the layer waits for the inner service.
     step: Option<Step>,
 }
@@ -47,12 +47,12 @@ impl LayerTrace {
             step.pass_reply(Reply::from_result(result));
             step.end();
         }
-        if let Some(mut timing) = self.timing.take() {
+        if let Some(mut span_guard) = self.span_guard.take() {
             if let Err(error) = result {
                 let kind = ErrorKind::of(&**error).unwrap_or(ErrorKind::Internal);
-                timing.fail(kind, &**error);
+                span_guard.fail(kind, &**error);
             }
-            timing.end();
+            span_guard.end();
         }
     }
 }
@@ -79,7 +79,7 @@ impl BeforeLayer {
     }
 
     #[cold]
-    fn timed(&self, ctx: Exchange, req: Request) -> ResponseFuture {
+    fn call_traced(&self, ctx: Exchange, req: Request) -> ResponseFuture {
         let step = ctx.enter_step(&self.plugin, Phase::Request);
         if let Some(step) = &step {
             step.receive_request(&req);
@@ -89,7 +89,7 @@ impl BeforeLayer {
         let trace = Arc::new(Mutex::new(LayerTrace {
             plugin: self.plugin.clone(),
             ctx: ctx.clone(),
-            timing: timeline.and_then(|timeline| timeline.begin("plugin", &self.plugin)),
+            span_guard: timeline.and_then(|timeline| timeline.begin("plugin", &self.plugin)),
             step,
         }));
         ctx.locals()
@@ -106,14 +106,14 @@ impl BeforeLayer {
 impl Answer for BeforeLayer {
     fn answer(&self, req: Request) -> ResponseFuture {
         match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
-            Some(ctx) => self.timed(ctx.clone(), req),
+            Some(ctx) => self.call_traced(ctx.clone(), req),
             None => self.layer.answer(req),
         }
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
         if ctx.timeline().is_some() {
-            self.timed(ctx, req)
+            self.call_traced(ctx, req)
         } else {
             self.layer.answer_in(ctx, req)
         }
@@ -125,14 +125,14 @@ struct AfterLayer(Pipeline);
 
 impl AfterLayer {
     #[cold]
-    fn timed(&self, ctx: Exchange, req: Request) -> ResponseFuture {
+    fn call_traced(&self, ctx: Exchange, req: Request) -> ResponseFuture {
         let active = ctx.locals().remove::<ActiveLayerTrace>();
         let Some(trace) = active.and_then(|active| active.0.upgrade()) else {
             return self.0.answer_in(ctx, req);
         };
         trace
             .lock()
-            .timing
+            .span_guard
             .take()
             .into_iter()
             .for_each(SpanGuard::end);
@@ -157,14 +157,14 @@ impl AfterLayer {
 impl Answer for AfterLayer {
     fn answer(&self, req: Request) -> ResponseFuture {
         match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
-            Some(ctx) => self.timed(ctx.clone(), req),
+            Some(ctx) => self.call_traced(ctx.clone(), req),
             None => self.0.answer(req),
         }
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
         if ctx.timeline().is_some() {
-            self.timed(ctx, req)
+            self.call_traced(ctx, req)
         } else {
             self.0.answer_in(ctx, req)
         }

@@ -309,13 +309,16 @@ impl ConditionRegistry {
         let sources = sources.iter().filter_map(Weak::upgrade);
         let mut all: Vec<Condition> = Vec::new();
         for found in sources.flat_map(|source| source.conditions(namespaces)) {
-            let Some(same) = all.iter_mut().find(|known| known.is_same_as(&found)) else {
+            let Some(duplicate) = all.iter_mut().find(|existing| existing.is_same_as(&found))
+            else {
                 all.push(found);
                 continue;
             };
-            same.detail = match (same.detail.take(), found.detail) {
-                (Some(known), Some(new)) if known != new => Some(known + "\n" + new.as_str()),
-                (known, new) => known.or(new),
+            duplicate.detail = match (duplicate.detail.take(), found.detail) {
+                (Some(existing), Some(new)) if existing != new => {
+                    Some(existing + "\n" + new.as_str())
+                }
+                (existing, new) => existing.or(new),
             };
         }
         all.sort_by_key(|condition| condition.severity);

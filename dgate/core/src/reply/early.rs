@@ -1,8 +1,8 @@
-//! Turns errors into responses before the outermost layer does, so that CORS, compression and
-//! metrics cover them.
+//! Converts errors to responses *early*, inside the middleware stack.
 //!
-//! The response carries the typed error in its extensions, where the access log, error handlers and
-//! retries can retrieve it.
+//! Normally an error propagates as `Err` to the outermost layer, which renders it. Layers such as CORS, compression and metrics must also process error responses, so they render the error themselves. The response carries the typed error in its extensions, where the access log, error handlers and retries can retrieve it. It also carries an `Ending`, which names the component that failed.
+//!
+//! The *handler depth* is the number of request handlers that have forwarded the request with `Next::run`. At depth 0, a response goes to the client. At a greater depth, it goes to a handler, which may return it or discard it.
 
 use super::{Ending, problem, problem_exposed};
 use crate::body::{BoxError, Response};
@@ -19,10 +19,10 @@ struct EarlyErrorResponse {
 }
 
 /// Converts an error to a response immediately, and saves the error to be logged when the exchange
-/// ends. If `exposed` is true, uses [`problem_exposed`].
-pub fn respond_early(ctx: &Exchange, error: BoxError, exposed: bool) -> Response {
+/// ends. If `expose_details` is true, uses [`problem_exposed`].
+pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> Response {
     let error = Error::classify(error);
-    let mut response = if exposed {
+    let mut response = if expose_details {
         problem_exposed(&error, ctx.id())
     } else {
         problem(&error, ctx.id())
@@ -31,7 +31,7 @@ pub fn respond_early(ctx: &Exchange, error: BoxError, exposed: bool) -> Response
         .extensions_mut()
         .insert(Ending::from_error(ctx, &error));
     let slot = ErrorSlot::new(error);
-    // A request handler may discard the responses to its calls.
+    // Inside a request handler, the response may still be discarded, so the error must not be logged yet. `adopt_response` records it if the handler returns this response.
     if ctx.handler_depth() == 0 {
         ctx.set_last_error(slot.clone());
     }
@@ -56,8 +56,8 @@ pub fn expose_module_errors(ctx: &Exchange) {
 /// Converts a stack's result to a response, rendering any error as the gateway would.
 pub(crate) fn respond(ctx: &Exchange, result: Result<Response, BoxError>) -> Response {
     let mut response = result.unwrap_or_else(|error| {
-        let exposed = ctx.request_locals().get::<ExposeModuleErrors>().is_some();
-        respond_early(ctx, error, exposed)
+        let expose_details = ctx.request_locals().get::<ExposeModuleErrors>().is_some();
+        respond_early(ctx, error, expose_details)
     });
     set_relayed(&mut response, false);
     response
@@ -68,54 +68,54 @@ pub(crate) fn respond(ctx: &Exchange, result: Result<Response, BoxError>) -> Res
 struct FromErrorHandler;
 
 /// A callback that adds data that every response must carry, such as a renewed session cookie.
-type Completion = fn(&Exchange, &mut Response);
+type ResponseCallback = fn(&Exchange, &mut Response);
 
 /// The callbacks, each with the handler depth of the call that registered it.
 #[derive(Clone, Default)]
-struct Completions(Vec<(u16, Completion)>);
+struct ResponseCallbacks(Vec<(u16, ResponseCallback)>);
 
 /// Registers a callback that runs if an error handler produces this exchange's response. Such
 /// responses bypass response modifiers.
-pub fn complete_handled(ctx: &Exchange, completion: Completion) {
+#[doc(alias = "on_error_handler_response")]
+pub fn complete_handled(ctx: &Exchange, callback: ResponseCallback) {
     let mut locals = ctx.request_locals();
-    let Completions(all) = locals.get_or_insert_default();
-    all.push((ctx.handler_depth(), completion));
+    let ResponseCallbacks(callbacks) = locals.get_or_insert_default();
+    callbacks.push((ctx.handler_depth(), callback));
 }
 
-/// Finishes the response of an error handler. `ending` describes the error that it replaces.
+/// Marks a response as produced by an error handler, and runs the registered callbacks. `ending` describes the original error.
 pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: Ending) {
     response.extensions_mut().insert(FromErrorHandler);
     response.extensions_mut().insert(ending);
-    run_completions(ctx, response);
+    run_callbacks(ctx, response);
 }
 
-/// Runs the callbacks that are due. Callbacks registered outside a request handler are deferred
-/// until the handler returns this response, because it may return a different one.
-fn run_completions(ctx: &Exchange, response: &mut Response) {
-    let due: Vec<_> = match ctx.request_locals().get_mut() {
-        Some(Completions(all)) => all
+/// Runs the callbacks registered at the current handler depth or deeper. Callbacks registered outside the enclosing request handler wait until that handler returns this response, because it may return a different one.
+fn run_callbacks(ctx: &Exchange, response: &mut Response) {
+    let ready_callbacks: Vec<_> = match ctx.request_locals().get_mut() {
+        Some(ResponseCallbacks(callbacks)) => callbacks
             .extract_if(.., |(depth, _)| *depth >= ctx.handler_depth())
             .collect(),
         None => return,
     };
-    for (_, completion) in due {
-        completion(ctx, response);
+    for (_, callback) in ready_callbacks {
+        callback(ctx, response);
     }
 }
 
-/// Attributes an inner call's error response to the request handler that returned it.
+/// Processes the response that a request handler returned. If it is an error response from `Next::run`, runs the callbacks and records the error, which were both postponed in case the handler discarded it.
 #[inline]
 pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response) {
     if response.extensions().is_empty() {
         return;
     }
     if response.extensions().get::<FromErrorHandler>().is_some() {
-        run_completions(ctx, response);
+        run_callbacks(ctx, response);
     }
     if ctx.handler_depth() == 0
-        && let Some(early) = response.extensions().get::<EarlyErrorResponse>()
+        && let Some(marker) = response.extensions().get::<EarlyErrorResponse>()
     {
-        ctx.set_last_error(early.slot.clone());
+        ctx.set_last_error(marker.slot.clone());
     }
 }
 
@@ -130,18 +130,18 @@ pub fn is_early(response: &Response) -> bool {
     response.extensions().get::<EarlyErrorResponse>().is_some()
 }
 
-/// Returns whether this is an error that a module received from `ctx.next` as a response, and
-/// passed on. A layer that leaves errors unchanged should also leave this response unchanged, so
-/// that the module makes no difference.
+/// Returns whether this is an error response that a module received from `ctx.next` and returned.
+///
+/// Without the module, outer layers would have seen an `Err` instead of a response. A layer that ignores errors should therefore ignore this response too, so that adding a pass-through module to a route does not change its error responses.
 pub fn is_relayed_error(response: &Response) -> bool {
-    let early = response.extensions().get::<EarlyErrorResponse>();
-    early.is_some_and(|early| early.is_relayed)
+    let marker = response.extensions().get::<EarlyErrorResponse>();
+    marker.is_some_and(|marker| marker.is_relayed)
 }
 
 /// Sets [`is_relayed_error`], if the response was generated from an error.
 pub fn set_relayed(response: &mut Response, is_relayed: bool) {
-    if let Some(early) = response.extensions_mut().get_mut::<EarlyErrorResponse>() {
-        early.is_relayed = is_relayed;
+    if let Some(marker) = response.extensions_mut().get_mut::<EarlyErrorResponse>() {
+        marker.is_relayed = is_relayed;
     }
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn take_error(response: &Response) -> Option<Error> {
 
 /// Puts back the error that [`take_error`] returned.
 pub(crate) fn restore_error(response: &Response, error: Error) {
-    if let Some(early) = response.extensions().get::<EarlyErrorResponse>() {
-        *early.slot.error.lock() = Some(error);
+    if let Some(marker) = response.extensions().get::<EarlyErrorResponse>() {
+        *marker.slot.error.lock() = Some(error);
     }
 }

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub struct RequestCopies(Arc<MirrorState>);
 
 struct MirrorState {
-    mark: HeaderValue,
+    shadow_header: HeaderValue,
     max_body: u64,
     in_flight: Arc<Semaphore>,
     buffer_budget: Arc<Semaphore>,
@@ -64,10 +64,10 @@ impl RequestCopies {
         "busy",
     ];
 
-    /// Creates a request mirror that sends `mark` in `X-DGate-Shadow` and copies bodies of up to
+    /// Creates a request mirror that sends `shadow_header` in `X-DGate-Shadow` and copies bodies of up to
     /// `max_body` bytes. `report` receives one of [`Self::RESULTS`] for each request.
     pub fn new(
-        mark: HeaderValue,
+        shadow_header: HeaderValue,
         max_body: u64,
         report: impl Fn(&'static str) + Send + Sync + 'static,
     ) -> Self {
@@ -75,7 +75,7 @@ impl RequestCopies {
             .unwrap_or(usize::MAX)
             .clamp(MIN_BUFFER_BUDGET, Semaphore::MAX_PERMITS);
         Self(Arc::new(MirrorState {
-            mark,
+            shadow_header,
             max_body,
             in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
             buffer_budget: Arc::new(Semaphore::new(bytes)),
@@ -99,11 +99,11 @@ impl RequestCopies {
     /// Copies a request to a service. The copy starts when the original's body has been read to its
     /// end.
     pub fn send(&self, ctx: &Exchange, req: &mut Request, service: Pipeline) {
-        let declared = declared_length(req.headers());
+        let content_length = declared_length(req.headers());
         if !can_be_copied(ctx, req) {
             return (self.0.report)("stream");
         }
-        if declared.unwrap_or(req.body().size_hint().lower()) > self.0.max_body {
+        if content_length.unwrap_or(req.body().size_hint().lower()) > self.0.max_body {
             return (self.0.report)("too_large");
         }
         let copy = RequestCopy {
@@ -112,17 +112,17 @@ impl RequestCopies {
             buffer_permit: None,
             result: "incomplete",
         };
-        let ctx = ctx.bare_shadow_copy(self.0.mark.clone());
+        let ctx = ctx.bare_shadow_copy(self.0.shadow_header.clone());
         let head = copy_head(req);
         if req.body().is_end_stream() {
             return copy.start(ctx, head, service);
         }
-        let mut waiting = Some((copy, ctx, head, service));
+        let mut pending_copy = Some((copy, ctx, head, service));
         observe(req.body_mut(), move |polled, rest| {
             let Poll::Ready(frame) = polled else {
                 return;
             };
-            let Some((copy, ..)) = &mut waiting else {
+            let Some((copy, ..)) = &mut pending_copy else {
                 return;
             };
             let is_buffered = match frame {
@@ -131,13 +131,14 @@ impl RequestCopies {
                 None => true,
             };
             if !is_buffered {
-                waiting = None;
+                pending_copy = None;
                 return;
             }
             // Readers may stop at the last declared byte without polling for the end of the stream.
-            let has_ended =
-                frame.is_none() || rest.is_end_stream() || declared == Some(copy.body.len() as u64);
-            if has_ended && let Some((copy, ctx, head, service)) = waiting.take() {
+            let has_ended = frame.is_none()
+                || rest.is_end_stream()
+                || content_length == Some(copy.body.len() as u64);
+            if has_ended && let Some((copy, ctx, head, service)) = pending_copy.take() {
                 copy.start(ctx, head, service);
             }
         });
@@ -184,7 +185,7 @@ impl RequestCopy {
         runtime.spawn(async move {
             let mut copy = self;
             let _permit = permit;
-            let work = panic_to_error(async {
+            let response_future = panic_to_error(async {
                 let response = service
                     .answer_in(ctx.clone(), req)
                     .await
@@ -196,7 +197,7 @@ impl RequestCopy {
                 }
                 Ok(head.status)
             });
-            let result = tokio::time::timeout(TIMEOUT, work).await;
+            let result = tokio::time::timeout(TIMEOUT, response_future).await;
             match result.unwrap_or_else(|_| Err(ErrorKind::UpstreamTimeout.into())) {
                 Ok(status) if !status.is_server_error() => copy.result = "sent",
                 Ok(status) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace_id(), %status, "mirrored request failed"),
@@ -208,6 +209,8 @@ impl RequestCopy {
 
 impl std::fmt::Debug for RequestCopies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("RequestCopies").field(&self.0.mark).finish()
+        f.debug_tuple("RequestCopies")
+            .field(&self.0.shadow_header)
+            .finish()
     }
 }

@@ -82,7 +82,7 @@ pub const SKIPS: [&str; 5] = ["request_body", "stream", "limited", "client_close
 /// The limits and counters for one source of shadow requests.
 pub struct Copies {
     /// The value of `X-DGate-Shadow`.
-    mark: HeaderValue,
+    shadow_header: HeaderValue,
     in_flight: Arc<Semaphore>,
     buffer_budget: Arc<Semaphore>,
     /// Each [`Owner`] holds a receiver of this channel.
@@ -97,11 +97,11 @@ pub struct Owner {
 }
 
 impl Copies {
-    /// Creates the state for shadow requests that send `mark` in `X-DGate-Shadow`. They run only
+    /// Creates the state for shadow requests that send `shadow_header` in `X-DGate-Shadow`. They run only
     /// while an [`Owner`] exists.
-    pub fn new(mark: HeaderValue) -> Arc<Self> {
+    pub fn new(shadow_header: HeaderValue) -> Arc<Self> {
         Arc::new(Self {
-            mark,
+            shadow_header,
             in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
             buffer_budget: Arc::new(Semaphore::new(MAX_CAPTURED_BYTES)),
             owners: watch::Sender::default(),
@@ -143,7 +143,7 @@ impl Copies {
         copy.extensions_mut().remove::<Exchange>();
         Some(PreparedCopy {
             copies: self.clone(),
-            ctx: ctx.copy(self.mark.clone()),
+            ctx: ctx.copy(self.shadow_header.clone()),
             req: copy,
             destination: Box::new(destination),
             observer: ShadowObserver::from_exchange(ctx),
@@ -221,7 +221,7 @@ impl PreparedCopy {
         ctx.reset_start_time();
         ctx.set_tracked();
         ctx.mark_shadow(req.headers_mut());
-        let own_observer = ShadowObserver::from_exchange(&ctx);
+        let copy_observer = ShadowObserver::from_exchange(&ctx);
         let stack = destination.route(&ctx, &mut req);
         let mut copy = send(&copies, &ctx, req, stack, &original).await;
         ctx.set_ended();
@@ -229,7 +229,7 @@ impl PreparedCopy {
         // bounds this wait.
         ctx.background_ended().await;
         original.module_limit |= observer.has_exceeded_limit();
-        copy.module_limit |= own_observer.has_exceeded_limit();
+        copy.module_limit |= copy_observer.has_exceeded_limit();
         let copy = (!ctx.is_discarded()).then_some(copy);
         destination.finish(ctx.id_value(), original, copy).await;
     }
@@ -251,8 +251,9 @@ async fn send(
         Error::new(ErrorKind::UpstreamTimeout).with_cause(cause)
     };
     let head = panic_to_error(async {
-        let work = catch_panic(|| stack.map(|stack| stack.answer_in(ctx.clone(), req)))??;
-        work.await.map_err(Error::classify)
+        let response_future =
+            catch_panic(|| stack.map(|stack| stack.answer_in(ctx.clone(), req)))??;
+        response_future.await.map_err(Error::classify)
     });
     let result = timeout_at(started + limit, head).await;
     let result = result.unwrap_or_else(|_| Err(timeout_error()));

@@ -109,19 +109,19 @@ impl Outcome {
         let Some(body) = &mut self.body else {
             return;
         };
-        let take = || {
+        let reserve = || {
             copies
                 .buffer_budget
                 .clone()
                 .try_acquire_many_owned(data.len() as u32)
         };
-        let Some(Ok(more)) = (body.len() + data.len() <= MAX_BODY).then(take) else {
+        let Some(Ok(permit)) = (body.len() + data.len() <= MAX_BODY).then(reserve) else {
             return self.discard_body();
         };
         body.extend_from_slice(data);
         match &mut self.buffer_permit {
-            Some(buffer_permit) => buffer_permit.merge(more),
-            None => self.buffer_permit = Some(more),
+            Some(buffer_permit) => buffer_permit.merge(permit),
+            None => self.buffer_permit = Some(permit),
         }
     }
 

@@ -1,5 +1,5 @@
 //! The concurrency limiter behind `max_inflight` and the `concurrency-limit` plugin. Each request
-//! acquires a slot or waits in a queue.
+//! acquires a slot or waits in a queue. `Places` is the pool of slots, a `Place` is a permit for one slot, and an `Allowance` holds the configured limits.
 //!
 //! During a rollout, the live and candidate versions share the slots. Each version stays within its
 //! own limit, and their total stays within the higher limit. Some slots are reserved for the live
@@ -17,14 +17,14 @@ use tokio::sync::oneshot;
 pub struct Allowance {
     limits: AdmissionLimits,
     /// Dropped with this version, so that a candidate can detect when the version is gone.
-    life: Arc<()>,
+    liveness_token: Arc<()>,
     candidate: Option<Candidate>,
 }
 
 /// The reduced limit for a rollout candidate, which applies while the live version exists.
 #[derive(Clone, Debug)]
 struct Candidate {
-    /// A weak reference to the live version's `life`.
+    /// A weak reference to the live version's `liveness_token`.
     live: Weak<()>,
     /// Replaces [`AdmissionLimits::max_in_flight`].
     usable: u32,
@@ -39,7 +39,7 @@ pub struct AdmissionLimits {
     queue: u32,
     timeout: Duration,
     /// 0 or 1. The live and candidate versions use different indexes.
-    side: usize,
+    version: usize,
 }
 
 impl Allowance {
@@ -51,9 +51,9 @@ impl Allowance {
                 usable: limit,
                 queue,
                 timeout,
-                side: 0,
+                version: 0,
             },
-            life: Arc::default(),
+            liveness_token: Arc::default(),
             candidate: None,
         }
     }
@@ -63,17 +63,17 @@ impl Allowance {
     /// for the candidate.
     #[must_use]
     pub fn sharing_with(mut self, live: &Self) -> Self {
-        let own_limit = self.limits.limit;
+        let candidate_limit = self.limits.limit;
         let live_limit = live.limits.limit;
-        let total = own_limit.max(live_limit);
+        let total = candidate_limit.max(live_limit);
         let reserved = total
             .div_ceil(4)
             .min(live_limit)
             .min(total.saturating_sub(1));
-        self.limits.side = 1 - live.limits.side;
+        self.limits.version = 1 - live.limits.version;
         self.candidate = Some(Candidate {
-            live: Arc::downgrade(&live.life),
-            usable: own_limit.min(total - reserved),
+            live: Arc::downgrade(&live.liveness_token),
+            usable: candidate_limit.min(total - reserved),
         });
         self
     }
@@ -111,13 +111,13 @@ impl std::panic::RefUnwindSafe for Places {}
 
 #[derive(Debug, Default)]
 struct Occupancy {
-    sides: [Side; 2],
+    versions: [VersionState; 2],
     next_ticket: u64,
 }
 
 /// The in-flight and queued requests of one version.
 #[derive(Debug, Default)]
-struct Side {
+struct VersionState {
     taken: u32,
     /// The limit that applied to the most recently admitted request.
     limit: u32,
@@ -137,7 +137,7 @@ struct Waiter {
 #[derive(Debug)]
 pub struct Place {
     places: Arc<Places>,
-    side: usize,
+    version: usize,
     /// Set from when the request is queued until it receives the notification of its slot.
     ticket: Option<u64>,
 }
@@ -163,10 +163,10 @@ impl Places {
     /// times out.
     #[doc(alias = "acquire")]
     pub async fn enter(self: &Arc<Self>, limits: AdmissionLimits) -> Option<Place> {
-        let side = limits.side;
+        let version = limits.version;
         let permit = |ticket| Place {
             places: self.clone(),
-            side,
+            version,
             ticket,
         };
         let (mut permit, granted) = {
@@ -175,13 +175,13 @@ impl Places {
                 state.take(limits);
                 return Some(permit(None));
             }
-            if state.sides[side].waiting.len() >= limits.queue as usize {
+            if state.versions[version].waiting.len() >= limits.queue as usize {
                 return None;
             }
             let (sender, granted) = oneshot::channel();
             let ticket = state.next_ticket;
             state.next_ticket += 1;
-            let waiting = &mut state.sides[side].waiting;
+            let waiting = &mut state.versions[version].waiting;
             waiting.insert(ticket, Waiter { limits, sender });
             (permit(Some(ticket)), granted)
         };
@@ -194,34 +194,40 @@ impl Places {
 
 impl Occupancy {
     fn taken(&self) -> u64 {
-        self.sides.iter().map(|side| u64::from(side.taken)).sum()
+        self.versions
+            .iter()
+            .map(|version| u64::from(version.taken))
+            .sum()
     }
 
     fn waiting(&self) -> usize {
-        self.sides.iter().map(|side| side.waiting.len()).sum()
+        self.versions
+            .iter()
+            .map(|version| version.waiting.len())
+            .sum()
     }
 
     fn can_admit(&self, limits: AdmissionLimits) -> bool {
-        let highest = limits.limit.max(self.sides[1 - limits.side].limit);
-        self.sides[limits.side].taken < limits.usable && self.taken() < u64::from(highest)
+        let total_limit = limits.limit.max(self.versions[1 - limits.version].limit);
+        self.versions[limits.version].taken < limits.usable && self.taken() < u64::from(total_limit)
     }
 
     fn take(&mut self, limits: AdmissionLimits) {
-        let side = &mut self.sides[limits.side];
-        side.taken += 1;
-        side.limit = limits.limit;
+        let version = &mut self.versions[limits.version];
+        version.taken += 1;
+        version.limit = limits.limit;
     }
 
     /// Dequeues the oldest request that can be admitted and reserves its slot.
     fn admit(&mut self) -> Option<oneshot::Sender<()>> {
-        let (_, side) = self
-            .sides
+        let (_, version) = self
+            .versions
             .iter()
-            .filter_map(|side| side.waiting.first_key_value())
+            .filter_map(|version| version.waiting.first_key_value())
             .filter(|(_, waiter)| self.can_admit(waiter.limits))
-            .map(|(ticket, waiter)| (*ticket, waiter.limits.side))
+            .map(|(ticket, waiter)| (*ticket, waiter.limits.version))
             .min()?;
-        let (_, waiter) = self.sides[side].waiting.pop_first()?;
+        let (_, waiter) = self.versions[version].waiting.pop_first()?;
         self.take(waiter.limits);
         Some(waiter.sender)
     }
@@ -230,10 +236,12 @@ impl Occupancy {
 impl Drop for Place {
     fn drop(&mut self) {
         let mut state = self.places.0.lock();
-        let side = &mut state.sides[self.side];
-        let waited = self.ticket.and_then(|ticket| side.waiting.remove(&ticket));
-        if waited.is_none() {
-            side.taken -= 1;
+        let version = &mut state.versions[self.version];
+        let queue_entry = self
+            .ticket
+            .and_then(|ticket| version.waiting.remove(&ticket));
+        if queue_entry.is_none() {
+            version.taken -= 1;
         }
         while let Some(sender) = state.admit() {
             // If the request was cancelled, dropping its `Place` releases the slot.

@@ -21,7 +21,7 @@ type SharedStateSlot = Arc<AssertUnwindSafe<OnceLock<Weak<dyn Any + Send + Sync>
 /// Gives a plugin's candidate instance access to the live instance's state during a rollout.
 #[derive(Clone, Default)]
 pub struct Handover {
-    own: SharedStateSlot,
+    offered_state: SharedStateSlot,
     live: Option<SharedStateSlot>,
 }
 
@@ -29,15 +29,15 @@ impl Handover {
     /// Creates the handover for a rollout candidate, linked to the live plugin instance's handover.
     pub fn for_candidate(live: &Self) -> Self {
         Self {
-            own: SharedStateSlot::default(),
-            live: Some(live.own.clone()),
+            offered_state: SharedStateSlot::default(),
+            live: Some(live.offered_state.clone()),
         }
     }
 
     /// Makes `state` available to later versions of the plugin. Only the first call has an effect.
     pub fn offer<T: Send + Sync + 'static>(&self, state: &Arc<T>) {
         let state: Weak<T> = Arc::downgrade(state);
-        let _ = self.own.set(state);
+        let _ = self.offered_state.set(state);
     }
 
     /// Returns the state offered by the live plugin instance, if this instance belongs to a rollout

@@ -119,7 +119,7 @@ pub async fn rewrite(
     let json = JsonBody::read(headers, body, limit)
         .await?
         .ok_or_else(too_large)?;
-    let changed = if json.is_empty() {
+    let output = if json.is_empty() {
         Vec::new()
     } else {
         let text = if operations.is_for_requests() {
@@ -140,14 +140,14 @@ pub async fn rewrite(
         })?
     };
     // In UTF-7, `+` starts an escape, so the upstream could read different field names.
-    if operations.is_for_requests() && json.is_utf_7() && changed.contains(&b'+') {
+    if operations.is_for_requests() && json.is_utf_7() && output.contains(&b'+') {
         return Err(
             Error::new(ErrorKind::UnsupportedMediaType).with_detail("send the body in UTF-8")
         );
     }
-    let changed = json.encode_replacement(changed);
+    let output = json.encode_replacement(output);
     headers.remove(header::TRANSFER_ENCODING);
-    headers.insert(header::CONTENT_LENGTH, changed.len().into());
+    headers.insert(header::CONTENT_LENGTH, output.len().into());
     crate::content::remove_digests(headers);
-    Ok(Rewritten::Done(Body::from(changed)))
+    Ok(Rewritten::Done(Body::from(output)))
 }

@@ -29,7 +29,9 @@ pub struct JsonOperations {
 
 fn parse_pointer(pointer: &str) -> Result<Steps, String> {
     let invalid = || {
-        format!("invalid JSON pointer `{pointer}`: write `/field` or `/field/0/inner` (RFC 6901)")
+        format!(
+            "invalid JSON pointer `{pointer}`: expected `/field` or `/field/0/inner` (RFC 6901)"
+        )
     };
     let path = pointer.strip_prefix('/').ok_or_else(invalid)?;
     let mut steps = Vec::new();
@@ -103,9 +105,9 @@ impl JsonOperations {
             self.rename(&mut root);
         }
         if self.enforces_set && !self.operations.set.is_empty() {
-            let named = self.written_paths();
+            let configured_paths = self.written_paths();
             for (steps, _) in &self.operations.set {
-                root.remove_other_cases(steps, &named);
+                root.remove_other_cases(steps, &configured_paths);
             }
         }
         for (steps, value) in &self.operations.replace {
@@ -156,11 +158,11 @@ impl JsonOperations {
             let below = written
                 .iter()
                 .filter(|path| path.len() > to.len() && path.starts_with(to));
-            let kept: Vec<_> = below
+            let retained_fields: Vec<_> = below
                 .filter_map(|path| Some((*path, root.take(path)?)))
                 .collect();
             root.set_at_path(to, node);
-            for (path, field) in kept.into_iter().rev() {
+            for (path, field) in retained_fields.into_iter().rev() {
                 root.set_at_path(path, field);
             }
             written.push(to);
@@ -317,8 +319,8 @@ impl Node {
     }
 
     /// Removes fields that match a step of the path case-insensitively, unless they are on one of
-    /// the `named` paths.
-    fn remove_other_cases(&mut self, steps: &[String], named: &[&[String]]) {
+    /// the `configured_paths` paths.
+    fn remove_other_cases(&mut self, steps: &[String], configured_paths: &[&[String]]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
         };
@@ -328,13 +330,13 @@ impl Node {
                 if !is_same_ignoring_case(name, step) {
                     return true;
                 }
-                let named = paths_below(named, name);
-                node.remove_other_cases(rest, &named);
-                !named.is_empty()
+                let configured_paths = paths_below(configured_paths, name);
+                node.remove_other_cases(rest, &configured_paths);
+                !configured_paths.is_empty()
             }),
             Self::Array(items) => {
                 if let Some(item) = index(step).and_then(|at| items.get_mut(at)) {
-                    item.remove_other_cases(rest, &paths_below(named, step));
+                    item.remove_other_cases(rest, &paths_below(configured_paths, step));
                 }
             }
             Self::Raw(_) | Self::Unreadable | Self::Gap => {}

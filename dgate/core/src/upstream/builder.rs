@@ -618,7 +618,7 @@ impl UpstreamBuilder {
         let default = ActiveConfig::default();
         if active.path != default.path {
             return Err(
-                "a gRPC health check has no `path`: remove it, and name the service in `grpc.service`",
+                "a gRPC health check does not support `path`: remove it, and name the service in `grpc.service`",
             );
         }
         if active.statuses != default.statuses {
@@ -663,7 +663,7 @@ impl UpstreamBuilder {
             return Ok(());
         }
         Err(
-            "tcp:// URLs are for streams and the others for routes, so a service cannot have both: use two services",
+            "a service cannot mix tcp:// URLs (for streams) with HTTP URLs (for routes): use two services",
         )
     }
 }

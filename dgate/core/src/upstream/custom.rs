@@ -163,17 +163,17 @@ async fn send(req: Request) -> Result<Response, Error> {
         },
     );
     // A layer may have replaced the body, so resending needs a separate replay buffer.
-    let sent = sender.send(&mut request, &mut RequestBody::new(body)).await;
-    if !sent.as_ref().is_err_and(Error::unsent) {
+    let send_result = sender.send(&mut request, &mut RequestBody::new(body)).await;
+    if !send_result.as_ref().is_err_and(Error::unsent) {
         shared.was_sent.store(true, Relaxed);
     }
-    *shared.connect_error.lock() = match &sent {
+    *shared.connect_error.lock() = match &send_result {
         Err(error) if error.unsent() && is_endpoint_fault(error) => {
             Some(Error::new(error.kind()).with_cause(error.cause_text().unwrap_or_default()))
         }
         _ => None,
     };
-    match sent? {
+    match send_result? {
         UpstreamReply::Response(response, _) => Ok(response),
         UpstreamReply::Switched(response, connection) => {
             *shared.switched.lock() = Some(connection);

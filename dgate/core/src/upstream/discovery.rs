@@ -109,7 +109,7 @@ impl Outage {
         if Instant::now() >= self.next_warning {
             self.next_warning = Instant::now() + WARNING_INTERVAL;
             let (namespace, upstream) = endpoints.name();
-            tracing::warn!(namespace, upstream, %error, "service discovery failed, so the previous endpoints stay");
+            tracing::warn!(namespace, upstream, %error, "service discovery failed; keeping the previous endpoints");
         }
     }
 }
@@ -139,7 +139,7 @@ pub(super) async fn follow(
             outage.report(&endpoints, &error);
         } else if outage.take().is_some() {
             let (namespace, upstream) = endpoints.name();
-            tracing::info!(namespace, upstream, "service discovery works again");
+            tracing::info!(namespace, upstream, "service discovery recovered");
         }
         drop(endpoints);
         // A stream that is always ready must not starve the runtime.
@@ -151,7 +151,7 @@ pub(super) async fn follow(
         tracing::info!(
             namespace,
             upstream,
-            "service discovery ended, so the last endpoints stay"
+            "service discovery ended; keeping the last endpoints"
         );
         endpoints.release_waiters();
     }

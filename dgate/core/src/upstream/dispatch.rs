@@ -104,7 +104,7 @@ impl Step<Attempt> for Dispatch {
                 stage: &attempt.stage,
             },
         );
-        let sent = sender.send(request, &mut call.body).await?;
-        Ok(attempt.receive(sent))
+        let reply = sender.send(request, &mut call.body).await?;
+        Ok(attempt.receive(reply))
     }
 }

@@ -13,7 +13,7 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
     }
     text.parse().map_err(|_| {
         format!(
-            "invalid network `{text}`: write an address and a prefix length, for example `10.0.0.0/8`"
+            "invalid network `{text}`: expected an address and a prefix length, for example `10.0.0.0/8`"
         )
     })
 }

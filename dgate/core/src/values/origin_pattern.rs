@@ -74,7 +74,7 @@ impl PatternKind {
         }
         let invalid = || {
             format!(
-                "invalid origin `{text}`: write `https://host`, `https://host:port`, `*.host`, `/regex/` or `*`, \
+                "invalid origin `{text}`: expected `https://host`, `https://host:port`, `*.host`, `/regex/` or `*`, \
                  without a path"
             )
         };

@@ -8,7 +8,7 @@
 //! ```
 //! use dgate_core::pem;
 //! let error = pem::certificates(b"-----BEGIN CERTIFICATE-----\nMII").unwrap_err();
-//! assert_eq!(error.to_string(), "has a block without an end: `-----END CERTIFICATE-----` is missing");
+//! assert_eq!(error.to_string(), "has an unterminated block: `-----END CERTIFICATE-----` is missing");
 //! ```
 
 use rustls::RootCertStore;
@@ -35,11 +35,11 @@ pub enum PemError {
     Private,
     /// The key is encrypted.
     #[error(
-        "holds an encrypted private key: write it without a password, with `openssl pkey -in OLD -out NEW`"
+        "holds an encrypted private key: remove the password with `openssl pkey -in OLD -out NEW`"
     )]
     Encrypted,
     /// A PEM block is missing its `END` line.
-    #[error("has a block without an end: `-----END {0}-----` is missing")]
+    #[error("has an unterminated block: `-----END {0}-----` is missing")]
     NoEnd(String),
     /// A PEM block contains invalid base64.
     #[error("has a `{0}` block with invalid base64")]

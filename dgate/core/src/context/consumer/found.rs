@@ -246,8 +246,8 @@ impl Consumers {
                         what: match credential {
                             Credential::Key(_) => "key",
                             Credential::Basic(_) => "user name",
-                            Credential::Jwt(_) => "key of tokens",
-                            Credential::Hmac(_) => "id of signatures",
+                            Credential::Jwt(_) => "JWT key",
+                            Credential::Hmac(_) => "HMAC key ID",
                         },
                     });
                 }

@@ -8,8 +8,8 @@ use tokio::sync::OnceCell;
 
 /// A cached response body and its compressed variants.
 pub struct Encodings {
-    plain: Bytes,
-    forms: [OnceCell<Bytes>; Self::FORMS],
+    uncompressed: Bytes,
+    variants: [OnceCell<Bytes>; Self::FORMS],
     on_variant_added: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -23,10 +23,10 @@ impl Encodings {
 
     /// Wraps an uncompressed body. `on_variant_added` is called each time a compressed variant is
     /// added.
-    pub fn new(plain: Bytes, on_variant_added: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn new(uncompressed: Bytes, on_variant_added: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
-            plain,
-            forms: Default::default(),
+            uncompressed,
+            variants: Default::default(),
             on_variant_added: Box::new(on_variant_added),
         }
     }
@@ -53,7 +53,7 @@ impl Encodings {
     /// there are none, or if `body` is no longer the cached body.
     pub fn of(ctx: &Exchange, body: &Bytes) -> Option<Arc<Self>> {
         let offered = ctx.request_locals().remove::<Arc<Self>>()?;
-        std::ptr::eq(&*offered.plain, &**body).then_some(offered)
+        std::ptr::eq(&*offered.uncompressed, &**body).then_some(offered)
     }
 
     /// Returns the compressed variant at index `form` (less than [`Self::FORMS`]), creating it with
@@ -66,15 +66,15 @@ impl Encodings {
         form: usize,
         make: impl Future<Output = Result<Bytes, E>>,
     ) -> Result<Bytes, E> {
-        let Some(cell) = self.forms.get(form) else {
+        let Some(cell) = self.variants.get(form) else {
             return make.await;
         };
         let mut is_new = false;
-        let made = cell.get_or_try_init(|| {
+        let variant = cell.get_or_try_init(|| {
             is_new = true;
             make
         });
-        let bytes = made.await?.clone();
+        let bytes = variant.await?.clone();
         if is_new {
             (self.on_variant_added)();
         }
@@ -83,7 +83,10 @@ impl Encodings {
 
     /// Returns the size in bytes of each compressed variant created so far.
     pub fn sizes(&self) -> impl Iterator<Item = usize> {
-        self.forms.iter().filter_map(OnceCell::get).map(Bytes::len)
+        self.variants
+            .iter()
+            .filter_map(OnceCell::get)
+            .map(Bytes::len)
     }
 }
 

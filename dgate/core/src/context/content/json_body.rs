@@ -191,7 +191,7 @@ fn require_plain_utf_8(headers: &HeaderMap) -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds a value, and rejects repeated keys, because the upstream might use the unchecked one.
+/// Builds a JSON value, rejecting duplicate keys. Parsers disagree on which duplicate wins, so the upstream could otherwise use a value that the gateway did not validate.
 struct StrictValueVisitor;
 
 impl<'de> DeserializeSeed<'de> for StrictValueVisitor {

@@ -79,7 +79,7 @@ fn is_signed_authorization(value: &[u8]) -> bool {
         || is_listed(&MESSAGE_SCHEMES, scheme) && covers_negotiation(value)
 }
 
-/// Every format lists the covered headers between quotes or spaces.
+/// Returns whether a signature covers any of `NEGOTIATION_HEADERS`. Splitting at quotes and spaces is enough, because every signature format delimits header names with one of them.
 fn covers_negotiation(signature: &[u8]) -> bool {
     let mut words = signature.split(|byte| matches!(byte, b'"' | b' '));
     words.any(|word| is_listed(&NEGOTIATION_HEADERS, word))

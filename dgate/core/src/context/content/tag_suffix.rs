@@ -7,28 +7,28 @@
 use http::header::{Entry, HeaderMap, HeaderValue, IF_MATCH};
 
 /// The marker that starts a suffix. It is followed by 16 hex digits.
-const START: &str = "~dg";
+const SUFFIX_MARKER: &str = "~dg";
 
 /// Returns the ETag with a suffix containing `hash`, which identifies the transformation.
 pub fn append(tag: &HeaderValue, hash: u64) -> Option<HeaderValue> {
     let tag = tag.as_bytes();
     let (start, quote) = tag.split_at(tag.len() - usize::from(tag.ends_with(b"\"")));
-    let suffix = format!("{START}{hash:016x}");
+    let suffix = format!("{SUFFIX_MARKER}{hash:016x}");
     HeaderValue::from_bytes(&[start, suffix.as_bytes(), quote].concat()).ok()
 }
 
 /// Returns whether an ETag contains a suffix added by DGate.
 pub fn is_in(tag: &HeaderValue) -> bool {
-    tag.to_str().is_ok_and(|tag| tag.contains(START))
+    tag.to_str().is_ok_and(|tag| tag.contains(SUFFIX_MARKER))
 }
 
-/// Returns whether the `If-None-Match` value `known` contains the ETag, using weak comparison.
-pub fn lists(known: &HeaderValue, tag: &HeaderValue) -> bool {
+/// Returns whether the `If-None-Match` value `if_none_match` contains the ETag, using weak comparison.
+pub fn lists(if_none_match: &HeaderValue, tag: &HeaderValue) -> bool {
     fn opaque(tag: &[u8]) -> &[u8] {
         tag.strip_prefix(b"W/").unwrap_or(tag)
     }
-    let mut known = known.as_bytes().split(|b| *b == b',');
-    known.any(|candidate| opaque(candidate.trim_ascii()) == opaque(tag.as_bytes()))
+    let mut if_none_match = if_none_match.as_bytes().split(|b| *b == b',');
+    if_none_match.any(|candidate| opaque(candidate.trim_ascii()) == opaque(tag.as_bytes()))
 }
 
 /// Removes the suffixes from `If-Match`, so that the upstream recognises its tag in a conditional
@@ -45,14 +45,14 @@ pub fn restore_if_match(headers: &mut HeaderMap) {
 }
 
 fn without_suffixes(tags: &HeaderValue) -> Option<HeaderValue> {
-    let mut parts = tags.to_str().ok()?.split(START);
+    let mut parts = tags.to_str().ok()?.split(SUFFIX_MARKER);
     let mut original = parts.next()?.to_owned();
     for part in parts {
         match part.split_at_checked(16) {
             Some((hash, rest)) if hash.bytes().all(|b| b.is_ascii_hexdigit()) => {
                 original.push_str(rest)
             }
-            _ => original.extend([START, part]),
+            _ => original.extend([SUFFIX_MARKER, part]),
         }
     }
     HeaderValue::try_from(original).ok()

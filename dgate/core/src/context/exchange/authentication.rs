@@ -1,5 +1,6 @@
-//! The record of a call's authentications. `require_auth`, access control, the cache, the identity
-//! headers and the log all read it through the methods here.
+//! Records the authentication checks that a request has passed. `require_auth`, access control, the cache, the identity headers and the access log all read this record.
+//!
+//! Each *call* (one pass through the middleware stack) has its own record. A request handler starts a child call whenever it forwards a request. The child inherits the parent's authentications, and reports new ones to its ancestors so that outer layers can see them.
 
 use super::append_list::AppendList;
 use super::{Exchange, Identity, MAX_REPORTS};
@@ -20,8 +21,7 @@ pub(crate) struct Authentication {
     pub(crate) supplied: Option<Arc<SuppliedCredential>>,
 }
 
-/// The credential headers that plugins have removed. A call has its own list. The client request
-/// has another one, with the headers that were removed in the calls of request handlers.
+/// The credential headers that plugins have removed. Each call stores its own list. A second list, shared by the whole client request, collects the headers removed in request handlers' child calls.
 #[derive(Clone, Default)]
 pub(crate) struct HiddenHeaders(pub(crate) SmallVec<[(HeaderName, HeaderValue); 1]>);
 
@@ -63,14 +63,14 @@ pub(super) struct AuthenticationRecord(AppendList<Entry>);
 #[derive(Clone)]
 struct Entry {
     authentication: Authentication,
-    role: Role,
+    provenance: Provenance,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Role {
-    /// The call has made or inherited the authentication.
-    Own,
-    /// A descendant has made the authentication.
+enum Provenance {
+    /// The check ran in this call, or was inherited from its parent.
+    Direct,
+    /// The check ran in a descendant call.
     Reported,
     /// Like `Reported`, but the descendant already had a consumer, which takes precedence.
     ReportedAdditional,
@@ -85,15 +85,15 @@ impl AuthenticationRecord {
     }
 
     pub(super) fn copy_from(&self, other: &Self) {
-        for authentication in other.with_role(Role::Own) {
-            self.push(authentication.clone(), Role::Own);
+        for authentication in other.with_provenance(Provenance::Direct) {
+            self.push(authentication.clone(), Provenance::Direct);
         }
     }
 
-    fn push(&self, authentication: Authentication, role: Role) {
+    fn push(&self, authentication: Authentication, provenance: Provenance) {
         self.0.push(Entry {
             authentication,
-            role,
+            provenance,
         });
     }
 
@@ -102,15 +102,22 @@ impl AuthenticationRecord {
         self.0.iter().map(|entry| &entry.authentication)
     }
 
-    fn with_role(&self, role: Role) -> impl Iterator<Item = &Authentication> {
-        let entries = self.0.iter().filter(move |entry| entry.role == role);
+    fn with_provenance(&self, provenance: Provenance) -> impl Iterator<Item = &Authentication> {
+        let entries = self
+            .0
+            .iter()
+            .filter(move |entry| entry.provenance == provenance);
         entries.map(|entry| &entry.authentication)
     }
 
-    /// The call's own first match, or else the match of its latest descendant.
+    /// Returns the first matching direct authentication, falling back to the most recent match that a descendant reported.
     fn find(&self, matches: impl Fn(&&Authentication) -> bool) -> Option<&Authentication> {
-        let own = self.with_role(Role::Own).find(&matches);
-        own.or_else(|| self.with_role(Role::Reported).filter(matches).last())
+        let direct_entries = self.with_provenance(Provenance::Direct).find(&matches);
+        direct_entries.or_else(|| {
+            self.with_provenance(Provenance::Reported)
+                .filter(matches)
+                .last()
+        })
     }
 }
 
@@ -138,7 +145,7 @@ impl Exchange {
     /// Sets the authenticated consumer. If one is already set, keeps that consumer and returns
     /// `false`.
     pub fn set_identity(&self, identity: impl Into<Arc<Identity>>) -> bool {
-        if self.has_own_consumer() {
+        if self.has_direct_consumer() {
             self.set_verified();
             return false;
         }
@@ -166,8 +173,8 @@ impl Exchange {
     /// successful check that identifies no consumer, such as an IP allowlist.
     /// [`Self::set_identity`] implies it.
     pub fn set_verified(&self) {
-        let mut own = self.authentications().with_role(Role::Own);
-        if !own.any(Authentication::verifies_client) {
+        let mut direct_entries = self.authentications().with_provenance(Provenance::Direct);
+        if !direct_entries.any(Authentication::verifies_client) {
             self.record_authentication(Authentication::default());
         }
     }
@@ -179,30 +186,31 @@ impl Exchange {
         if let Some(identity) = &authentication.identity {
             self.trace_note(|| authentication.describe(&identity.name));
         }
-        let role = if self.has_own_consumer() {
-            Role::ReportedAdditional
+        let provenance = if self.has_direct_consumer() {
+            Provenance::ReportedAdditional
         } else {
-            Role::Reported
+            Provenance::Reported
         };
         for ancestor in self.ancestors() {
             let record = ancestor.authentications();
             if record.all().count() < MAX_REPORTS {
-                record.push(authentication.clone(), role);
+                record.push(authentication.clone(), provenance);
             } else {
-                // An outer cache cannot see this authentication.
+                // The ancestor's record is full, so an outer cache cannot see this authentication. Mark the response as personal to keep the cache from sharing it with other clients.
                 self.set_personal();
             }
         }
-        self.authentications().push(authentication, Role::Own);
+        self.authentications()
+            .push(authentication, Provenance::Direct);
     }
 
     /// The authentication that identifies this call's consumer to the upstream: the first with a
     /// credential, or else the first anonymous one.
     pub(crate) fn primary_authentication(&self) -> Option<&Authentication> {
-        let own = || self.authentications().with_role(Role::Own);
-        own()
+        let direct_entries = || self.authentications().with_provenance(Provenance::Direct);
+        direct_entries()
             .find(|auth| auth.consumer().is_some())
-            .or_else(|| own().find(|auth| auth.is_anonymous))
+            .or_else(|| direct_entries().find(|auth| auth.is_anonymous))
     }
 
     /// The consumer whose credentials were verified.
@@ -245,11 +253,11 @@ impl Exchange {
     /// from satisfying `require_auth`.
     pub(crate) fn supplied_credential(&self) -> Option<&Arc<SuppliedCredential>> {
         self.authentications()
-            .with_role(Role::Own)
+            .with_provenance(Provenance::Direct)
             .find_map(|auth| auth.supplied.as_ref())
     }
 
-    fn has_own_consumer(&self) -> bool {
+    fn has_direct_consumer(&self) -> bool {
         self.primary_authentication()
             .is_some_and(|primary| !primary.is_anonymous)
     }

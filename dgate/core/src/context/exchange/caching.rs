@@ -84,10 +84,9 @@ pub enum CredentialSource {
     Request,
 }
 
-/// The parts of the values in [`Exchange::vars`] that apply only to the calls that noted them.
-/// Values that a plugin inserts there directly apply to all calls.
+/// Tracks which dropped parameters and credential sources in [`Exchange::vars`] were added through the `note_*` methods. These apply only to the call (one pass through the stack) that added them, whereas values that a plugin inserts into `vars` directly apply to all calls.
 #[derive(Clone, Default)]
-struct NotedByCalls {
+struct CallScopedValues {
     parameters: BTreeSet<String>,
     has_credential_source: bool,
 }
@@ -106,15 +105,15 @@ impl Exchange {
         {
             return;
         }
-        // The caller may hold the guard. The parameter then stays in the key, which is safe.
+        // The caller may already hold the `vars` lock, so blocking could deadlock. Giving up is safe, because the parameter then merely remains part of the cache key.
         let Some(mut vars) = self.request().vars.try_lock() else {
             return;
         };
         let DroppedParameters(in_any_call) = vars.get_or_insert_default();
         if in_any_call.insert(name.to_owned()) {
             let mut request_locals = self.request_locals();
-            let noted = request_locals.get_or_insert_default::<NotedByCalls>();
-            noted.parameters.insert(name.to_owned());
+            let call_scoped = request_locals.get_or_insert_default::<CallScopedValues>();
+            call_scoped.parameters.insert(name.to_owned());
         }
         let mut locals = self.locals();
         let DroppedParameters(in_this_call) = locals.get_or_insert_default();
@@ -124,11 +123,13 @@ impl Exchange {
     /// Returns the query parameters that a cache can ignore for this call. Locks [`Self::vars`].
     pub fn dropped_parameters(&self) -> Option<DroppedParameters> {
         let DroppedParameters(mut names) = self.vars().get::<DroppedParameters>()?.clone();
-        let own = self.call_var::<DroppedParameters>();
-        if let Some(noted) = self.request_locals().get::<NotedByCalls>() {
+        let call_parameters = self.call_var::<DroppedParameters>();
+        if let Some(call_scoped) = self.request_locals().get::<CallScopedValues>() {
             names.retain(|name| {
-                !noted.parameters.contains(name)
-                    || own.as_ref().is_some_and(|own| own.0.contains(name))
+                !call_scoped.parameters.contains(name)
+                    || call_parameters
+                        .as_ref()
+                        .is_some_and(|call_parameters| call_parameters.0.contains(name))
             });
         }
         (!names.is_empty()).then_some(DroppedParameters(names))
@@ -143,8 +144,8 @@ impl Exchange {
             && vars.insert(source).is_none()
         {
             let mut request_locals = self.request_locals();
-            let noted = request_locals.get_or_insert_default::<NotedByCalls>();
-            noted.has_credential_source = true;
+            let call_scoped = request_locals.get_or_insert_default::<CallScopedValues>();
+            call_scoped.has_credential_source = true;
         }
     }
 
@@ -154,8 +155,8 @@ impl Exchange {
         let in_any_call = *self.vars().get::<CredentialSource>()?;
         let is_per_call = self
             .request_locals()
-            .get::<NotedByCalls>()
-            .is_some_and(|noted| noted.has_credential_source);
+            .get::<CallScopedValues>()
+            .is_some_and(|call_scoped| call_scoped.has_credential_source);
         if in_any_call == CredentialSource::Request || !is_per_call {
             return Some(in_any_call);
         }
@@ -215,7 +216,10 @@ impl Exchange {
         let Some(at) = Instant::now().checked_add(limit) else {
             return;
         };
-        if self.response_deadline().is_none_or(|known| at < known.at) {
+        if self
+            .response_deadline()
+            .is_none_or(|existing| at < existing.at)
+        {
             self.locals().insert(ResponseDeadline { at, limit });
         }
     }

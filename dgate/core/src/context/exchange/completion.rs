@@ -60,8 +60,11 @@ impl Exchange {
         let wants_upgrade = self.wants_upgrade();
         let mut extras = self.extras();
         let state = &mut extras.completion;
-        let is_known = state.listeners.iter().any(|(known, _)| *known == id);
-        if is_known || state.running.is_some() || self.has_ended() {
+        let is_registered = state
+            .listeners
+            .iter()
+            .any(|(listener_id, _)| *listener_id == id);
+        if is_registered || state.running.is_some() || self.has_ended() {
             return false;
         }
         if wants_upgrade {

@@ -85,16 +85,16 @@ impl ResponseSource {
         status: StatusCode,
         may_replace: bool,
     ) {
-        let received = self.status.load(Relaxed);
-        let mut known = self.handler.lock();
+        let inner_status = self.status.load(Relaxed);
+        let mut recorded_handler = self.handler.lock();
         let mut replaces = false;
-        if received != status.as_u16() {
-            replaces = may_replace && received != 0;
+        if inner_status != status.as_u16() {
+            replaces = may_replace && inner_status != 0;
             self.status.store(status.as_u16(), Relaxed);
             self.is_replaced.store(replaces, Relaxed);
         }
-        if replaces || known.is_none() {
-            *known = Some(handler);
+        if replaces || recorded_handler.is_none() {
+            *recorded_handler = Some(handler);
         }
     }
 

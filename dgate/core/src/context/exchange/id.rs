@@ -5,7 +5,7 @@ use http::HeaderValue;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The ID of an exchange, with a substitute if the client chose it.
+/// A request ID. If the client supplied the ID, a random substitute is generated on demand for uses that the client must not influence.
 pub(crate) struct ExchangeId {
     initial: HeaderValue,
     is_from_client: bool,

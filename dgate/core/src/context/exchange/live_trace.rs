@@ -1,4 +1,4 @@
-//! Adds steps and notes to the [live trace](crate::timeline::live) of an exchange.
+//! Adds steps and notes to an exchange's [live trace](crate::timeline::live), which `dgate trace` displays. A *step* is one entry in the trace, such as a plugin hook or an upstream attempt, and a *note* is a message attached to a step.
 
 use super::Exchange;
 use crate::timeline::live::{Capture, Phase, Step};
@@ -38,7 +38,7 @@ impl Exchange {
 
     /// Adds a line of a module's `console` to the module's step.
     pub(crate) fn trace_console(&self, module: &str, level: &str, text: &str) {
-        if let Some(step) = self.step_of(module) {
+        if let Some(step) = self.step_for_owner(module) {
             step.add_console_line(level, text);
         }
     }
@@ -59,8 +59,8 @@ impl Exchange {
         self.locals().get::<CurrentStep>()?.0.clone()
     }
 
-    pub(super) fn step_of(&self, owner: &str) -> Option<Step> {
-        self.capture()?.step_of(owner, self.stored_step())
+    pub(super) fn step_for_owner(&self, owner: &str) -> Option<Step> {
+        self.capture()?.step_for_owner(owner, self.stored_step())
     }
 
     /// Sets the step that gets this call's notes.

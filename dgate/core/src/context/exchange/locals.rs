@@ -1,7 +1,6 @@
-//! Typed values that belong to a call, or that the gateway keeps for a client request.
+//! Typed storage for a client request, or for one call (a single pass through the stack).
 //!
-//! They are separate from [`Exchange::vars`], because an application may hold that guard while it
-//! calls the gateway, and because a hash table costs too much for one or two values.
+//! It is separate from [`Exchange::vars`] for two reasons: an application may hold the `vars` lock while it calls the gateway, which would deadlock, and a hash table is too expensive for one or two values.
 
 use super::Exchange;
 use parking_lot::MutexGuard;
@@ -43,8 +42,8 @@ impl Locals {
     /// Sets or replaces the value of this type.
     #[inline]
     pub fn insert<T: Any + Send + Sync>(&mut self, value: T) {
-        match self.0.iter_mut().find(|known| known.is::<T>()) {
-            Some(known) => *known = Arc::new(value),
+        match self.0.iter_mut().find(|existing| existing.is::<T>()) {
+            Some(existing) => *existing = Arc::new(value),
             None => self.0.push(Arc::new(value)),
         }
     }
@@ -64,8 +63,7 @@ impl Exchange {
     ///
     /// Use it to pass a value from a plugin's `guard` or `request_modifier` to its later hooks.
     /// Unlike a value in [`Self::vars`], it cannot be overwritten by a concurrent call of the same
-    /// client request. A request handler may have a call of its own, so its values only travel
-    /// inward.
+    /// client request. A request handler may run in a child call, so values that it sets are visible only to inner layers.
     #[inline]
     pub fn set_call_var<T: Any + Send + Sync>(&self, value: T) {
         self.locals().insert(value);

@@ -25,7 +25,7 @@ pub(crate) type LogFields = Vec<(Box<str>, Value)>;
 pub enum LogFieldError {
     /// The field name is not a valid identifier.
     #[error(
-        "the name must start with a letter, and have up to {MAX_NAME_BYTES} letters, digits and `_`"
+        "the name must start with a letter and contain at most {MAX_NAME_BYTES} letters, digits or `_`"
     )]
     InvalidName,
     /// The name is reserved for one of the gateway's own log fields.
@@ -48,7 +48,7 @@ impl Exchange {
         let value = self.redact_before_truncation(value);
         let mut extras = self.extras();
         let fields = &mut extras.log_fields;
-        let is_new = fields.iter().all(|(known, _)| **known != *name);
+        let is_new = fields.iter().all(|(field_name, _)| **field_name != *name);
         if is_new && !value.is_null() && fields.len() >= MAX_FIELDS {
             return Err(LogFieldError::TooMany);
         }
@@ -81,7 +81,7 @@ impl Exchange {
         let (_, value) = extras
             .log_fields
             .iter()
-            .find(|(known, _)| **known == *name)?;
+            .find(|(field_name, _)| **field_name == *name)?;
         Some(value.clone())
     }
 
@@ -114,7 +114,7 @@ fn check_name(name: &str) -> Result<(), LogFieldError> {
 
 /// Sets a field without validating its name.
 pub(super) fn set(fields: &mut LogFields, name: &str, value: Value) {
-    fields.retain(|(known, _)| **known != *name);
+    fields.retain(|(field_name, _)| **field_name != *name);
     let flat = match value {
         Value::Null => return,
         Value::Bool(_) | Value::Number(_) => value,

@@ -76,8 +76,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How many reported routes or authentications a call keeps. They cannot be freed earlier than the
-/// call, and a handler can make any number of calls.
+/// The maximum number of routes or authentications that a call stores on behalf of its descendants. The limit bounds memory, because the entries live as long as the call and a handler can start any number of child calls.
 const MAX_REPORTS: usize = 64;
 
 /// The context of one request and its response, passed to hooks as `ctx`. Cloning only increments a
@@ -152,7 +151,7 @@ struct ClientRequest {
     started: Instant,
     client: Client,
     revision: AtomicU64,
-    /// See [`Exchange::has_recorded_hook`].
+    /// See [`Exchange::has_deferred_hook`].
     has_deferred_hook: AtomicBool,
     /// See [`Exchange::set_passed_module`].
     has_passed_module: AtomicBool,
@@ -299,8 +298,8 @@ impl Exchange {
 
     /// Returns the request's exchange, creating and attaching one if necessary.
     pub fn ensure(req: &mut Request) -> Self {
-        if let Some(known) = Self::of(req) {
-            return known.clone();
+        if let Some(existing) = Self::of(req) {
+            return existing.clone();
         }
         let ctx = Self::new(Client::default());
         ctx.attach(req);
@@ -353,7 +352,7 @@ impl Exchange {
     /// outside a gateway.
     pub fn max_buffered_body(&self) -> u64 {
         match self.route().and_then(|route| route.max_body) {
-            Some(own) if !self.request().buffer_limit_is_fixed.load(Relaxed) => own,
+            Some(route_limit) if !self.request().buffer_limit_is_fixed.load(Relaxed) => route_limit,
             _ => self.request().max_buffered_body.load(Relaxed),
         }
     }
@@ -374,12 +373,11 @@ impl Exchange {
             .subscribe()
     }
     /// Reports to [`Self::client_left`] that the client has closed its sending side. The request
-    /// continues, because such a client may still read, and the listener needs a moment to rule
-    /// that out.
+    /// is not cancelled yet, because a half-closed client may still read the response, and the listener needs time to distinguish that from a disconnect.
     #[inline]
     pub(crate) fn detect_client_close(&self) {
         let is_watched =
-            self.has_recorded_hook() || self.request().client_disconnected.get().is_some();
+            self.has_deferred_hook() || self.request().client_disconnected.get().is_some();
         if is_watched
             && let Some(connection) = &self.request().client.connection
             && connection.has_ended()
@@ -420,11 +418,11 @@ impl Exchange {
     }
     /// Whether a module has registered a hook to run at the end of the stack. This is a single
     /// atomic load, to keep the fast path cheap.
-    pub(crate) fn has_recorded_hook(&self) -> bool {
+    pub(crate) fn has_deferred_hook(&self) -> bool {
         self.request().has_deferred_hook.load(Relaxed)
     }
     /// Records that a call has a hook for the end of its stack.
-    pub(crate) fn note_recorded_hook(&self) {
+    pub(crate) fn note_deferred_hook(&self) {
         self.request().has_deferred_hook.store(true, Relaxed);
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 /// A path with dot segments, in both its original and its normalised form.
 #[derive(Debug)]
 pub(crate) struct OriginalPath {
-    normal: Box<str>,
-    sent: Box<str>,
-    /// Whether the dot segments in `sent` traverse above the root.
+    normalized_path: Box<str>,
+    raw_path: Box<str>,
+    /// Whether the dot segments in `raw_path` traverse above the root.
     escapes_root: bool,
 }
 
@@ -17,24 +17,29 @@ impl OriginalPath {
     /// Returns the original path to forward in place of `path`. Returns `None` if a hook has
     /// changed the path, or if the dot segments would escape the upstream's `base` path.
     pub(crate) fn as_sent(&self, path: &str, base: &str) -> Option<&str> {
-        if *self.normal != *path {
+        if *self.normalized_path != *path {
             return None;
         }
         if self.escapes_root && !base.is_empty() {
             return None;
         }
-        Some(&self.sent)
+        Some(&self.raw_path)
     }
 }
 
 impl Exchange {
-    /// Records the original path (`sent`) and the `normal` form that hooks see. The upstream
-    /// receives `sent` unless a hook changes the path. `escapes_root` indicates that the dot
+    /// Records the original path (`raw_path`) and the `normalized_path` form that hooks see. The upstream
+    /// receives `raw_path` unless a hook changes the path. `escapes_root` indicates that the dot
     /// segments traverse above the root, and would therefore escape any base path.
-    pub(crate) fn set_original_path(&self, normal: &str, sent: &str, escapes_root: bool) {
+    pub(crate) fn set_original_path(
+        &self,
+        normalized_path: &str,
+        raw_path: &str,
+        escapes_root: bool,
+    ) {
         let _ = self.0.call.original_path.set(Arc::new(OriginalPath {
-            normal: normal.into(),
-            sent: sent.into(),
+            normalized_path: normalized_path.into(),
+            raw_path: raw_path.into(),
             escapes_root,
         }));
     }
@@ -53,11 +58,11 @@ impl Exchange {
     ) -> &'a str {
         let (prefix, rest) = path.split_at(stripped_bytes);
         if let Some(original) = self.original_path()
-            && let Some(sent_path) = original.as_sent(path, base_path)
-            && let Some(sent_rest) = sent_path.strip_prefix(prefix)
-            && sent_rest.starts_with('/')
+            && let Some(client_path) = original.as_sent(path, base_path)
+            && let Some(client_suffix) = client_path.strip_prefix(prefix)
+            && client_suffix.starts_with('/')
         {
-            return sent_rest;
+            return client_suffix;
         }
         rest
     }

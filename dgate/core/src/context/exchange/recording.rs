@@ -83,24 +83,24 @@ impl Exchange {
         if let Some(context) = self.trace_context() {
             context.add(headers);
         }
-        let own = Self::new(Client::default());
+        let subrequest_ctx = Self::new(Client::default());
         let Some(timeline) = self.timeline() else {
-            return own;
+            return subrequest_ctx;
         };
         if let Some(capture) = self.capture() {
-            let own = own.with_live_recording(LiveRecording {
+            let subrequest_ctx = subrequest_ctx.with_live_recording(LiveRecording {
                 timeline: timeline.for_subrequest(owner),
                 capture: capture.clone(),
-                audience: Subscribers::default(),
+                subscribers: Subscribers::default(),
             });
-            own.set_current_step(self.step_of(owner));
-            return own;
+            subrequest_ctx.set_current_step(self.step_for_owner(owner));
+            return subrequest_ctx;
         }
         let decision = SamplingDecision {
             timeline: Some(timeline.for_subrequest(owner)),
             context: None,
         };
-        own.with_recording(Recording::new(decision, None))
+        subrequest_ctx.with_recording(Recording::new(decision, None))
     }
 
     /// Returns the trace ID to use as a metric exemplar. If trace export is enabled, only sampled

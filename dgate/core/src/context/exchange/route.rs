@@ -1,4 +1,6 @@
-//! Stores the matched route and its path parameters for each call of an exchange.
+//! Stores the matched route and its path parameters for each call (one pass through the stack).
+//!
+//! A child call inherits its parent's route. If routing happens in the child, the child reports the route to its ancestors, so that outer layers such as the access log can see it.
 
 use super::append_list::AppendList;
 use super::{Exchange, MAX_REPORTS, Params, RouteInfo};
@@ -7,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 /// The routing state of one call.
 #[derive(Default)]
 pub(super) struct Routing {
-    own: OnceLock<RouteMatch>,
-    /// Routes that supersede `own`, in chronological order.
+    initial_match: OnceLock<RouteMatch>,
+    /// Routes that supersede `initial_match`, in chronological order.
     changes: AppendList<RouteChange>,
 }
 
@@ -26,7 +28,7 @@ struct RouteChange {
 
 impl Routing {
     /// The route that a rollout has selected for this call.
-    fn switched(&self) -> Option<&RouteMatch> {
+    fn rollout_override(&self) -> Option<&RouteMatch> {
         let change = self.changes.iter().find(|change| !change.is_reported)?;
         Some(&change.matched)
     }
@@ -73,14 +75,14 @@ impl Exchange {
             self.report_route(&Arc::new(matched.clone()));
             self.clear_upstream_notes();
         }
-        let _ = self.0.call.routing.own.set(matched);
+        let _ = self.0.call.routing.initial_match.set(matched);
     }
 
     /// Replaces the route and its parameters, for a rollout that selects the version after
     /// authentication. A call switches at most once.
     pub(crate) fn switch_route(&self, route: Arc<RouteInfo>, params: Params) {
         let routing = &self.0.call.routing;
-        if routing.switched().is_some() {
+        if routing.rollout_override().is_some() {
             return;
         }
         let matched = Arc::new(RouteMatch { route, params });
@@ -112,15 +114,18 @@ impl Exchange {
             return Some(&change.matched);
         }
         routing
-            .own
+            .initial_match
             .get()
             .or_else(|| self.parent()?.own_or_inherited_route())
     }
 
     #[inline(never)]
     fn own_or_inherited_route(&self) -> Option<&RouteMatch> {
-        self.lineage()
-            .find_map(|call| call.routing.switched().or(call.routing.own.get()))
+        self.lineage().find_map(|call| {
+            call.routing
+                .rollout_override()
+                .or(call.routing.initial_match.get())
+        })
     }
 
     fn report_route(&self, matched: &Arc<RouteMatch>) {

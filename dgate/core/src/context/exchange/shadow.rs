@@ -11,7 +11,7 @@ const X_DGATE_SHADOW: HeaderName = HeaderName::from_static("x-dgate-shadow");
 
 pub(super) struct Shadow {
     /// The value of [`X_DGATE_SHADOW`].
-    mark: HeaderValue,
+    header_value: HeaderValue,
     discarded: AtomicBool,
     /// Each [`Background`] holds a receiver of this channel.
     background: watch::Sender<()>,
@@ -65,7 +65,7 @@ impl Exchange {
     pub(crate) fn mark_shadow(&self, headers: &mut HeaderMap) {
         if let Some(shadow) = self.request().shadow.get() {
             // Fails only if the map is full.
-            let _ = headers.try_insert(X_DGATE_SHADOW, shadow.mark.clone());
+            let _ = headers.try_insert(X_DGATE_SHADOW, shadow.header_value.clone());
         }
     }
 
@@ -84,7 +84,7 @@ impl Exchange {
 
     /// Creates an exchange for a shadow copy of this request, without the client connection or any
     /// registered hooks.
-    pub(crate) fn bare_shadow_copy(&self, mark: HeaderValue) -> Self {
+    pub(crate) fn bare_shadow_copy(&self, header_value: HeaderValue) -> Self {
         let client = Client {
             connection: None,
             ..self.request().client.clone()
@@ -98,9 +98,9 @@ impl Exchange {
         if self.is_verified() {
             copy.set_verified();
         }
-        let to = copy.unshared();
+        let to = copy.unique_request_mut();
         to.shadow = Box::new(Shadow {
-            mark,
+            header_value,
             discarded: AtomicBool::new(false),
             background: watch::Sender::default(),
         })
@@ -110,12 +110,12 @@ impl Exchange {
 
     /// Like [`Self::bare_shadow_copy`], but also copies the state that layers stored before
     /// routing.
-    pub(crate) fn copy(&self, mark: HeaderValue) -> Self {
-        let mut copy = self.bare_shadow_copy(mark);
+    pub(crate) fn copy(&self, header_value: HeaderValue) -> Self {
+        let mut copy = self.bare_shadow_copy(header_value);
         copy.0.call.target.set(self.target());
         *copy.locals() = self.locals().clone();
         let from = self.request();
-        let to = copy.unshared();
+        let to = copy.unique_request_mut();
         to.revision = from.revision.load(Relaxed).into();
         to.has_deferred_hook = from.has_deferred_hook.load(Relaxed).into();
         to.max_buffered_body = from.max_buffered_body.load(Relaxed).into();
@@ -130,10 +130,10 @@ impl Exchange {
 
     /// Resets the start time of a new [copy](Self::copy) to now.
     pub(crate) fn reset_start_time(&mut self) {
-        self.unshared().started = Instant::now();
+        self.unique_request_mut().started = Instant::now();
     }
 
-    fn unshared(&mut self) -> &mut super::ClientRequest {
+    fn unique_request_mut(&mut self) -> &mut super::ClientRequest {
         self.request_mut()
             .expect("a copy is not cloned before it starts")
     }

@@ -39,7 +39,7 @@ impl Exchange {
     /// connection-based authentication, or if [`Self::set_personal`] was called.
     pub fn is_personal(&self) -> bool {
         let client = self.client();
-        // A handler may use the result of one authenticated call in its other calls.
+        // Check the root call too: once any of a handler's requests has authenticated, the handler may include that user's data in its other requests.
         self.root().is_authenticated()
             || self.is_authenticated()
             || client.tls.as_ref().is_some_and(|tls| tls.cert.is_some())
@@ -89,10 +89,10 @@ impl Exchange {
     /// may hide client details from the upstream.
     #[inline]
     pub fn add_id_header(&self, name: &HeaderName) {
-        let is_wanted = self.route().is_some_and(|route| {
+        let needs_id_headers = self.route().is_some_and(|route| {
             route.internals.cache_scope.get().is_some() || route.internals.may_hide_client
         });
-        if !is_wanted || name == "x-request-id" {
+        if !needs_id_headers || name == "x-request-id" {
             return;
         }
         let mut locals = self.locals();

@@ -30,6 +30,14 @@ use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::net::IpAddr;
 use std::str::FromStr;
 
+// Tags that separate the kinds of hashed value. They are part of stored keys and must not change.
+const KIND_IP: u8 = 0;
+const KIND_CONSUMER: u8 = 1;
+const KIND_BYTES: u8 = 2;
+const KIND_ROUTE: u8 = 3;
+const KIND_GLOBAL: u8 = 4;
+const KIND_MODULE_CONSUMER: u8 = 5;
+
 /// Groups requests by `client_ip`, `consumer`, `header:NAME`, `route` or `global`.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -167,13 +175,12 @@ impl Keys {
         if matches!(self.by, Key::Global) {
             return 0;
         }
-        self.hashed(ctx, headers, |kind, namespace, value| {
+        self.hash_with(ctx, headers, |kind, namespace, value| {
             let mut hasher = self.seed.build_hasher();
             (kind, namespace).hash(&mut hasher);
             hasher.write(value);
             let high = hasher.finish();
-            // Like the 128-bit variant of SipHash: continues with the same state, which is twice as
-            // wide.
+            // Derive the low 64 bits by hashing one more byte, similar to 128-bit SipHash. The hasher's internal state is wide enough for both halves.
             hasher.write_u8(0xee);
             u128::from(high) << 64 | u128::from(hasher.finish())
         })
@@ -183,7 +190,7 @@ impl Keys {
     /// releases. Clients can therefore predict it, so a map of these keys must not use the [`Bits`]
     /// hasher.
     pub fn shared(&self, limit: &str, ctx: &Exchange, headers: &HeaderMap) -> u128 {
-        self.hashed(ctx, headers, |kind, namespace, value| {
+        self.hash_with(ctx, headers, |kind, namespace, value| {
             stable_digest(limit, kind, namespace, value)
         })
     }
@@ -191,7 +198,7 @@ impl Keys {
     /// Calls `hash` with a kind, a namespace and a value. The kind distinguishes an IP address from
     /// a header value with the same bytes. The namespace is needed because consumer and route names
     /// are unique only within it.
-    fn hashed(
+    fn hash_with(
         &self,
         ctx: &Exchange,
         headers: &HeaderMap,
@@ -201,9 +208,9 @@ impl Keys {
             Some(key) => hash_client(ctx, key.value(ctx, headers, None), hash),
             None if self.by == Key::Route => {
                 let name = ctx.route().map_or("", |route| &*route.name);
-                hash(3, route_namespace(ctx), name.as_bytes())
+                hash(KIND_ROUTE, route_namespace(ctx), name.as_bytes())
             }
-            None => hash(4, "", &[]),
+            None => hash(KIND_GLOBAL, "", &[]),
         }
     }
 }
@@ -216,19 +223,23 @@ pub(crate) fn hash_client(
     hash: impl Fn(u8, &str, &[u8]) -> u128,
 ) -> u128 {
     match value {
-        Some(KeyValue::Bytes(bytes)) => hash(2, "", &bytes),
+        Some(KeyValue::Bytes(bytes)) => hash(KIND_BYTES, "", &bytes),
         // The anonymous consumer is shared by many clients, so it falls back to the IP address.
         Some(KeyValue::Consumer(identity)) if ctx.verified_consumer().is_some() => {
             match &identity.source {
                 IdentitySource::Module(module) => {
                     let name = [module.as_bytes(), identity.name.as_bytes()].join(&0xff_u8);
-                    hash(5, route_namespace(ctx), &name)
+                    hash(KIND_MODULE_CONSUMER, route_namespace(ctx), &name)
                 }
-                // Stored counts depend on these keys, which do not include the source.
-                _ => hash(1, route_namespace(ctx), identity.name.as_bytes()),
+                // The identity's source is omitted, because adding it would change the keys of quota counts that are already stored.
+                _ => hash(
+                    KIND_CONSUMER,
+                    route_namespace(ctx),
+                    identity.name.as_bytes(),
+                ),
             }
         }
-        _ => hash(0, "", &network(ctx).to_be_bytes()),
+        _ => hash(KIND_IP, "", &network(ctx).to_be_bytes()),
     }
 }
 

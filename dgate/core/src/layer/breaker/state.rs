@@ -8,7 +8,7 @@ use super::window::Window;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::metrics::{self, BreakerMetrics, Names, Seen, Watched};
-use crate::pipeline::outcome::{Blame, Ending, Outcome, is_unsupported_request};
+use crate::pipeline::outcome::{Blame, Outcome, OutcomeKind, is_unsupported_request};
 use crate::units::Statuses;
 use crate::values::backoff::ExponentialBackoff;
 use http::{HeaderValue, StatusCode, header};
@@ -250,20 +250,20 @@ impl Breaker {
     /// Classifies an outcome, or returns `None` if it does not reflect the service's health.
     fn classify_outcome(&self, outcome: &Outcome) -> Option<CallResult> {
         match (outcome.ending, outcome.blame) {
-            (Ending::Response(status), Blame::Nobody | Blame::Upstream) => {
+            (OutcomeKind::Response(status), Blame::Nobody | Blame::Upstream) => {
                 if self.is_failure_status(status) {
                     Some(CallResult::Failed)
                 } else {
                     Some(CallResult::Succeeded)
                 }
             }
-            (Ending::Response(status), Blame::Request) => self
+            (OutcomeKind::Response(status), Blame::Request) => self
                 .lists_exact_status(status)
                 .then_some(CallResult::Failed),
-            (Ending::NoResponse(kind), Blame::Request) => self
+            (OutcomeKind::NoResponse(kind), Blame::Request) => self
                 .lists_exact_status(kind.status())
                 .then_some(CallResult::Failed),
-            (Ending::Abandoned, _) => self
+            (OutcomeKind::Abandoned, _) => self
                 .is_slow(outcome.waited)
                 .then_some(CallResult::Abandoned),
             (_, Blame::Upstream) => Some(CallResult::Failed),

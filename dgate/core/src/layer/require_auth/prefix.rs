@@ -32,7 +32,7 @@ impl Prefix {
     pub(super) fn parse(text: &str) -> Result<Self, InvalidPrefix> {
         let invalid = |advice: &str| InvalidPrefix(format!("invalid prefix `{text}`: {advice}"));
         if !text.starts_with('/') {
-            return Err(invalid("write a path that begins with `/`"));
+            return Err(invalid("expected a path that begins with `/`"));
         }
         let path = text.strip_suffix("/**").unwrap_or(text);
         let is_pattern = path.contains(['*', '{', '}', '[', '(', '|', '^', '\\'])
@@ -44,7 +44,7 @@ impl Prefix {
             ));
         }
         if path.contains(['?', '#', ';']) {
-            return Err(invalid("write the path without `?`, `#` and `;`"));
+            return Err(invalid("the path must not contain `?`, `#` or `;`"));
         }
         if path.contains([',', ' ']) {
             return Err(invalid(
@@ -54,7 +54,7 @@ impl Prefix {
         let normalized = normalize(path).ok_or_else(|| invalid("percent-encode it only once"))?;
         let segments = split(&normalized);
         if segments.contains(&"..") {
-            return Err(invalid("write the path without `..` segments"));
+            return Err(invalid("the path must not contain `..` segments"));
         }
         Ok(Self(segments.into_iter().map(str::to_owned).collect()))
     }

@@ -128,7 +128,7 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
             RetryState::new(&self.policy, &call.ctx, &call.head.method, &mut call.body);
         attempts.is_single = call.head.extensions.get::<SingleAttempt>().is_some();
         attempts.is_grpc = call.is_grpc;
-        call.is_retried = true;
+        call.may_be_retried = true;
         loop {
             call.ctx.set_attempt(attempts.count);
             // The block keeps the result out of the state of this future.

@@ -151,12 +151,12 @@ pub fn path_of_upstream<'p>(ctx: &Exchange, path: &'p str) -> &'p str {
 pub fn trailing_slash_redirect(ctx: &Exchange, path: &str, query: Option<&str>) -> Response {
     let address = ctx.client().address.as_ref();
     let outer = address.and_then(|address| address.prefix.as_deref());
-    let whole = [outer.unwrap_or("").trim_end_matches('/'), path].concat();
-    let slash = if whole.ends_with('/') { "" } else { "/" };
+    let full_path = [outer.unwrap_or("").trim_end_matches('/'), path].concat();
+    let slash = if full_path.ends_with('/') { "" } else { "/" };
     let separator = if query.is_some() { "?" } else { "" };
     let query = query.unwrap_or_default();
     // Collapse leading slashes, because clients would interpret `//name` as a host.
-    let target = ["/", whole.trim_matches('/'), slash, separator, query].concat();
+    let target = ["/", full_path.trim_matches('/'), slash, separator, query].concat();
     let location = utf8_percent_encode(&target, INVALID_IN_URL).to_string();
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
@@ -177,10 +177,10 @@ fn without_prefix<'p>(prefixes: &[Box<str>], path: &'p str) -> &'p str {
 
 /// Returns the prefix that was stripped from the client's path.
 pub(crate) fn stripped_prefix(call: &Call) -> Cow<'_, str> {
-    let own = &call.head.uri.path()[..call.stripped_bytes];
+    let route_prefix = &call.head.uri.path()[..call.stripped_bytes];
     match call.head.extensions.get::<StrippedPrefix>() {
-        Some(outer) => [&outer.0, own].concat().into(),
-        None => own.into(),
+        Some(outer) => [&outer.0, route_prefix].concat().into(),
+        None => route_prefix.into(),
     }
 }
 
@@ -259,12 +259,12 @@ pub(crate) fn join_target(
     keep_query: bool,
 ) -> Result<PathAndQuery, BoxError> {
     let query = if keep_query { uri.query() } else { None };
-    if let Some(whole) = uri.path_and_query()
+    if let Some(full_path) = uri.path_and_query()
         && base.is_empty()
-        && query.is_some() == whole.query().is_some()
-        && rest == whole.path()
+        && query.is_some() == full_path.query().is_some()
+        && rest == full_path.path()
     {
-        return Ok(whole.clone());
+        return Ok(full_path.clone());
     }
     let rest = if rest.starts_with('/') {
         rest

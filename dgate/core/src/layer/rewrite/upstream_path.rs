@@ -57,7 +57,7 @@ impl UpstreamPathLayer {
         } else if has_group_number(path) {
             GROUP_HINT
         } else if has_dot_segment(path.as_bytes()) {
-            "the path has a dot segment: write it without `.` and `..`"
+            "the path contains a dot segment: remove `.` and `..`"
         } else if has_text(|c| !c.is_ascii_graphic() || "\"<>`\\".contains(c)) {
             "the path has a character that is not valid in a URL: percent-encode it, such as `%20` for a space"
         } else {
@@ -93,7 +93,7 @@ impl UpstreamPath {
         self.path.keep(ctx, req);
         let mut path = self.path.render(ctx)?;
         if has_dot_segment(&path) {
-            let detail = "a value of the request would lead out of the upstream's path: send it without `.` and `..` segments";
+            let detail = "a request value would escape the upstream path: send it without `.` and `..` segments";
             return Err(Error::new(ErrorKind::BadRequest).with_detail(detail));
         }
         if !path.starts_with(b"/") {

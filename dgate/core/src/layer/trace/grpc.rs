@@ -34,7 +34,7 @@ impl Record {
         status: StatusCode,
         error: Option<ErrorKind>,
     ) -> Option<Code> {
-        if self.grpc_code.is_some() || self.caller.is_none() || !status.is_success() {
+        if self.grpc_code.is_some() || self.grpc_client.is_none() || !status.is_success() {
             return self.grpc_code;
         }
         let kind = error.filter(|kind| *kind != ErrorKind::ClientClosed)?;
@@ -61,7 +61,7 @@ impl Record {
     #[inline(never)]
     pub(super) fn attach_to_grpc_body(
         mut self,
-        caller: GrpcClient,
+        grpc_client: GrpcClient,
         mut response: Response,
         error: Option<ErrorKind>,
     ) -> http::Response<Recorded> {
@@ -69,22 +69,22 @@ impl Record {
             *response.body_mut() = Body::empty();
             self.grpc_code = Some(Code::from_http_status(response.status()));
             let mut response = self.attach_to_body(response, error);
-            caller.convert_error(&mut response, error);
+            grpc_client.convert_error(&mut response, error);
             return response;
         }
-        self.awaits_grpc_status = caller.reads_trailers() && grpc::needs_trailers(&response);
+        self.awaits_grpc_status = grpc_client.reads_trailers() && grpc::needs_trailers(&response);
         let response = self.attach_to_body(response, error);
         if response.body().is_end_stream() {
             return response;
         }
         let mut response = response.map(Recorded::boxed);
-        caller.end_with_status(&mut response);
+        grpc_client.end_with_status(&mut response);
         response.map(|body| Recorded {
             body,
             pending: None,
             bytes: 0,
-            exact: None,
-            expected: None,
+            exact_length: None,
+            expected_length: None,
         })
     }
 }

@@ -17,7 +17,7 @@ pub fn begin_live(
     namespace: Option<&str>,
 ) -> Exchange {
     let client = ctx.client_ip().and_then(policy::mask_ip);
-    let Some(audience) = traces.audience(req, namespace, client) else {
+    let Some(subscribers) = traces.subscribers(req, namespace, client) else {
         return ctx;
     };
     let Some(context) = req.headers().get(TRACEPARENT).and_then(Context::new) else {
@@ -27,7 +27,7 @@ pub fn begin_live(
     ctx.with_live_recording(LiveRecording {
         timeline: Timeline::new(Span::default(), &context, started, None, false),
         capture: Capture::new(req, started),
-        audience,
+        subscribers,
     })
 }
 
@@ -44,7 +44,7 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
         is_key: &|value| consumers.is_some_and(|all| all.by_key(value).is_some()),
         mask_client: &|text| policy::mask_ip_in_message(text, ctx.client_ip()).into_owned(),
     };
-    live.audience
+    live.subscribers
         .publish(&live.capture, &summary, outcome.latency, privacy);
 }
 

@@ -108,9 +108,9 @@ impl<S: Inner> Service<Request> for Trace<S> {
 
     fn call(&mut self, mut req: Request) -> Self::Future {
         // An existing exchange is already recorded by the gateway or an outer trace layer.
-        let known = Exchange::of(&req).cloned();
-        let is_nested = known.is_some();
-        let ctx = known.unwrap_or_else(|| {
+        let existing = Exchange::of(&req).cloned();
+        let is_nested = existing.is_some();
+        let ctx = existing.unwrap_or_else(|| {
             let ctx = begin(&mut req, Client::default());
             ctx.attach(&mut req);
             ctx
@@ -208,16 +208,16 @@ fn begin_trace(
     new_trace_id: impl FnOnce(&HeaderValue) -> u128,
     ignored: Option<Link>,
 ) -> Exchange {
-    let mut arrival = None;
+    let mut incoming_trace = None;
     let ctx = assign_ids(req, client, new_trace_id, |parent, is_inherited| {
-        arrival = timeline::Context::new(parent).map(|context| IncomingTrace {
+        incoming_trace = timeline::Context::new(parent).map(|context| IncomingTrace {
             context,
             is_inherited,
             ignored,
         });
     });
-    match arrival {
-        Some(arrival) => span::begin(ctx, req, arrival, tracer, has_token),
+    match incoming_trace {
+        Some(incoming_trace) => span::begin(ctx, req, incoming_trace, tracer, has_token),
         None => ctx,
     }
 }
@@ -237,8 +237,8 @@ fn assign_ids(
     let (id, trace) = match headers.entry(X_REQUEST_ID) {
         // Copy the bytes, because a clone would keep the connection's read buffer alive until the
         // exchange ends.
-        Entry::Occupied(known) if valid_id(known.get().as_bytes()) => {
-            let id = HeaderValue::from_bytes(known.get().as_bytes());
+        Entry::Occupied(existing) if valid_id(existing.get().as_bytes()) => {
+            let id = HeaderValue::from_bytes(existing.get().as_bytes());
             (id.expect("it is a copy of a header value"), None)
         }
         entry => {
@@ -257,12 +257,12 @@ fn assign_ids(
         trace.into_value()
     };
     let (parent, is_inherited) = match headers.entry(TRACEPARENT) {
-        Entry::Occupied(mut known) => {
-            let is_valid = valid_traceparent(known.get().as_bytes());
+        Entry::Occupied(mut existing) => {
+            let is_valid = valid_traceparent(existing.get().as_bytes());
             if !is_valid {
-                known.insert(trace());
+                existing.insert(trace());
             }
-            (known.into_mut(), is_valid)
+            (existing.into_mut(), is_valid)
         }
         Entry::Vacant(absent) => (absent.insert(trace()), false),
     };
@@ -295,13 +295,13 @@ fn valid_id(id: &[u8]) -> bool {
 pub struct Record {
     ctx: Exchange,
     /// Whether the record has been written.
-    written: bool,
+    is_written: bool,
     /// Whether responses to module errors include the cause.
     exposes_errors: bool,
     /// Whether the method is HEAD, so the server discards the response body.
     is_head_request: bool,
     /// Set for a gRPC call.
-    caller: Option<GrpcClient>,
+    grpc_client: Option<GrpcClient>,
     /// The status code of a failed gRPC call.
     grpc_code: Option<Code>,
     /// Whether a `grpc-status` trailer is still expected.
@@ -332,10 +332,10 @@ impl Record {
         ctx.set_tracked();
         Self {
             ctx,
-            written: false,
+            is_written: false,
             exposes_errors: false,
             is_head_request: req.method() == Method::HEAD,
-            caller: GrpcClient::from_request(req),
+            grpc_client: GrpcClient::from_request(req),
             grpc_code: None,
             awaits_grpc_status: false,
             head: HeadTiming::default(),
@@ -383,10 +383,10 @@ impl Record {
     fn silent(ctx: Exchange) -> Self {
         Self {
             ctx,
-            written: true,
+            is_written: true,
             exposes_errors: false,
             is_head_request: false,
-            caller: None,
+            grpc_client: None,
             grpc_code: None,
             awaits_grpc_status: false,
             head: HeadTiming::default(),
@@ -412,10 +412,10 @@ impl Record {
     /// access log record is written when the response body ends.
     pub fn finish(mut self, result: Result<Response, BoxError>) -> http::Response<Recorded> {
         let mut error = None;
-        let is_plain = result
+        let has_no_extensions = result
             .as_ref()
             .is_ok_and(|response| response.extensions().is_empty());
-        if !self.written && (!is_plain || self.ctx.last_error().is_some()) {
+        if !self.is_written && (!has_no_extensions || self.ctx.last_error().is_some()) {
             error = self.note_ending(&result);
         }
         let mut response = result.unwrap_or_else(|cause| {
@@ -433,9 +433,9 @@ impl Record {
         });
         self.ctx
             .notify_observers(|observer| observer.responded(&mut response, error));
-        match self.caller {
+        match self.grpc_client {
             None => self.attach_to_body(response, error),
-            Some(caller) => self.attach_to_grpc_body(caller, response, error),
+            Some(grpc_client) => self.attach_to_grpc_body(grpc_client, response, error),
         }
     }
 
@@ -480,24 +480,24 @@ impl Record {
         if let Some(capture) = self.ctx.capture() {
             capture.set_response_headers(response.headers());
         }
-        let exact = response.body().size_hint().exact();
-        let expected = exact.or_else(|| self.declared_length(&response));
+        let exact_length = response.body().size_hint().exact();
+        let expected_length = exact_length.or_else(|| self.declared_length(&response));
         self.head = HeadTiming::from_response(&response, self.ctx.started());
-        if !self.written && response.body().is_end_stream() {
+        if !self.is_written && response.body().is_end_stream() {
             // A trailers-only gRPC response carries its status in the headers.
             self.note_trailers(response.headers());
             self.write(status, 0, error);
         }
         response.map(|body| Recorded {
             body,
-            pending: (!self.written).then_some(PendingRecord {
+            pending: (!self.is_written).then_some(PendingRecord {
                 record: self,
                 status,
                 error,
             }),
             bytes: 0,
-            exact,
-            expected,
+            exact_length,
+            expected_length,
         })
     }
 
@@ -570,7 +570,7 @@ impl Record {
     #[doc(hidden)]
     #[cold]
     pub fn abandon(mut self, cancel: &mut dyn FnMut()) {
-        if self.written || self.is_unlogged {
+        if self.is_written || self.is_unlogged {
             drop(self);
             return cancel();
         }
@@ -593,7 +593,7 @@ impl Record {
     ) {
         static UNROUTED: LazyLock<RouteMetrics> =
             LazyLock::new(|| RouteMetrics::new("".into(), "".into()));
-        self.written = true;
+        self.is_written = true;
         if self.is_unlogged {
             return self.complete(status, bytes, error, self.ctx.started().elapsed());
         }
@@ -649,7 +649,7 @@ impl Record {
         if let Some(cancel) = cancel {
             // The request's future owns the usage meters, so hand them the record before cancelling
             // it.
-            let _held = self
+            let _record_guard = self
                 .access
                 .take()
                 .map(|access| metered::hold(access, ctx, logged()));
@@ -684,7 +684,7 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        if !self.written {
+        if !self.is_written {
             self.write(
                 ErrorKind::ClientClosed.status(),
                 0,
@@ -708,9 +708,9 @@ pub struct Recorded {
     pending: Option<PendingRecord>,
     bytes: u64,
     /// The exact length from the body's size hint.
-    exact: Option<u64>,
+    exact_length: Option<u64>,
     /// The expected length, from the size hint or else the response head.
-    expected: Option<u64>,
+    expected_length: Option<u64>,
 }
 
 impl Recorded {
@@ -797,9 +797,9 @@ impl Drop for Recorded {
         }
         // Servers drop a body after its last frame without polling for the end, and never read the
         // body for a HEAD request.
-        let is_unread = self.bytes == 0 && self.exact.is_some();
+        let is_unread = self.bytes == 0 && self.exact_length.is_some();
         let is_complete =
-            self.body.is_end_stream() || self.expected == Some(self.bytes) || is_unread;
+            self.body.is_end_stream() || self.expected_length == Some(self.bytes) || is_unread;
         if is_complete {
             self.end(None);
         } else {

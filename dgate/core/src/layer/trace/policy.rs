@@ -88,7 +88,7 @@ pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, 
     let Some(ip) = client else {
         return text.into();
     };
-    let shown = network(ip).map_or_else(|| "-".to_owned(), |ip| ip.to_string());
+    let masked_ip = network(ip).map_or_else(|| "-".to_owned(), |ip| ip.to_string());
     let address = ip.to_string();
     let mut out = String::new();
     let mut copied = 0;
@@ -97,7 +97,7 @@ pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, 
     for (start, _) in text.match_indices(&address) {
         let end = start + address.len();
         if !text[..start].ends_with(is_digit) && !text[end..].starts_with(is_digit) {
-            out.extend([&text[copied..start], &shown]);
+            out.extend([&text[copied..start], &masked_ip]);
             copied = end;
         }
     }

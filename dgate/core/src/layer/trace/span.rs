@@ -11,32 +11,34 @@ use crate::timeline::{
 use http::header::USER_AGENT;
 use http::uri::Authority;
 
-/// Gives a new exchange its timeline, if it is sampled or has a debug token. A request that is not
-/// sampled keeps its `traceparent`, so that the trace has no gap.
+/// Starts a new exchange's timeline if it is sampled or has a debug token. An unsampled request keeps its `traceparent`, so that the upstream's span does not refer to a gateway span that is never exported.
 pub(super) fn begin(
     ctx: Exchange,
     req: &mut Request,
-    mut arrival: IncomingTrace,
+    mut incoming_trace: IncomingTrace,
     tracer: Option<&Tracer>,
     has_token: bool,
 ) -> Exchange {
     match tracer {
-        Some(_) if arrival.is_inherited => arrival.context.copy_tracestate(req.headers()),
+        Some(_) if incoming_trace.is_inherited => {
+            incoming_trace.context.copy_tracestate(req.headers())
+        }
         // A new trace was started, so any `tracestate` belongs to a different trace.
         Some(_) => drop(req.headers_mut().remove(TRACESTATE)),
         None if !has_token => return ctx,
         None => {}
     }
-    let sampler =
-        tracer.filter(|tracer| has_token || tracer.samples(&arrival.context, arrival.is_inherited));
+    let sampler = tracer.filter(|tracer| {
+        has_token || tracer.samples(&incoming_trace.context, incoming_trace.is_inherited)
+    });
     let decision = if sampler.is_some() || has_token {
-        sampled_decision(&ctx, req, &arrival, sampler, has_token)
+        sampled_decision(&ctx, req, &incoming_trace, sampler, has_token)
     } else {
-        unsampled_decision(&arrival)
+        unsampled_decision(&incoming_trace)
     };
-    // A request with a debug token is traced on every route.
-    let arrival = (!has_token).then_some(arrival);
-    ctx.with_recording(Recording::new(decision, arrival))
+    // Routes need the incoming context to override the decision. Omit it for a request with a debug token, which must always be traced.
+    let incoming_trace = (!has_token).then_some(incoming_trace);
+    ctx.with_recording(Recording::new(decision, incoming_trace))
 }
 
 /// Repeats the sampling decision with the route's own sampling ratio. Used by `dgate-gateway`.
@@ -44,20 +46,26 @@ pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio
     let Some(recording) = ctx.recording() else {
         return;
     };
-    let Some(arrival) = &recording.arrival else {
+    let Some(incoming_trace) = &recording.incoming_trace else {
         return;
     };
-    let is_sampled = tracer.samples_with_ratio(&arrival.context, ratio);
+    let is_sampled = tracer.samples_with_ratio(&incoming_trace.context, ratio);
     if is_sampled == recording.current().timeline.is_some() {
         return;
     }
     if is_sampled {
-        recording.revise(sampled_decision(ctx, req, arrival, Some(tracer), false));
+        recording.revise(sampled_decision(
+            ctx,
+            req,
+            incoming_trace,
+            Some(tracer),
+            false,
+        ));
     } else {
         // Restore the original `traceparent`, because the current one refers to a span that will
         // not be exported.
-        arrival.context.update(req.headers_mut());
-        recording.revise(unsampled_decision(arrival));
+        incoming_trace.context.update(req.headers_mut());
+        recording.revise(unsampled_decision(incoming_trace));
     }
 }
 
@@ -66,14 +74,22 @@ pub fn sample_by_route(ctx: &Exchange, req: &mut Request, tracer: &Tracer, ratio
 fn sampled_decision(
     ctx: &Exchange,
     req: &mut Request,
-    arrival: &IncomingTrace,
+    incoming_trace: &IncomingTrace,
     sampler: Option<&Tracer>,
     has_token: bool,
 ) -> SamplingDecision {
     let mut root = server_span(ctx, req);
-    root.parent = arrival.is_inherited.then(|| arrival.context.span_id());
-    root.link = arrival.ignored;
-    let timeline = Timeline::new(root, &arrival.context, ctx.started(), sampler, has_token);
+    root.parent = incoming_trace
+        .is_inherited
+        .then(|| incoming_trace.context.span_id());
+    root.link = incoming_trace.ignored;
+    let timeline = Timeline::new(
+        root,
+        &incoming_trace.context,
+        ctx.started(),
+        sampler,
+        has_token,
+    );
     let context = timeline.sampled().cloned();
     if let Some(context) = &context {
         // Update `traceparent` now so that hooks and shadow requests see the new span.
@@ -85,10 +101,10 @@ fn sampled_decision(
     }
 }
 
-fn unsampled_decision(arrival: &IncomingTrace) -> SamplingDecision {
+fn unsampled_decision(incoming_trace: &IncomingTrace) -> SamplingDecision {
     SamplingDecision {
         timeline: None,
-        context: Some(arrival.context.clone()),
+        context: Some(incoming_trace.context.clone()),
     }
 }
 

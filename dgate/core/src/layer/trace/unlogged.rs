@@ -12,7 +12,7 @@ impl Record {
     /// Creates a record that writes no access log and no metrics.
     pub(crate) fn unlogged(ctx: Exchange, req: &Request) -> Self {
         let mut record = Self::silent(ctx);
-        record.written = false;
+        record.is_written = false;
         record.is_unlogged = true;
         record.is_head_request = req.method() == Method::HEAD;
         record

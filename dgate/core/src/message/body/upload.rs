@@ -17,8 +17,8 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The value of [`UploadProgress::awaited_since`] when the upstream is not waiting for the client.
-const NOT_AWAITED: u64 = u64::MAX;
+/// The value of [`UploadProgress::wait_started`] when the upstream is not waiting for the client.
+const NOT_WAITING: u64 = u64::MAX;
 
 /// A handle to an upload's progress. `None` for requests without a body, to avoid an allocation.
 #[derive(Clone, Default)]
@@ -30,7 +30,7 @@ struct UploadProgress {
     /// When the last frame was read.
     last_frame: AtomicU64,
     /// When the current wait for the client's next frame began.
-    awaited_since: AtomicU64,
+    wait_started: AtomicU64,
     /// The total duration of completed waits.
     earlier_waits: AtomicU64,
     has_failed: AtomicBool,
@@ -42,22 +42,22 @@ impl UploadProgress {
     }
 
     fn begin_wait(&self) {
-        if self.awaited_since.load(Relaxed) == NOT_AWAITED {
-            self.awaited_since.store(self.now(), Relaxed);
+        if self.wait_started.load(Relaxed) == NOT_WAITING {
+            self.wait_started.store(self.now(), Relaxed);
         }
     }
 
     fn end_wait(&self, now: u64) {
-        let since = self.awaited_since.swap(NOT_AWAITED, Relaxed);
-        if since != NOT_AWAITED {
+        let since = self.wait_started.swap(NOT_WAITING, Relaxed);
+        if since != NOT_WAITING {
             self.earlier_waits
                 .fetch_add(now.saturating_sub(since), Relaxed);
         }
     }
 
     fn current_wait(&self) -> Option<u64> {
-        match self.awaited_since.load(Relaxed) {
-            NOT_AWAITED => None,
+        match self.wait_started.load(Relaxed) {
+            NOT_WAITING => None,
             since => Some(self.now().saturating_sub(since)),
         }
     }
@@ -72,7 +72,7 @@ impl Upload {
         let progress = Arc::new(UploadProgress {
             started: Instant::now(),
             last_frame: AtomicU64::new(0),
-            awaited_since: AtomicU64::new(NOT_AWAITED),
+            wait_started: AtomicU64::new(NOT_WAITING),
             earlier_waits: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         });
@@ -92,7 +92,7 @@ impl Upload {
     }
 
     /// Whether the upstream is waiting for the client's next frame.
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_waiting_for_client(&self) -> bool {
         self.current_wait().is_some()
     }
 

@@ -40,6 +40,7 @@ impl Variant {
     /// Returns a request's gRPC variant, or `None` if it is not a gRPC call. Headers are inspected
     /// only for `POST` requests.
     #[inline]
+    #[doc(alias = "from_request")]
     pub fn of_call<B>(req: &http::Request<B>) -> Option<Self> {
         match *req.method() {
             Method::POST => Self::from_headers(req.headers()),

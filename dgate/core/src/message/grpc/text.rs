@@ -23,11 +23,12 @@ impl Encoder {
         self.encode(data, 1)
     }
 
+    /// Encodes the longest prefix whose length is a multiple of `unit` bytes, and buffers the rest.
     fn encode(&mut self, data: &[u8], unit: usize) -> Bytes {
-        let all = [self.rest.as_slice(), data].concat();
-        let (now, rest) = all.split_at(all.len() - all.len() % unit);
+        let input = [self.rest.as_slice(), data].concat();
+        let (complete_groups, rest) = input.split_at(input.len() - input.len() % unit);
         self.rest = rest.to_vec();
-        BASE64.encode(now).into()
+        BASE64.encode(complete_groups).into()
     }
 }
 
@@ -42,11 +43,11 @@ impl Decoder {
     /// Decodes all complete groups, or returns `None` if the input is invalid. Whitespace is
     /// skipped, because the `base64` command inserts line breaks.
     pub(crate) fn push(&mut self, text: &[u8]) -> Option<Bytes> {
-        let mut all = std::mem::take(&mut self.rest);
-        all.reserve(text.len());
-        all.extend(text.iter().filter(|byte| !byte.is_ascii_whitespace()));
-        self.rest = all.split_off(all.len() - all.len() % 4);
-        BASE64.decode(&all).ok().map(Bytes::from)
+        let mut input = std::mem::take(&mut self.rest);
+        input.reserve(text.len());
+        input.extend(text.iter().filter(|byte| !byte.is_ascii_whitespace()));
+        self.rest = input.split_off(input.len() - input.len() % 4);
+        BASE64.decode(&input).ok().map(Bytes::from)
     }
 
     /// Whether the input so far ends in the middle of a group.

@@ -7,7 +7,7 @@
 
 use crate::body::{BoxError, BoxFuture, Lender, Request, Response};
 use crate::exchange::Exchange;
-use crate::pipeline::next::{handler_run_count, recorded};
+use crate::pipeline::next::{first_deferred, handler_run_count};
 use crate::pipeline::{Answer, Pipeline};
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -64,7 +64,7 @@ impl Answer for Opaque {
                 service,
             });
             let req = Request::from_parts(head, body.lend());
-            match recorded(&ctx, &rest) {
+            match first_deferred(&ctx, &rest) {
                 Some((handler, next)) => handler.call(next, req).await,
                 None => rest.answer_in(ctx, req).await,
             }

@@ -2,7 +2,7 @@
 //! reports its status in the trailers.
 
 use super::classifier::{OutcomeClassifier, RequestKind, SLOW_CLIENT};
-use super::{Blame, Ending, Outcome};
+use super::{Blame, Outcome, OutcomeKind};
 use crate::body::{Response, observe};
 use crate::content::is_stream;
 use crate::error::{ErrorKind, Origin};
@@ -132,7 +132,7 @@ impl<F: FnOnce(Outcome)> PendingOutcome<F> {
     #[cold]
     fn record_body_failure(&mut self, kind: ErrorKind) {
         let mut outcome = Outcome {
-            ending: Ending::BrokenResponse(self.head_status),
+            ending: OutcomeKind::BrokenResponse(self.head_status),
             blame: match kind.origin() {
                 Origin::Upstream => Blame::Upstream,
                 Origin::Client => Blame::Client,

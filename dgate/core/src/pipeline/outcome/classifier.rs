@@ -1,7 +1,7 @@
 //! Classifies an upstream attempt's response or error as an [`Outcome`], and decides which party is
 //! responsible for a failure.
 
-use super::{Blame, Ending, Outcome, is_unsupported_request};
+use super::{Blame, Outcome, OutcomeKind, is_unsupported_request};
 use crate::body::{Response, Upload};
 use crate::error::{Error, ErrorKind, Origin};
 use crate::exchange::{AttemptState, Exchange};
@@ -98,7 +98,7 @@ impl OutcomeClassifier {
 
     /// Whether the attempt is waiting for the client's request body, or the upload has failed.
     pub(crate) fn is_uploading(&self) -> bool {
-        self.upload.is_awaited() || self.upload.has_failed()
+        self.upload.is_waiting_for_client() || self.upload.has_failed()
     }
 
     /// Excludes time that the request spent in one of the gateway's queues.
@@ -119,7 +119,7 @@ impl OutcomeClassifier {
             return self.error_status(call, status, waited);
         }
         Outcome {
-            ending: Ending::Response(status),
+            ending: OutcomeKind::Response(status),
             blame: Blame::Nobody,
             waited,
         }
@@ -135,7 +135,7 @@ impl OutcomeClassifier {
             *error = Error::new(ErrorKind::RequestTimeout).with_cause(cause);
         }
         let mut outcome = Outcome {
-            ending: Ending::NoResponse(error.kind()),
+            ending: OutcomeKind::NoResponse(error.kind()),
             blame: Blame::Upstream,
             waited: self.waited_until(Instant::now()),
         };
@@ -162,8 +162,8 @@ impl OutcomeClassifier {
         // Blame the upstream only if it had at least half of the timeout, because plugins and the
         // upload may have consumed most of it.
         let has_had_time = |limit: Duration| outcome.waited >= limit / 2;
-        if ctx.expired_timeout().is_some_and(has_had_time) && !self.upload.is_awaited() {
-            outcome.ending = Ending::NoResponse(ErrorKind::UpstreamTimeout);
+        if ctx.expired_timeout().is_some_and(has_had_time) && !self.upload.is_waiting_for_client() {
+            outcome.ending = OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout);
             outcome.blame = Blame::Upstream;
         }
         outcome
@@ -173,7 +173,7 @@ impl OutcomeClassifier {
     #[cold]
     pub(crate) fn abandoned(&self) -> Outcome {
         Outcome {
-            ending: Ending::Abandoned,
+            ending: OutcomeKind::Abandoned,
             blame: Blame::Client,
             waited: self.waited_until(Instant::now()),
         }
@@ -183,7 +183,7 @@ impl OutcomeClassifier {
     #[cold]
     fn error_status(&self, call: &Call, status: StatusCode, waited: Duration) -> Outcome {
         let mut outcome = Outcome {
-            ending: Ending::Response(status),
+            ending: OutcomeKind::Response(status),
             blame: blame_for(status, is_unsupported_request(status)),
             waited,
         };
@@ -207,7 +207,7 @@ impl OutcomeClassifier {
         let status = code.http_status();
         let is_bad_request = code == Code::UNIMPLEMENTED || code == Code::INTERNAL;
         let mut outcome = Outcome {
-            ending: Ending::Response(status),
+            ending: OutcomeKind::Response(status),
             blame: blame_for(status, is_bad_request),
             waited,
         };
@@ -227,9 +227,9 @@ impl OutcomeClassifier {
         if self.upload.has_failed() || self.is_stalled(request.is_grpc) {
             outcome.blame = Blame::Client;
         } else if request.deadline.is_some_and(Deadline::is_near) {
-            outcome.ending = Ending::Abandoned;
+            outcome.ending = OutcomeKind::Abandoned;
             outcome.blame = Blame::Client;
-        } else if self.upload.is_awaited() && self.client_wait() >= SLOW_CLIENT {
+        } else if self.upload.is_waiting_for_client() && self.client_wait() >= SLOW_CLIENT {
             outcome.blame = Blame::Unclear;
         }
     }

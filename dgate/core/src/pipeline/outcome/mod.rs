@@ -1,7 +1,7 @@
 //! The outcome of an upstream attempt: how it ended, which party was responsible, and the
 //! upstream's latency.
 //!
-//! Only a [`OutcomeClassifier`] creates outcomes. Circuit breakers, passive health checks,
+//! Only an [`OutcomeClassifier`] creates outcomes. Circuit breakers, passive health checks,
 //! unresponsive endpoint detection, load balancers and endpoint metrics all use them instead of
 //! defining their own failure rules. The manual lists the same rules in a table.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The outcome of an attempt, or of all attempts of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {
-    pub(crate) ending: Ending,
+    pub(crate) ending: OutcomeKind,
     pub(crate) blame: Blame,
     /// The time until the response headers arrived or the attempt ended, excluding time spent
     /// waiting for the client.
@@ -26,7 +26,7 @@ pub(crate) struct Outcome {
 
 /// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum OutcomeKind {
     /// The upstream responded, and the client read as much as it wanted. gRPC codes are mapped to
     /// HTTP statuses.
     Response(StatusCode),
@@ -62,7 +62,10 @@ impl Outcome {
 
     /// Whether the upstream has sent a response head.
     pub(crate) fn has_head(&self) -> bool {
-        matches!(self.ending, Ending::Response(_) | Ending::BrokenResponse(_))
+        matches!(
+            self.ending,
+            OutcomeKind::Response(_) | OutcomeKind::BrokenResponse(_)
+        )
     }
 }
 

@@ -1,8 +1,6 @@
 //! Counts the requests in flight at an endpoint, for `dgate status` and `dgate drain`.
 //!
-//! Every attempt *waits* for a response head. That count is sharded by thread, so workers do not
-//! contend for it. Only responses with an unfinished body, tunnels and TCP streams go on to
-//! *stream*.
+//! An attempt is *waiting* until its response head arrives. It is then *streaming* while its response body, tunnel or TCP stream remains open. Every attempt updates the waiting count, so that count is sharded by thread to avoid contention.
 
 use super::Names;
 use parking_lot::Mutex;
@@ -13,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const SHARDS: usize = 8;
 
-/// A counter that consists of its reference count. The alignment gives it its own cache line.
+/// An empty value whose `Arc` reference count serves as the counter. It is aligned to a cache line to avoid false sharing.
 #[derive(Default)]
 #[repr(align(64))]
 struct Shard;
@@ -73,7 +71,7 @@ impl InFlight {
     /// Returns the number of requests in flight.
     pub(crate) fn count(&self) -> u64 {
         let waiting = self.waiting();
-        // An attempt starts streaming before it stops waiting, so this order misses none.
+        // Read `waiting` before `streaming`. An attempt increments `streaming` before it stops waiting, so one that is in transition may be counted twice but is never missed.
         fence(Acquire);
         waiting + self.streaming.load(Relaxed)
     }

@@ -4,7 +4,7 @@
 
 use super::CURRENT;
 use super::family::Pruning;
-use super::route_limit::NamedRoutes;
+use super::route_limit::RoutesWithSeries;
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -76,10 +76,11 @@ fn for_each_used<T>(series: &Series<T>, mut visit: impl FnMut(&SeriesKey, &T)) {
 }
 
 pub(super) fn publish() {
-    let named_routes = NamedRoutes::read();
-    let summed_labels = |labels: &[(String, String)]| named_routes.as_ref()?.summed_labels(labels);
+    let routes_with_series = RoutesWithSeries::read();
+    let aggregate_labels =
+        |labels: &[(String, String)]| routes_with_series.as_ref()?.aggregate_labels(labels);
     for_each_used(&COUNTERS, |(name, labels), value| {
-        if let Some(labels) = summed_labels(labels) {
+        if let Some(labels) = aggregate_labels(labels) {
             // Move the count into the aggregate, so that the aggregate does not decrease when a
             // route is deleted.
             counter!(target: CURRENT, name.clone(), &labels).increment(value.swap(0, Relaxed));
@@ -89,7 +90,7 @@ pub(super) fn publish() {
     });
     let mut gauges: BTreeMap<SeriesKey, f64> = BTreeMap::new();
     for_each_used(&GAUGES, |(name, labels), value| {
-        let labels = summed_labels(labels).unwrap_or_else(|| labels.clone());
+        let labels = aggregate_labels(labels).unwrap_or_else(|| labels.clone());
         *gauges.entry((name.clone(), labels)).or_default() += value.load(Relaxed) as f64;
     });
     for ((name, labels), value) in gauges {

@@ -142,9 +142,9 @@ impl HeadTiming {
         response: &http::Response<impl http_body::Body>,
         started: Instant,
     ) -> Self {
-        let is_wanted = has_reader() && !response.body().is_end_stream();
+        let needs_latency = has_reader() && !response.body().is_end_stream();
         Self {
-            latency: is_wanted.then(|| started.elapsed()),
+            latency: needs_latency.then(|| started.elapsed()),
         }
     }
 

@@ -19,7 +19,7 @@ const WARN_ABOVE_ROUTES: usize = 2000;
 
 static MAX_ROUTES: AtomicUsize = AtomicUsize::new(UNLIMITED);
 /// The number of routes that have their own series under the limit.
-static NAMED_ROUTES: AtomicUsize = AtomicUsize::new(0);
+static ROUTES_WITH_SERIES: AtomicUsize = AtomicUsize::new(0);
 /// Indexed by namespace and route, so that a rollout candidate shares the live route's assignment.
 static ASSIGNMENTS: Family<SeriesAssignment> = Family::new();
 
@@ -42,7 +42,7 @@ pub(super) struct SeriesAssignment {
 impl Drop for SeriesAssignment {
     fn drop(&mut self) {
         if self.has_own_series {
-            NAMED_ROUTES.fetch_sub(1, Relaxed);
+            ROUTES_WITH_SERIES.fetch_sub(1, Relaxed);
         }
     }
 }
@@ -56,7 +56,7 @@ pub(super) fn assign([namespace, route, _]: &Names) -> Option<Arc<SeriesAssignme
     }
     let names = [namespace.clone(), route.clone(), Arc::default()];
     Some(ASSIGNMENTS.get(names, |names| {
-        let has_own_series = NAMED_ROUTES
+        let has_own_series = ROUTES_WITH_SERIES
             .fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1))
             .is_ok();
         SeriesAssignment {
@@ -68,24 +68,26 @@ pub(super) fn assign([namespace, route, _]: &Names) -> Option<Arc<SeriesAssignme
 
 /// A snapshot of the routes that have their own series. It excludes routes whose first request is
 /// still in flight.
-pub(super) struct NamedRoutes(BTreeSet<Names>);
+pub(super) struct RoutesWithSeries(BTreeSet<Names>);
 
-impl NamedRoutes {
+impl RoutesWithSeries {
     /// Takes a snapshot, or returns `None` if there is no limit.
     pub(super) fn read() -> Option<Self> {
         max_routes()?;
         let assignments = ASSIGNMENTS.live_values();
-        let named = assignments
+        let with_series = assignments
             .iter()
             .filter(|assignment| assignment.has_own_series);
         Some(Self(
-            named.map(|assignment| assignment.names.clone()).collect(),
+            with_series
+                .map(|assignment| assignment.names.clone())
+                .collect(),
         ))
     }
 
     /// Returns the aggregate labels for a plugin series whose `place` label names a route beyond
     /// the limit.
-    pub(super) fn summed_labels(
+    pub(super) fn aggregate_labels(
         &self,
         labels: &[(String, String)],
     ) -> Option<Vec<(String, String)>> {
@@ -96,13 +98,13 @@ impl NamedRoutes {
         if self.0.contains(&names) {
             return None;
         }
-        let mut summed = labels.to_vec();
-        for (name, value) in &mut summed {
+        let mut new_labels = labels.to_vec();
+        for (name, value) in &mut new_labels {
             if matches!(name.as_str(), "namespace" | "place" | "service") {
                 *value = OTHER.to_owned();
             }
         }
-        Some(summed)
+        Some(new_labels)
     }
 }
 

@@ -26,7 +26,7 @@ static ROUTES: Family<Route> = Family::new();
 
 /// Aggregate token usage for routes beyond `metrics.max_routes`. It outlives deleted routes, so the
 /// total never decreases. Only scrapes take this lock.
-static SUMMED_TOKENS: LazyLock<Mutex<RouteTokens>> = LazyLock::new(Mutex::default);
+static AGGREGATED_TOKENS: LazyLock<Mutex<RouteTokens>> = LazyLock::new(Mutex::default);
 
 static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
     use ErrorKind::*;
@@ -64,11 +64,11 @@ struct Handles {
     exported: OnceLock<Box<ExportedDurations>>,
     bytes: OnceLock<Counter>,
     retries: OnceLock<Counter>,
-    too_large: OnceLock<Counter>,
-    no_budget: OnceLock<Counter>,
+    retries_skipped_for_size: OnceLock<Counter>,
+    retries_skipped_for_budget: OnceLock<Counter>,
     tokens: OnceLock<Box<Mutex<RouteTokens>>>,
     /// An aggregated route's token usage since the last scrape.
-    unsummed_tokens: OnceLock<Box<Mutex<RouteTokens>>>,
+    pending_tokens: OnceLock<Box<Mutex<RouteTokens>>>,
 }
 
 /// The metrics for one combination of route and service.
@@ -78,7 +78,7 @@ struct RouteWithService {
     tally: OnceLock<Arc<Tally>>,
     errors: OnceLock<Box<[OnceLock<Counter>; KINDS]>>,
     /// A bit mask of the error kinds whose counters are initialized to 0.
-    expected: AtomicU64,
+    expected_errors: AtomicU64,
 }
 
 impl Default for RouteMetrics {
@@ -124,7 +124,7 @@ impl RouteMetrics {
     #[doc(hidden)]
     pub fn expecting(self, kinds: &[ErrorKind]) -> Self {
         let bits = kinds.iter().fold(0, |bits, kind| bits | 1 << *kind as u32);
-        self.0.expected.fetch_or(bits, Relaxed);
+        self.0.expected_errors.fetch_or(bits, Relaxed);
         self
     }
 
@@ -134,8 +134,8 @@ impl RouteMetrics {
         let [namespace, route, _] = self.0.route.names.clone();
         let names = [namespace, route, id.to_string().into()];
         let created = Self::from_names(names, self.0.service.clone());
-        let expected = self.0.expected.load(Relaxed);
-        created.0.expected.fetch_or(expected, Relaxed);
+        let expected_errors = self.0.expected_errors.load(Relaxed);
+        created.0.expected_errors.fetch_or(expected_errors, Relaxed);
         created
     }
 
@@ -182,16 +182,16 @@ impl RouteMetrics {
     pub fn add_tokens(&self, consumer: Option<&str>, model: Option<&str>, usage: TokenUsage) {
         let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
         tokens.lock().add(consumer, model, usage);
-        if let Some(unsummed) = self.0.route.unsummed_tokens() {
-            unsummed.lock().add(None, model, usage);
+        if let Some(pending) = self.0.route.pending_tokens() {
+            pending.lock().add(None, model, usage);
         }
     }
 
     /// Records an LLM call whose token usage is `exact`, `estimated` or `uncounted`. Returns
     /// whether this is the route's first call in that category.
     pub fn add_model_call(&self, accuracy: &'static str) -> bool {
-        if let Some(unsummed) = self.0.route.unsummed_tokens() {
-            unsummed.lock().add_call(accuracy);
+        if let Some(pending) = self.0.route.pending_tokens() {
+            pending.lock().add_call(accuracy);
         }
         let tokens = self.0.route.handles().tokens.get_or_init(Box::default);
         tokens.lock().add_call(accuracy) == 1
@@ -204,12 +204,12 @@ impl RouteMetrics {
 
     /// Records that a retry was not possible because the request body exceeds the retry buffer.
     pub fn too_large_to_retry(&self) {
-        self.0.route.too_large().increment(1);
+        self.0.route.retries_skipped_for_size().increment(1);
     }
 
     /// Records that a retry was not possible because the retry budget is used up.
     pub(crate) fn no_budget_to_retry(&self) {
-        self.0.route.no_budget().increment(1);
+        self.0.route.retries_skipped_for_budget().increment(1);
     }
 }
 
@@ -226,7 +226,7 @@ impl Route {
             service,
             tally: OnceLock::new(),
             errors: OnceLock::new(),
-            expected: AtomicU64::new(0),
+            expected_errors: AtomicU64::new(0),
         });
         all.retain(|existing| existing.strong_count() > 0);
         all.push(Arc::downgrade(&created));
@@ -244,7 +244,7 @@ impl Route {
     }
 
     /// Whether the route is aggregated because it exceeds `metrics.max_routes`.
-    fn is_summed(&self) -> bool {
+    fn is_aggregated(&self) -> bool {
         let assignment = self.handles().assignment.as_ref();
         assignment.is_some_and(|assignment| !assignment.has_own_series)
     }
@@ -255,11 +255,11 @@ impl Route {
 
     /// Returns the token usage that has yet to be aggregated, or `None` if the route has its own
     /// series.
-    fn unsummed_tokens(&self) -> Option<&Mutex<RouteTokens>> {
-        if !self.is_summed() {
+    fn pending_tokens(&self) -> Option<&Mutex<RouteTokens>> {
+        if !self.is_aggregated() {
             return None;
         }
-        Some(self.handles().unsummed_tokens.get_or_init(Box::default))
+        Some(self.handles().pending_tokens.get_or_init(Box::default))
     }
 
     fn has_responses(&self) -> bool {
@@ -269,8 +269,8 @@ impl Route {
     }
 
     fn labels(&self, extra: impl IntoIterator<Item = Label>) -> Vec<Label> {
-        if self.is_summed() {
-            return summed_labels().into_iter().chain(extra).collect();
+        if self.is_aggregated() {
+            return aggregate_labels().into_iter().chain(extra).collect();
         }
         let mut all = labels(&["namespace", "route"], &self.names);
         all.extend(extra);
@@ -304,19 +304,19 @@ impl Route {
             .get_or_init(|| counter!("dgate_upstream_attempts_total", self.labels([])))
     }
 
-    fn too_large(&self) -> &Counter {
+    fn retries_skipped_for_size(&self) -> &Counter {
         self.handles()
-            .too_large
-            .get_or_init(|| self.skipped("body_too_large"))
+            .retries_skipped_for_size
+            .get_or_init(|| self.skipped_retries_counter("body_too_large"))
     }
 
-    fn no_budget(&self) -> &Counter {
+    fn retries_skipped_for_budget(&self) -> &Counter {
         self.handles()
-            .no_budget
-            .get_or_init(|| self.skipped("budget"))
+            .retries_skipped_for_budget
+            .get_or_init(|| self.skipped_retries_counter("budget"))
     }
 
-    fn skipped(&self, reason: &'static str) -> Counter {
+    fn skipped_retries_counter(&self, reason: &'static str) -> Counter {
         let labels = self.labels([Label::new("reason", reason)]);
         counter!("dgate_retries_skipped_total", labels)
     }
@@ -366,7 +366,7 @@ impl RouteWithService {
             .errors
             .get_or_init(|| Box::new([const { OnceLock::new() }; KINDS]));
         all[kind as usize].get_or_init(|| {
-            let service = if self.route.is_summed() {
+            let service = if self.route.is_aggregated() {
                 Label::new("service", OTHER)
             } else {
                 Label::new("service", self.service.clone())
@@ -379,7 +379,7 @@ impl RouteWithService {
     }
 }
 
-fn summed_labels() -> [Label; 2] {
+fn aggregate_labels() -> [Label; 2] {
     [Label::new("namespace", OTHER), Label::new("route", OTHER)]
 }
 
@@ -398,22 +398,27 @@ pub(super) fn publish() {
     );
     // Idle routes must not use up the slots that busy routes need. The extra entry is for unrouted
     // requests.
-    let has_room = route_limit::max_routes().is_none_or(|max| all.len() <= max + 1);
-    let has_few_routes = all.len() <= MANY_ROUTES && has_room;
+    let is_within_limit = route_limit::max_routes().is_none_or(|max| all.len() <= max + 1);
+    let has_few_routes = all.len() <= MANY_ROUTES && is_within_limit;
     for entry in &all {
         let route = &entry.route;
         if !has_few_routes && !route.has_responses() {
             continue;
         }
+        // Initialize the 4xx and 5xx counters.
         (4..=5).for_each(|class| route.requests(class).increment(0));
         if !entry.service.is_empty() {
-            for counter in [route.retries(), route.too_large(), route.no_budget()] {
+            for counter in [
+                route.retries(),
+                route.retries_skipped_for_size(),
+                route.retries_skipped_for_budget(),
+            ] {
                 counter.increment(0);
             }
         }
-        let expected = entry.expected.load(Relaxed);
+        let expected_errors = entry.expected_errors.load(Relaxed);
         for kind in ErrorKind::ALL {
-            if expected & 1 << *kind as u32 != 0 {
+            if expected_errors & 1 << *kind as u32 != 0 {
                 entry.errors(*kind).increment(0);
             }
         }
@@ -422,11 +427,12 @@ pub(super) fn publish() {
 
 /// Returns the labels and exemplars of each `dgate_request_duration_seconds` series.
 pub fn exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
-    let used = ROUTES
+    let active_routes = ROUTES
         .live_values()
         .into_iter()
-        .filter(|route| route.has_responses() && !route.is_summed());
-    used.map(|route| (route.labels([]), route.handles().exemplars.read()))
+        .filter(|route| route.has_responses() && !route.is_aggregated());
+    active_routes
+        .map(|route| (route.labels([]), route.handles().exemplars.read()))
         .collect()
 }
 
@@ -437,7 +443,7 @@ pub fn exported_exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
     for route in ROUTES.live_values() {
         let handles = route.handles.get();
         if let Some(exported) = handles.and_then(|handles| handles.exported.get())
-            && !route.is_summed()
+            && !route.is_aggregated()
         {
             all.extend(exported.exemplars());
         }
@@ -457,14 +463,14 @@ fn publish_tokens() {
         let Some(tokens) = route.tokens() else {
             continue;
         };
-        if let Some(unsummed) = route.unsummed_tokens() {
-            let recent = std::mem::take(&mut *unsummed.lock());
-            SUMMED_TOKENS.lock().add_totals(&recent);
+        if let Some(pending) = route.pending_tokens() {
+            let recent = std::mem::take(&mut *pending.lock());
+            AGGREGATED_TOKENS.lock().add_totals(&recent);
         } else {
             tokens.lock().publish(&route.labels([]));
         }
     }
-    SUMMED_TOKENS.lock().publish(&summed_labels());
+    AGGREGATED_TOKENS.lock().publish(&aggregate_labels());
 }
 
 /// Returns this process's LLM token usage, with one row per route, consumer and model.

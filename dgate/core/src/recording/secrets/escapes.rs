@@ -99,6 +99,7 @@ fn backslash_escape(text: &[u8]) -> Option<Escape> {
 
 /// Parses a Rust Unicode escape such as `\u{1f600}`.
 fn braced_escape(text: &[u8]) -> Option<Escape> {
+    // The longest escape, `\u{10ffff}`, is 10 bytes.
     let end = text.iter().take(10).position(|byte| *byte == b'}')?;
     let character = char::from_u32(hex(text.get(3..end)?)?)?;
     Some(Escape::from_char(character, end + 1))

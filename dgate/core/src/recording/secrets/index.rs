@@ -80,6 +80,7 @@ impl Shard {
     fn for_text(text: &[u8]) -> &'static Self {
         let start = text.iter().take(MIN_SEARCHED_BYTES);
         let key = start.fold(0, |key, byte| (key << 8) | u64::from(fold(*byte)));
+        // Fibonacci hashing: multiply by 2^64 divided by the golden ratio, and keep the top bits.
         let hash = key.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         &SHARDS[(hash >> (u64::BITS - SHARD_BITS)) as usize]
     }

@@ -15,7 +15,7 @@ pub(crate) struct Recording {
     /// The matched path patterns, saved in case the route starts a timeline after routing.
     patterns: Mutex<Vec<Box<str>>>,
     /// Present if a route may override the decision.
-    pub(crate) arrival: Option<IncomingTrace>,
+    pub(crate) incoming_trace: Option<IncomingTrace>,
     /// Present if a live trace may show the request. Sampling does not depend on it.
     pub(crate) live: Option<Box<LiveRecording>>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct LiveRecording {
     /// Used while the request is neither sampled nor has a debug token.
     pub(crate) timeline: Timeline,
     pub(crate) capture: Capture,
-    pub(crate) audience: Subscribers,
+    pub(crate) subscribers: Subscribers,
 }
 
 #[derive(Default)]
@@ -36,12 +36,12 @@ pub(crate) struct SamplingDecision {
 }
 
 impl Recording {
-    pub(crate) fn new(initial: SamplingDecision, arrival: Option<IncomingTrace>) -> Self {
+    pub(crate) fn new(initial: SamplingDecision, incoming_trace: Option<IncomingTrace>) -> Self {
         Self {
             initial,
             route_override: OnceLock::new(),
             patterns: Mutex::default(),
-            arrival,
+            incoming_trace,
             live: None,
         }
     }

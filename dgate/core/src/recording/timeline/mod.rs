@@ -436,7 +436,7 @@ impl Drop for OpenSpan {
     fn drop(&mut self) {
         if let Some(step) = &self.step {
             step.update(|step| {
-                step.shown.unfinished = self.outcome == Outcome::Cancelled;
+                step.output.unfinished = self.outcome == Outcome::Cancelled;
                 step.is_optional |= self.outcome == Outcome::Discarded;
             });
             step.end();

@@ -68,17 +68,20 @@ pub(super) fn value<'a>(
     dropped: u32,
     total_nanos: u64,
 ) -> String {
-    let mut shown: Vec<_> = entries.map(|entry| (entry, entry.text())).collect();
-    let span_count = shown.len() + dropped as usize;
-    shown.sort_by_key(|(entry, _)| Reverse(entry.nanos()));
+    let mut formatted_entries: Vec<_> = entries.map(|entry| (entry, entry.text())).collect();
+    let span_count = formatted_entries.len() + dropped as usize;
+    formatted_entries.sort_by_key(|(entry, _)| Reverse(entry.nanos()));
     let mut size = RESERVED;
-    shown.retain(|(_, text)| {
+    formatted_entries.retain(|(_, text)| {
         size += text.len();
         size <= MAX_LENGTH
     });
-    shown.sort_by_key(|(entry, _)| entry.span.start);
-    let omitted = span_count - shown.len();
-    let mut value: String = shown.into_iter().map(|(_, text)| text).collect();
+    formatted_entries.sort_by_key(|(entry, _)| entry.span.start);
+    let omitted = span_count - formatted_entries.len();
+    let mut value: String = formatted_entries
+        .into_iter()
+        .map(|(_, text)| text)
+        .collect();
     if omitted > 0 {
         value += &format!("omitted;desc=\"{omitted}\", ");
     }

@@ -46,9 +46,9 @@ pub fn uncorrected() -> SystemTime {
 /// returns how far ahead the majority is.
 pub fn correct(millis_ahead: impl FnOnce(SystemTime) -> i64) {
     let reading = Reading::now();
-    let own = CLOCK.time_at(reading);
-    let correction = millis_ahead(to_system_time(own)).saturating_mul(SECOND / 1000);
-    let majority = own.saturating_add(correction).max(0);
+    let local_time = CLOCK.time_at(reading);
+    let correction = millis_ahead(to_system_time(local_time)).saturating_mul(SECOND / 1000);
+    let majority = local_time.saturating_add(correction).max(0);
     CLUSTER_BOOT_TIME.store(majority - reading.uptime, Relaxed);
 }
 
@@ -142,10 +142,10 @@ impl SteadyClock {
     }
 
     fn time_at(&self, reading: Reading) -> i64 {
-        let trusted = self.boot_time.load(Relaxed);
-        let step = reading.boot_time().abs_diff(trusted);
+        let trusted_boot_time = self.boot_time.load(Relaxed);
+        let step = reading.boot_time().abs_diff(trusted_boot_time);
         if step >= MIN_JUMP && !self.is_startup_correction(reading) && !self.has_settled(reading) {
-            return trusted.saturating_add(reading.uptime);
+            return trusted_boot_time.saturating_add(reading.uptime);
         }
         // Writes are rare, so that the workers do not compete for a cache line.
         if step > MAX_NOISE {
@@ -176,10 +176,10 @@ impl SteadyClock {
             return reading.has_settled_since(first);
         }
         *jump = Some(reading);
-        let trusted = self.boot_time.load(Relaxed);
+        let trusted_boot_time = self.boot_time.load(Relaxed);
         tracing::warn!(
             target: LOG_TARGET,
-            seconds = reading.boot_time().saturating_sub(trusted) / SECOND,
+            seconds = reading.boot_time().saturating_sub(trusted_boot_time) / SECOND,
             "the system clock has jumped: the gateway follows it if it keeps that time for 10 minutes"
         );
         false
@@ -201,9 +201,13 @@ mod tests {
             uptime: (50 + seconds) * SECOND,
         };
         let clock = SteadyClock::new(reading(0, 0));
-        for &[seconds, shift, wanted] in steps {
+        for &[seconds, shift, expected_offset] in steps {
             let time = clock.time_at(reading(seconds, shift));
-            assert_eq!(time, true_time(seconds + wanted), "{name}, at {seconds} s");
+            assert_eq!(
+                time,
+                true_time(seconds + expected_offset),
+                "{name}, at {seconds} s"
+            );
         }
     }
 

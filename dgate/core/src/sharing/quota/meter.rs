@@ -49,8 +49,7 @@ impl Meter {
         })
     }
 
-    /// Turns a hash into the key of a consumer's account, so that the usage report can find the
-    /// account by name.
+    /// Turns a hash into a consumer's account key. The low bits are replaced with the partition for `name`, so that the usage report needs to search only one partition for that consumer.
     pub fn consumer_key(hash: u128, name: &str) -> u128 {
         hash - hash % PARTITIONS as u128 + consumer_partition(name) as u128
     }
@@ -155,8 +154,7 @@ pub trait RemoteAccounts: Accounts {
         key: u128,
         earlier: &dyn Accounts,
     ) -> Option<BoxFuture<()>>;
-    /// Reads one partition of the usage report, without the amounts that the server has inherited
-    /// from the `stored` rows of this gateway.
+    /// Reads one partition of the usage report. `stored` contains this gateway's locally persisted rows. Amounts that Redis imported from them are excluded, so that they are not counted twice.
     fn report(
         &self,
         period: CalendarPeriod,

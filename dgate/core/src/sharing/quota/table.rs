@@ -1,8 +1,8 @@
 //! The in-memory table of quota accounts for the current calendar periods.
 //!
-//! An account is a grow-only counter with one total per writer, which is a gateway with its
-//! storage. Merging keeps the higher total of each writer, so stored rows can arrive twice, late or
-//! from a backup without changing the sum.
+//! An account is a grow-only counter (a G-Counter CRDT) with one total per *writer*. A writer is a gateway together with its storage, so it keeps its identity across restarts. Merging keeps each writer's highest total, so stored rows can arrive twice, late or from a backup without changing the sum.
+//!
+//! Accounts keyed by IP address or header can be evicted. All others are *pinned* until their period ends.
 
 use super::calendar::CalendarPeriod;
 use super::usage::{AccountOwner, Accounts, PARTITIONS, UsageCharge, UsageRow, key_partition};
@@ -15,13 +15,13 @@ const MAX_CLIENTS: usize = 114_688 / PARTITIONS;
 
 struct Account {
     /// The totals persisted by other processes, including this writer's earlier processes.
-    stored: Vec<WriterTotal>,
+    persisted_totals: Vec<WriterTotal>,
     /// The usage charged by this process.
-    own: f64,
+    local_usage: f64,
     limit: f64,
     at: u64,
     owner: AccountOwner,
-    is_changed: bool,
+    is_dirty: bool,
 }
 
 struct WriterTotal {
@@ -31,18 +31,26 @@ struct WriterTotal {
 
 impl Account {
     fn used(&self) -> f64 {
-        self.own + self.stored.iter().map(|total| total.used).sum::<f64>()
+        self.local_usage
+            + self
+                .persisted_totals
+                .iter()
+                .map(|total| total.used)
+                .sum::<f64>()
     }
 
-    fn stored_by(&self, writer: u64) -> f64 {
-        let total = self.stored.iter().find(|total| total.writer == writer);
+    fn persisted_total(&self, writer: u64) -> f64 {
+        let total = self
+            .persisted_totals
+            .iter()
+            .find(|total| total.writer == writer);
         total.map_or(0.0, |total| total.used)
     }
 
-    fn row(&self, key: u128, own_writer: u64) -> UsageRow {
+    fn row(&self, key: u128, local_writer: u64) -> UsageRow {
         UsageRow {
             key,
-            used: self.stored_by(own_writer) + self.own,
+            used: self.persisted_total(local_writer) + self.local_usage,
             limit: self.limit,
             at: self.at,
             owner: self.owner.clone(),
@@ -54,12 +62,12 @@ impl Account {
 #[derive(Default)]
 struct PeriodAccounts {
     accounts: HashMap<u128, Account>,
-    clients: usize,
+    client_count: usize,
     /// This period's contribution to [`AccountTable::pinned`], the number of accounts that cannot
     /// be evicted.
     pinned: usize,
-    /// The keys of the accounts with `is_changed`.
-    changed: Vec<u128>,
+    /// The keys of the accounts with `is_dirty`.
+    dirty_keys: Vec<u128>,
 }
 
 impl PeriodAccounts {
@@ -69,31 +77,31 @@ impl PeriodAccounts {
         owner: &dyn Fn() -> AccountOwner,
         pinned: &AtomicUsize,
     ) -> &mut Account {
-        if self.clients >= MAX_CLIENTS {
+        if self.client_count >= MAX_CLIENTS {
             self.evict_clients();
         }
         self.accounts.entry(key).or_insert_with(|| {
             let owner = owner();
             if owner == AccountOwner::Client {
-                self.clients += 1;
+                self.client_count += 1;
             } else {
                 self.pinned += 1;
                 pinned.fetch_add(1, SeqCst);
             }
             Account {
-                stored: Vec::new(),
-                own: 0.0,
+                persisted_totals: Vec::new(),
+                local_usage: 0.0,
                 limit: 0.0,
                 at: 0,
                 owner,
-                is_changed: false,
+                is_dirty: false,
             }
         })
     }
 
     /// Evicts the quarter of the clients that have used the smallest share of their limit.
     fn evict_clients(&mut self) {
-        let mut ranked = Vec::with_capacity(self.clients);
+        let mut ranked = Vec::with_capacity(self.client_count);
         for (key, account) in &self.accounts {
             if account.owner == AccountOwner::Client {
                 ranked.push((account.used() / account.limit, *key));
@@ -102,9 +110,10 @@ impl PeriodAccounts {
         ranked.select_nth_unstable_by(MAX_CLIENTS / 4, |a, b| a.0.total_cmp(&b.0));
         for (_, key) in ranked.iter().take(MAX_CLIENTS / 4) {
             self.accounts.remove(key);
-            self.clients -= 1;
+            self.client_count -= 1;
         }
-        self.changed.retain(|key| self.accounts.contains_key(key));
+        self.dirty_keys
+            .retain(|key| self.accounts.contains_key(key));
     }
 }
 
@@ -114,7 +123,7 @@ type Partition = BTreeMap<CalendarPeriod, PeriodAccounts>;
 pub struct AccountTable {
     partitions: Box<[Mutex<Partition>]>,
     pinned: AtomicUsize,
-    has_writer: AtomicBool,
+    has_storage_thread: AtomicBool,
     is_writing: AtomicBool,
 }
 
@@ -123,7 +132,7 @@ impl Default for AccountTable {
         Self {
             partitions: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             pinned: AtomicUsize::new(0),
-            has_writer: AtomicBool::new(false),
+            has_storage_thread: AtomicBool::new(false),
             is_writing: AtomicBool::new(false),
         }
     }
@@ -140,7 +149,7 @@ impl Accounts for AccountTable {
 
     fn add(&self, period: CalendarPeriod, charge: UsageCharge<'_>) {
         let mut partition = self.partitions[key_partition(charge.key)].lock();
-        if !self.has_writer.load(SeqCst) {
+        if !self.has_storage_thread.load(SeqCst) {
             partition.retain(|period, period_accounts| {
                 let is_closed = period.is_closed(charge.at / 1000);
                 if is_closed {
@@ -151,11 +160,11 @@ impl Accounts for AccountTable {
         }
         let period_accounts = partition.entry(period).or_default();
         let account = period_accounts.get_or_create(charge.key, charge.owner, &self.pinned);
-        account.own += charge.amount;
+        account.local_usage += charge.amount;
         account.limit = charge.limit;
         account.at = account.at.max(charge.at);
-        if !std::mem::replace(&mut account.is_changed, true) {
-            period_accounts.changed.push(charge.key);
+        if !std::mem::replace(&mut account.is_dirty, true) {
+            period_accounts.dirty_keys.push(charge.key);
         }
     }
 
@@ -186,7 +195,7 @@ impl AccountTable {
 /// Methods for the background thread that persists the table.
 impl AccountTable {
     /// Merges a row that another process of `writer` has stored.
-    pub fn merge(&self, period: CalendarPeriod, row: &UsageRow, writer: u64, own_writer: u64) {
+    pub fn merge(&self, period: CalendarPeriod, row: &UsageRow, writer: u64, local_writer: u64) {
         let mut partition = self.partitions[key_partition(row.key)].lock();
         let period_accounts = partition.entry(period).or_default();
         let account = period_accounts.get_or_create(row.key, &|| row.owner.clone(), &self.pinned);
@@ -194,19 +203,21 @@ impl AccountTable {
             account.at = row.at;
             account.limit = row.limit;
         }
-        if row.used <= account.stored_by(writer) {
+        if row.used <= account.persisted_total(writer) {
             return;
         }
-        account.stored.retain(|total| total.writer != writer);
-        account.stored.reserve_exact(1);
-        account.stored.push(WriterTotal {
+        account
+            .persisted_totals
+            .retain(|total| total.writer != writer);
+        account.persisted_totals.reserve_exact(1);
+        account.persisted_totals.push(WriterTotal {
             writer,
             used: row.used,
         });
-        // A cluster can deliver the last rows of an earlier process after this process has saved.
-        if writer == own_writer && account.own > 0.0 && !account.is_changed {
-            account.is_changed = true;
-            period_accounts.changed.push(row.key);
+        // The cluster may deliver rows from before this writer's restart after the current process has already saved its total. That total was then too low, so save it again.
+        if writer == local_writer && account.local_usage > 0.0 && !account.is_dirty {
+            account.is_dirty = true;
+            period_accounts.dirty_keys.push(row.key);
         }
     }
 
@@ -215,16 +226,16 @@ impl AccountTable {
     pub fn take_changes(
         &self,
         partition: usize,
-        own_writer: u64,
+        local_writer: u64,
     ) -> Vec<(CalendarPeriod, Vec<UsageRow>)> {
         let mut partition = self.partitions[partition].lock();
         let mut changes = Vec::new();
         for (period, period_accounts) in partition.iter_mut() {
             let mut rows = Vec::new();
-            for key in std::mem::take(&mut period_accounts.changed) {
+            for key in std::mem::take(&mut period_accounts.dirty_keys) {
                 if let Some(account) = period_accounts.accounts.get_mut(&key) {
-                    account.is_changed = false;
-                    rows.push(account.row(key, own_writer));
+                    account.is_dirty = false;
+                    rows.push(account.row(key, local_writer));
                 }
             }
             if !rows.is_empty() {
@@ -246,7 +257,7 @@ impl AccountTable {
             if partition
                 .lock()
                 .values()
-                .any(|period_accounts| !period_accounts.changed.is_empty())
+                .any(|period_accounts| !period_accounts.dirty_keys.is_empty())
             {
                 return true;
             }
@@ -267,21 +278,21 @@ impl AccountTable {
         &self,
         period: CalendarPeriod,
         partition: usize,
-        own_writer: u64,
+        local_writer: u64,
     ) -> Vec<UsageRow> {
         let partition = self.partitions[partition].lock();
         let accounts = partition
             .get(&period)
             .into_iter()
             .flat_map(|period_accounts| &period_accounts.accounts);
-        let rows = accounts.map(|(key, account)| account.row(*key, own_writer));
+        let rows = accounts.map(|(key, account)| account.row(*key, local_writer));
         rows.filter(|row| row.used > 0.0).collect()
     }
 
     /// Drops closed periods. Totals not yet saved for the usage report stay until they expire, but
     /// no longer count towards the account limit.
     pub fn drop_closed(&self, now: u64) {
-        self.has_writer.store(true, SeqCst);
+        self.has_storage_thread.store(true, SeqCst);
         for partition in &self.partitions {
             partition.lock().retain(|period, period_accounts| {
                 if !period.is_closed(now) {
@@ -289,7 +300,9 @@ impl AccountTable {
                 }
                 self.pinned
                     .fetch_sub(std::mem::take(&mut period_accounts.pinned), SeqCst);
-                period.is_reported() && !period_accounts.changed.is_empty() && now < period.expiry()
+                period.is_reported()
+                    && !period_accounts.dirty_keys.is_empty()
+                    && now < period.expiry()
             });
         }
     }

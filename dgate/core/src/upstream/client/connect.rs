@@ -139,8 +139,8 @@ impl Stream {
     /// state.
     pub(super) fn has_nothing_to_read(&mut self) -> bool {
         // TLS may have bytes in its own buffer.
-        let is_plain = matches!(self.io, Io::Plain(_));
-        if is_plain && self.tcp().try_io(Interest::READABLE, || Ok(())).is_err() {
+        let is_plaintext = matches!(self.io, Io::Plain(_));
+        if is_plaintext && self.tcp().try_io(Interest::READABLE, || Ok(())).is_err() {
             return true;
         }
         let read = poll_fn(|cx| Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0])));
@@ -207,7 +207,7 @@ pub(super) async fn addresses(
                 interleaved(found.addresses.into_iter()).into()
             }
             Err(_) => {
-                let cause = format!("no address of {host} within {LOOKUP_TIMEOUT:?}");
+                let cause = format!("DNS lookup for {host} timed out after {LOOKUP_TIMEOUT:?}");
                 return Err(Error::new(ErrorKind::ConnectTimeout).with_cause(cause));
             }
         },
@@ -219,7 +219,7 @@ pub(super) async fn addresses(
             let subject = if target.is_address() {
                 format!("{host} is")
             } else {
-                format!("{host} is at {ip}, which is")
+                format!("{host} resolves to {ip}, which is")
             };
             let kind = if target.is_public_only() {
                 "not a public address"

@@ -52,31 +52,35 @@ impl<C> Default for DedicatedConnections<C> {
 /// Stores an idle upstream connection in the client connection that owns it.
 #[cold]
 pub(super) fn keep<C: Send + 'static>(owner: &Connection, pool: &PoolId, connection: Box<C>) {
-    owner.with_state_or_default(|owned: &DedicatedConnections<C>| {
-        let mut owned = owned.0.lock();
-        owned.retain(|(other, _)| other != pool);
-        if owned.len() >= MAX_CONNECTIONS {
-            owned.remove(0);
+    owner.with_state_or_default(|connections: &DedicatedConnections<C>| {
+        let mut connections = connections.0.lock();
+        connections.retain(|(other, _)| other != pool);
+        if connections.len() >= MAX_CONNECTIONS {
+            connections.remove(0);
         }
-        owned.push((*pool, connection));
+        connections.push((*pool, connection));
     });
 }
 
 /// Takes the client's idle connection to an endpoint.
 #[cold]
 pub(super) fn take<C: Send + 'static>(owner: &Connection, pool: &PoolId) -> Option<Box<C>> {
-    owner.with_existing_state(|owned: &DedicatedConnections<C>| {
-        let mut owned = owned.0.lock();
-        let at = owned.iter().position(|(other, _)| other == pool)?;
-        Some(owned.remove(at).1)
+    owner.with_existing_state(|connections: &DedicatedConnections<C>| {
+        let mut connections = connections.0.lock();
+        let index = connections.iter().position(|(other, _)| other == pool)?;
+        Some(connections.remove(index).1)
     })?
 }
 
 /// Whether the client has an idle connection to an endpoint.
 #[cold]
 pub(super) fn owns<C: Send + 'static>(owner: &Connection, endpoint: u64) -> bool {
-    let owns = |owned: &DedicatedConnections<C>| {
-        owned.0.lock().iter().any(|(id, _)| id.endpoint == endpoint)
+    let owns = |connections: &DedicatedConnections<C>| {
+        connections
+            .0
+            .lock()
+            .iter()
+            .any(|(id, _)| id.endpoint == endpoint)
     };
     owner.with_existing_state(owns).unwrap_or_default()
 }
@@ -95,12 +99,12 @@ pub(super) fn has_connection_auth(headers: &HeaderMap) -> bool {
 
 /// Returns whether credentials or a challenge use a connection-based scheme.
 fn uses_connection_scheme(credentials: &[u8]) -> bool {
-    let known: [&[u8]; 3] = [b"ntlm", b"negotiate", b"nego2"];
+    let schemes: [&[u8]; 3] = [b"ntlm", b"negotiate", b"nego2"];
     let scheme = credentials
         .trim_ascii()
         .split(u8::is_ascii_whitespace)
         .next();
-    scheme.is_some_and(|scheme| known.iter().any(|k| scheme.eq_ignore_ascii_case(k)))
+    scheme.is_some_and(|scheme| schemes.iter().any(|k| scheme.eq_ignore_ascii_case(k)))
 }
 
 /// Returns whether the response is a challenge for connection-based authentication.

@@ -45,26 +45,33 @@ pub(super) type ResponseEndGuard = oneshot::Sender<()>;
 /// The last response frame, held back until the upload finishes or stalls.
 pub(super) struct HeldResponseEnd {
     released: oneshot::Receiver<()>,
-    last: Option<Frame<Bytes>>,
+    last_frame: Option<Frame<Bytes>>,
 }
 
 impl HeldResponseEnd {
-    /// Holds `last` until the returned guard is dropped.
-    pub(super) fn new(last: Option<Frame<Bytes>>) -> (ResponseEndGuard, Box<Self>) {
-        let (hold, released) = oneshot::channel();
-        (hold, Box::new(Self { released, last }))
+    /// Holds `last_frame` until the returned guard is dropped.
+    pub(super) fn new(last_frame: Option<Frame<Bytes>>) -> (ResponseEndGuard, Box<Self>) {
+        let (end_guard, released) = oneshot::channel();
+        (
+            end_guard,
+            Box::new(Self {
+                released,
+                last_frame,
+            }),
+        )
     }
 
     /// Returns the number of data bytes held back.
-    pub(super) fn length(held: Option<&Self>) -> u64 {
-        let data = held.and_then(|held| held.last.as_ref()?.data_ref());
+    pub(super) fn length(response_end: Option<&Self>) -> u64 {
+        let data =
+            response_end.and_then(|response_end| response_end.last_frame.as_ref()?.data_ref());
         data.map_or(0, |data| data.len() as u64)
     }
 
     /// Resolves to the last frame once it is released. Must not be polled after that.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         let _ = ready!(Pin::new(&mut self.released).poll(cx));
-        Poll::Ready(self.last.take())
+        Poll::Ready(self.last_frame.take())
     }
 }
 
@@ -84,40 +91,40 @@ fn report_stalled(namespace: Option<&str>, pause: Duration, unread: bool) {
     }
 }
 
-/// Sends the rest of the upload, dropping `hold` at the first stall. `idle` is the service's idle
+/// Sends the rest of the upload, dropping `end_guard` at the first stall. `idle` is the service's idle
 /// timeout.
 pub(super) async fn finish(
-    rest: &mut impl PendingUpload,
-    hold: &mut Option<ResponseEndGuard>,
+    upload: &mut impl PendingUpload,
+    end_guard: &mut Option<ResponseEndGuard>,
     idle: Option<Duration>,
 ) {
     let idle = idle.unwrap_or(DEFAULT_IDLE_TIMEOUT);
     let mut timer = pin!(sleep(HOLD_STALL_TIMEOUT));
     let mut last_progress = Instant::now();
     poll_fn(|cx| {
-        if rest.poll_send(cx).is_ready() {
+        if upload.poll_send(cx).is_ready() {
             return Poll::Ready(());
         }
-        if rest.take_progress() {
+        if upload.take_progress() {
             last_progress = Instant::now();
         }
         loop {
             ready!(timer.as_mut().poll(cx));
             let pause = last_progress.elapsed();
             if pause >= HOLD_STALL_TIMEOUT {
-                *hold = None;
+                *end_guard = None;
             }
-            let unread = rest.is_blocked();
+            let unread = upload.is_blocked();
             if pause >= idle || (unread && pause >= MAX_UNREAD_TIME) {
-                report_stalled(rest.namespace(), pause, unread);
+                report_stalled(upload.namespace(), pause, unread);
                 return Poll::Ready(());
             }
-            let next = if hold.is_some() {
+            let timer_start = if end_guard.is_some() {
                 last_progress
             } else {
                 Instant::now()
             };
-            timer.as_mut().reset(next + HOLD_STALL_TIMEOUT);
+            timer.as_mut().reset(timer_start + HOLD_STALL_TIMEOUT);
         }
     })
     .await;

@@ -93,7 +93,7 @@ impl ProxyRoute {
     ) -> Result<TcpStream, BoxError> {
         let proxy = self.proxy.authority();
         let tunnel = self.request_tunnel(target, resolver).await;
-        tunnel.map_err(|error| format!("the proxy {proxy} of HTTPS_PROXY: {error}").into())
+        tunnel.map_err(|error| format!("the proxy {proxy} (from HTTPS_PROXY): {error}").into())
     }
 
     async fn request_tunnel(
@@ -110,15 +110,15 @@ impl ProxyRoute {
         match read_status(&mut stream).await? {
             status if status.is_success() => Ok(stream),
             status @ StatusCode::PROXY_AUTHENTICATION_REQUIRED => Err(format!(
-                "it responds with {status}: check the user and the password in the variable"
+                "CONNECT returned {status}: check the user name and password in HTTPS_PROXY"
             )
             .into()),
             status => {
                 let host = target.host();
-                Err(
-                    format!("it responds with {status}: allow {host} there, or add it to NO_PROXY")
-                        .into(),
+                Err(format!(
+                    "CONNECT returned {status}: allow {host} on the proxy, or add it to NO_PROXY"
                 )
+                .into())
             }
         }
     }
@@ -151,7 +151,7 @@ async fn read_status(stream: &mut TcpStream) -> Result<StatusCode, BoxError> {
         let mut response = httparse::Response::new(&mut headers);
         let parsed = response
             .parse(&head)
-            .map_err(|_| "it does not respond with HTTP")?;
+            .map_err(|_| "the response is not valid HTTP")?;
         if parsed.is_complete() {
             return Ok(StatusCode::from_u16(response.code.unwrap_or_default())?);
         }

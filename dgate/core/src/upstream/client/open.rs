@@ -32,8 +32,7 @@ pub(super) enum Opened {
 }
 
 impl Client {
-    /// Like [`Self::open`], but takes an HTTP/1.1 connection that becomes free in the meantime. The
-    /// new connection then is pooled if it is established within `timeouts.connect`.
+    /// Like [`Self::open`], but uses a pooled HTTP/1.1 connection if one becomes idle first. The unfinished connection attempt then continues in the background as a *spare*, which joins the pool if it completes within `timeouts.connect`.
     pub(super) async fn open_or_wait(
         self: &Arc<Self>,
         peer: &Peer,
@@ -42,25 +41,26 @@ impl Client {
         stage: Arc<OpeningStage>,
     ) -> Result<(Opened, bool), Error> {
         let this = self.clone();
-        let owned = peer.clone();
+        let owned_peer = peer.clone();
         let pools = peer.pools.clone();
-        let mut opening = Box::pin(async move { this.open(&owned, limit, http2, &stage).await });
+        let mut opening =
+            Box::pin(async move { this.open(&owned_peer, limit, http2, &stage).await });
         let (mut next, has_spare) = pools.next_free();
-        let free = if has_spare {
+        let idle_connection = if has_spare {
             timeout(SPARE_WAIT, &mut next).await.ok()
         } else {
             None
         };
-        let has_begun_opening = free.is_none();
-        let free = match free {
-            Some(free) => free,
+        let has_begun_opening = idle_connection.is_none();
+        let idle_connection = match idle_connection {
+            Some(idle_connection) => idle_connection,
             None => tokio::select! {
                 biased;
-                free = &mut next => free,
+                idle_connection = &mut next => idle_connection,
                 opened = &mut opening => return opened,
             },
         };
-        let Some(free) = free
+        let Some(idle_connection) = idle_connection
             .ok()
             .and_then(|mut h1| h1.is_usable(true).then_some(h1))
         else {
@@ -74,7 +74,7 @@ impl Client {
                 drop(spare_guard);
             });
         }
-        Ok((Opened::H1(free), false))
+        Ok((Opened::H1(idle_connection), false))
     }
 
     /// Opens a connection, or takes a stream of a shared HTTP/2 connection. Returns whether the
@@ -91,20 +91,20 @@ impl Client {
             && let Some(route) = proxy.route_to(&peer.target).map_err(failed)?
         {
             // Boxed so that this rare path does not enlarge the future for all requests.
-            return Box::pin(self.open_through(route, peer, limit, &stage.own)).await;
+            return Box::pin(self.open_through(route, peer, limit, &stage.this_request)).await;
         }
-        stage.own.set(Stage::Dns);
+        stage.this_request.set(Stage::Dns);
         // `timeouts.connect` does not include name resolution, because slow DNS is not the
         // endpoint's fault.
         let addresses = connect::addresses(&peer.target, &*self.resolver).await?;
-        stage.own.set(Stage::Connect);
+        stage.this_request.set(Stage::Connect);
         let connect = |protocol: Protocol| {
             let target = peer.target.clone();
             let tls = self.tls.clone();
             let addresses = addresses.clone();
             let header = proxy_header::header(self.proxy_protocol, peer.addresses);
             *stage.joined.lock() = None;
-            let stage = stage.own.clone();
+            let stage = stage.this_request.clone();
             async move { connect::connect(&target, addresses, protocol, &tls, &header, &stage).await }
         };
         let opening = async {

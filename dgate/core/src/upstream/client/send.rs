@@ -294,7 +294,7 @@ impl Sender<'_> {
         let peer = self.peer;
         let limit = self.connect_timeout;
         let stage = Arc::<OpeningStage>::default();
-        stage.own.set(Stage::Connect);
+        stage.this_request.set(Stage::Connect);
         let _report = ReportStage {
             from: || stage.get(),
             to: self.stage,
@@ -348,8 +348,8 @@ fn is_leftover(result: &Result<UpstreamReply, Failure>) -> bool {
     }
 }
 
-fn is_connection_auth_challenge(sent: &UpstreamReply) -> bool {
-    match sent {
+fn is_connection_auth_challenge(reply: &UpstreamReply) -> bool {
+    match reply {
         UpstreamReply::Response(response, _) => {
             connection_auth::is_connection_auth_challenge(response.status(), response.headers())
         }

@@ -85,7 +85,7 @@ impl StageCell {
 /// The stage of the connection that a request is waiting for, which may outlive the request.
 #[derive(Default)]
 pub(super) struct OpeningStage {
-    pub(super) own: Arc<StageCell>,
+    pub(super) this_request: Arc<StageCell>,
     /// Set while the request waits for an HTTP/2 connection that another request is opening.
     pub(super) joined: Mutex<Option<Arc<StageCell>>>,
 }
@@ -93,7 +93,7 @@ pub(super) struct OpeningStage {
 impl OpeningStage {
     pub(super) fn get(&self) -> Stage {
         let joined = self.joined.lock();
-        joined.as_ref().unwrap_or(&self.own).get()
+        joined.as_ref().unwrap_or(&self.this_request).get()
     }
 }
 

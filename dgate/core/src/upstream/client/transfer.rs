@@ -139,10 +139,10 @@ impl BodyError {
     /// client disconnect.
     pub(crate) fn classify(error: &(dyn std::error::Error + 'static)) -> Self {
         for link in chain(Some(error)) {
-            if let Some(own) = link.downcast_ref::<Error>() {
+            if let Some(gateway_error) = link.downcast_ref::<Error>() {
                 return Self {
-                    kind: own.kind(),
-                    detail: own.detail().to_owned(),
+                    kind: gateway_error.kind(),
+                    detail: gateway_error.detail().to_owned(),
                 };
             }
             if let Some(kind @ ErrorKind::BodyTooLarge) = ErrorKind::from_foreign(link) {
@@ -199,7 +199,7 @@ impl IdleTimer {
             let since = waiting_since.max(last_sent);
             if since.elapsed() >= limit {
                 return Poll::Ready(Error::new(ErrorKind::UpstreamTimeout).with_cause(format!(
-                    "no data of the response body for {limit:?} (`timeouts.idle`)"
+                    "no response body data received for {limit:?} (`timeouts.idle`)"
                 )));
             }
             timer.as_mut().reset(since + limit);

@@ -126,7 +126,9 @@ pub(crate) fn tunnel(
                     log.closed(closure);
                 }
             }
-            Err(error) => tracing::debug!(%error, "the client went away before its upgrade"),
+            Err(error) => {
+                tracing::debug!(%error, "the client disconnected before the upgrade completed")
+            }
         }
     });
 }
@@ -241,11 +243,7 @@ fn report_half_closed() {
     crate::metrics::closed_connections_counter(reason).increment(1);
     if let Some(suppressed) = RATE.admit() {
         let suppressed = (suppressed > 0).then_some(suppressed);
-        tracing::info!(
-            reason,
-            suppressed,
-            "closed a half-closed tunnel that was silent"
-        );
+        tracing::info!(reason, suppressed, "closed an idle half-closed tunnel");
     }
 }
 

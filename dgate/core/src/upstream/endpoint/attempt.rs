@@ -8,7 +8,7 @@ use crate::body::Response;
 use crate::error::Error;
 use crate::exchange::AttemptFailure;
 use crate::metrics::{StreamingGuard, WaitingGuard};
-use crate::pipeline::outcome::{Ending, Outcome, OutcomeClassifier};
+use crate::pipeline::outcome::{Outcome, OutcomeClassifier, OutcomeKind};
 use crate::timeline::SpanGuard;
 use crate::upstream::client::{HeadReceived, OutgoingRequest, StageCell, Stream, UpstreamReply};
 use bytes::Bytes;
@@ -47,8 +47,8 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     /// Stores the metadata of the HTTP client's reply and returns the response.
-    pub(crate) fn receive(&mut self, sent: UpstreamReply) -> Response {
-        match sent {
+    pub(crate) fn receive(&mut self, reply: UpstreamReply) -> Response {
+        match reply {
             UpstreamReply::Response(response, head) => {
                 self.head = Some(head);
                 response
@@ -102,9 +102,9 @@ impl Attempt {
             return;
         }
         let is_unanswered = match outcome.ending {
-            Ending::Abandoned => self.exceeds_unanswered_threshold(outcome),
-            Ending::NoResponse(kind) => outcome.is_failure() && kind.is_unanswered(),
-            Ending::Response(_) | Ending::BrokenResponse(_) => false,
+            OutcomeKind::Abandoned => self.exceeds_unanswered_threshold(outcome),
+            OutcomeKind::NoResponse(kind) => outcome.is_failure() && kind.is_unanswered(),
+            OutcomeKind::Response(_) | OutcomeKind::BrokenResponse(_) => false,
         };
         if is_unanswered && self.has_alternatives {
             self.endpoint

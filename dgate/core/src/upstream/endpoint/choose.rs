@@ -229,7 +229,7 @@ impl EndpointSet {
     /// Returns whether at least half of the endpoint's tier would stay in rotation if its
     /// `Retry-After` were honored. One paused endpoint is always allowed.
     pub(super) fn is_below_pause_limit(&self, endpoint: &Endpoint) -> bool {
-        let Some(own) = self
+        let Some(endpoint_index) = self
             .list
             .iter()
             .position(|known| known.id() == endpoint.id())
@@ -238,10 +238,10 @@ impl EndpointSet {
         };
         let tier = || {
             self.weighted_indexes()
-                .filter(move |index| self.tiers[*index] == self.tiers[own])
+                .filter(move |index| self.tiers[*index] == self.tiers[endpoint_index])
         };
         let already_paused = tier()
-            .filter(|index| *index != own)
+            .filter(|index| *index != endpoint_index)
             .map(|index| &self.list[index].reachability)
             .filter(|reachability| reachability.is_deprioritized() && !reachability.is_down())
             .count();

@@ -35,16 +35,14 @@ pub(crate) struct BalanceLayer {
     endpoints: Arc<Endpoints>,
     /// The outer retry layer's policy.
     retry: Option<Arc<RetryPolicy>>,
-    /// How long a dropped attempt must have waited to count as unanswered. A `u32` keeps the
-    /// request future small.
+    /// How long a cancelled attempt must have waited, in microseconds, to count as a sign that the endpoint is unresponsive. A `u32` keeps the request future small.
     unanswered_threshold: u32,
     has_sticky_cookie: bool,
     custom_policy: Option<Arc<CustomPolicy>>,
     require_auth: Option<Arc<AuthRequirement>>,
 }
 
-/// The services in which this client request has paused an endpoint through `Retry-After`,
-/// identified by memory address.
+/// The services, identified by memory address, in which this client request has *paused* an endpoint: taken it out of rotation for the duration of its `Retry-After`.
 #[derive(Clone, Default)]
 struct PausedServices(Vec<usize>);
 
@@ -212,7 +210,12 @@ impl BalanceLayer {
                 }
                 let endpoint = self.endpoints.for_hook_target(&set, *target)?;
                 // The next attempt's hooks and the balancer need to know what was tried.
-                if set.has_backups || set.list.iter().any(|known| Arc::ptr_eq(known, &endpoint)) {
+                if set.has_backups
+                    || set
+                        .list
+                        .iter()
+                        .any(|listed_endpoint| Arc::ptr_eq(listed_endpoint, &endpoint))
+                {
                     tried.push(endpoint.id());
                 }
                 admit(&endpoint, ctx)?
@@ -401,7 +404,7 @@ impl BalanceLayer {
         }
         let Some(client) = ctx.take_upgrade() else {
             return Err(Error::new(ErrorKind::UpstreamProtocol)
-                .with_cause("101 without a request to upgrade"));
+                .with_cause("received status 101 although no upgrade was requested"));
         };
         let guard = ctx.vars().get::<TunnelGuard>().cloned();
         let protocol = response.headers().get(UPGRADE);
@@ -417,8 +420,8 @@ impl BalanceLayer {
                 &String::from_utf8_lossy(&endpoint),
             )
         });
-        let held = (load, attempt.start_streaming(), ctx.tunnel_token());
-        client::tunnel(client, *connection, log, guard, held);
+        let guards = (load, attempt.start_streaming(), ctx.tunnel_token());
+        client::tunnel(client, *connection, log, guard, guards);
         Ok(())
     }
 
@@ -575,7 +578,7 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
     if let Some(timing) = &attempt.timing {
         span::describe_transfer(timing, attempt, attempt.failure().phase);
     }
-    // A concurrent call may have provided the response.
+    // Leave a finished record unchanged, because it may belong to a concurrent upstream request that produced the client's response.
     let is_running = ctx
         .last_attempt()
         .as_ref()

@@ -129,11 +129,11 @@ impl Reachability {
     }
 
     /// Records a request that the endpoint accepted but did not respond to. It counts only if the
-    /// endpoint has sent no other response since `sent`, because clients often cancel several slow
+    /// endpoint has sent no other response since `sent_at`, because clients often cancel several slow
     /// requests together.
     #[cold]
-    pub(super) fn note_unanswered(&self, sent: Instant) {
-        if self.last_response_tick.load(Relaxed) > self.tick(sent) {
+    pub(super) fn note_unanswered(&self, sent_at: Instant) {
+        if self.last_response_tick.load(Relaxed) > self.tick(sent_at) {
             return;
         }
         let count = self.unanswered.fetch_add(1, Relaxed).saturating_add(1);
@@ -285,10 +285,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ignores_slow_requests_while_others_get_responses() {
         let reachability = Reachability::new(None);
-        let sent = Instant::now();
+        let sent_at = Instant::now();
         advance(UNANSWERED_THRESHOLD).await;
         reachability.note_response_time(Instant::now());
-        (0..100).for_each(|_| reachability.note_unanswered(sent));
+        (0..100).for_each(|_| reachability.note_unanswered(sent_at));
         assert!(!reachability.is_deprioritized());
     }
 

@@ -4,7 +4,7 @@ use super::Endpoint;
 use super::state::Admission;
 use crate::error::ErrorKind;
 use crate::metrics::EndpointMetrics;
-use crate::pipeline::outcome::{Blame, Ending, Outcome};
+use crate::pipeline::outcome::{Blame, Outcome, OutcomeKind};
 use std::sync::Arc;
 
 /// The metrics and endpoint state to update when an attempt ends.
@@ -21,11 +21,14 @@ impl Recorder<'_> {
         if let Some(metrics) = self.metrics {
             let waited = outcome.waited;
             match (outcome.ending, outcome.blame) {
-                (Ending::Response(status), Blame::Nobody | Blame::Request | Blame::Upstream) => {
+                (
+                    OutcomeKind::Response(status),
+                    Blame::Nobody | Blame::Request | Blame::Upstream,
+                ) => {
                     metrics.record_response(status, waited);
                 }
                 (_, Blame::Upstream) => metrics.record_failure(waited),
-                (Ending::BrokenResponse(status), _) => metrics.record_response(status, waited),
+                (OutcomeKind::BrokenResponse(status), _) => metrics.record_response(status, waited),
                 _ => metrics.record_inconclusive(waited),
             }
         }
@@ -45,16 +48,16 @@ impl Recorder<'_> {
         if let Some(metrics) = self.metrics {
             // Early client disconnects are common and are not counted, because an alert would
             // mistake them for an unresponsive endpoint.
-            let has_left_early = outcome.ending == Ending::Abandoned && !is_unanswered;
+            let is_early_disconnect = outcome.ending == OutcomeKind::Abandoned && !is_unanswered;
             if outcome.is_failure() {
                 metrics.record_failure(outcome.waited);
-            } else if outcome.blame != Blame::Gateway && !has_left_early {
+            } else if outcome.blame != Blame::Gateway && !is_early_disconnect {
                 metrics.record_inconclusive(outcome.waited);
             }
             if outcome.is_failure() || is_unanswered {
                 let may_be_slow = matches!(
                     outcome.ending,
-                    Ending::Abandoned | Ending::NoResponse(ErrorKind::UpstreamTimeout)
+                    OutcomeKind::Abandoned | OutcomeKind::NoResponse(ErrorKind::UpstreamTimeout)
                 );
                 metrics.note_no_response(may_be_slow);
             }

@@ -94,7 +94,7 @@ impl EndpointsConfig {
         }
     }
 
-    /// Creates the endpoints, and reuses unchanged parts of `older`.
+    /// Creates the endpoints, and reuses unchanged parts of `previous`.
     ///
     /// # Errors
     /// Fails if a host is not a valid header value.
@@ -102,48 +102,58 @@ impl EndpointsConfig {
         &self,
         urls: Arc<[EndpointUrl]>,
         lookup_results: LookupResults,
-        older: Option<&EndpointSet>,
+        previous: Option<&EndpointSet>,
     ) -> Result<EndpointSet, BoxError> {
-        let shares = weights::distribute(&urls, &lookup_results);
-        let declared_weights = shares.iter().map(|share| share.declared_weight).collect();
-        let labels: Vec<String> = shares.iter().map(|share| share.target.label()).collect();
-        let weights: Vec<u32> = shares.iter().map(|share| share.weight).collect();
-        let tiers: Box<[usize]> = shares.iter().map(|share| share.tier).collect();
-        let has_backups = shares.iter().any(weights::WeightedTarget::is_backup);
+        let weighted_targets = weights::distribute(&urls, &lookup_results);
+        let declared_weights = weighted_targets
+            .iter()
+            .map(|entry| entry.declared_weight)
+            .collect();
+        let labels: Vec<String> = weighted_targets
+            .iter()
+            .map(|entry| entry.target.label())
+            .collect();
+        let weights: Vec<u32> = weighted_targets.iter().map(|entry| entry.weight).collect();
+        let tiers: Box<[usize]> = weighted_targets.iter().map(|entry| entry.tier).collect();
+        let has_backups = weighted_targets
+            .iter()
+            .any(weights::WeightedTarget::is_backup);
         let config = StateConfig {
             breaker: self.breaker.clone(),
             health: self.health.clone(),
             load: self.balancing.counts_load() || self.has_custom_policy,
             slow_start: self.balancing.slow_start_time(),
         };
-        let mut list = Vec::with_capacity(shares.len());
+        let mut list = Vec::with_capacity(weighted_targets.len());
         let limits = self.client.limits;
-        let known = older.map_or(&[][..], |older| &older.list);
-        let mut older_indexes = HashMap::with_capacity(known.len());
-        for (index, endpoint) in known.iter().enumerate() {
+        let existing = previous.map_or(&[][..], |previous| &previous.list);
+        let mut previous_indexes = HashMap::with_capacity(existing.len());
+        for (index, endpoint) in existing.iter().enumerate() {
             // If a target is listed twice, the first entry wins.
-            older_indexes.entry(&endpoint.peer.target).or_insert(index);
+            previous_indexes
+                .entry(&endpoint.peer.target)
+                .or_insert(index);
         }
-        for (share, label) in shares.into_iter().zip(&labels) {
-            let is_backup = share.is_backup();
-            let target = share.target;
-            let older_index = older_indexes.get(&target).copied();
-            let is_new = older.is_some_and(|older| match older_index {
+        for (entry, label) in weighted_targets.into_iter().zip(&labels) {
+            let is_backup = entry.is_backup();
+            let target = entry.target;
+            let previous_index = previous_indexes.get(&target).copied();
+            let is_new = previous.is_some_and(|previous| match previous_index {
                 // A promoted backup has been idle, so it needs a slow start.
-                Some(index) if older.is_backup(index) && !is_backup => true,
+                Some(index) if previous.is_backup(index) && !is_backup => true,
                 // So does an endpoint whose weight was 0, for example during maintenance.
-                Some(index) => share.weight > 0 && !older.balancer.has_weight(index),
-                None => !older.unresolved.contains(share.url),
+                Some(index) => entry.weight > 0 && !previous.balancer.has_weight(index),
+                None => !previous.unresolved.contains(entry.url),
             });
-            let mut endpoint = match older_index.map(|index| &known[index]) {
-                Some(known) => Endpoint {
-                    peer: known.peer.with_settings(target.clone(), limits),
-                    ..Endpoint::clone(known)
+            let mut endpoint = match previous_index.map(|index| &existing[index]) {
+                Some(existing) => Endpoint {
+                    peer: existing.peer.with_settings(target.clone(), limits),
+                    ..Endpoint::clone(existing)
                 },
                 None => {
                     let metrics = self.names(label).map(EndpointMetrics::new);
                     if let Some(metrics) = &metrics {
-                        metrics.url.get_or_init(|| share.url.to_string());
+                        metrics.url.get_or_init(|| entry.url.to_string());
                     }
                     Endpoint::new(target.clone(), metrics, self.names(label), limits)?
                 }
@@ -155,19 +165,19 @@ impl EndpointsConfig {
             let state = endpoint.state.as_deref();
             let names = self.names(label);
             let role = EndpointRole {
-                record: share.record,
+                record: entry.record,
                 is_backup,
             };
             endpoint.state = EndpointState::new(&config, state, is_new, role, names, probe);
             if let Some(state) = &endpoint.state
                 && let Some(health) = &state.health
             {
-                health.set_tier(share.tier);
+                health.set_tier(entry.tier);
             }
             list.push(Arc::new(endpoint));
         }
         let was_never_resolved =
-            |url: &Target| older.is_none_or(|older| older.unresolved.contains(url));
+            |url: &Target| previous.is_none_or(|previous| previous.unresolved.contains(url));
         let unresolved = urls_to_resolve(&urls)
             .filter(|url| was_never_resolved(url) && !lookup_results.is_resolved(url));
         let unresolved = unresolved.cloned().collect();

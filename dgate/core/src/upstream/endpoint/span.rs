@@ -34,10 +34,10 @@ pub(super) fn begin(
     };
     if let Some(step) = step {
         step.update(|step| {
-            step.shown.attempt = (!timeline.is_subrequest()).then_some(number);
-            step.shown.url = Some(origin.clone());
+            step.output.attempt = (!timeline.is_subrequest()).then_some(number);
+            step.output.url = Some(origin.clone());
             if let Some((address, None)) = target.addresses() {
-                step.shown.address = Some(address);
+                step.output.address = Some(address);
             }
         });
     }
@@ -84,8 +84,8 @@ pub(super) fn describe_transfer(timing: &SpanGuard, attempt: &Attempt, failed_in
     let Some(step) = timing.step() else { return };
     let upload = attempt.classifier.client_wait_micros();
     step.update(|step| {
-        step.shown.connection = attempt.stage.get().connection().map(str::to_owned);
-        step.shown.failed_in = failed_in.map(str::to_owned);
-        step.shown.upload_ms = (upload >= MIN_UPLOAD_MICROS).then_some(upload as f64 / 1000.0);
+        step.output.connection = attempt.stage.get().connection().map(str::to_owned);
+        step.output.failed_in = failed_in.map(str::to_owned);
+        step.output.upload_ms = (upload >= MIN_UPLOAD_MICROS).then_some(upload as f64 / 1000.0);
     });
 }

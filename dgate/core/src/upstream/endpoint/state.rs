@@ -43,40 +43,43 @@ pub(super) struct EndpointState {
 }
 
 impl EndpointState {
-    /// Creates the state, reusing the unchanged parts of `older`. Returns `None` if no setting
+    /// Creates the state, reusing the unchanged parts of `previous`. Returns `None` if no setting
     /// requires state. `is_new` begins a slow start.
     pub(super) fn new(
         config: &StateConfig,
-        older: Option<&Self>,
+        previous: Option<&Self>,
         is_new: bool,
         role: EndpointRole,
         names: Option<Names>,
         probe: impl FnOnce() -> Probe,
     ) -> Option<Arc<Self>> {
-        let older_breaker = older.and_then(|older| older.breaker.as_ref());
-        let breaker = config.breaker.as_ref().map(|config| match older_breaker {
-            Some(older) if older.config() == config => older.clone(),
-            _ => Arc::new(breaker(config.clone(), names.clone())),
-        });
-        let older_health = older.and_then(|older| older.health.as_ref());
-        let health = config.health.as_ref().map(|config| match older_health {
-            Some(older) if older.config() == config => older.clone(),
-            older => Health::new(config.clone(), names, probe(), older.map(Arc::as_ref)),
+        let previous_breaker = previous.and_then(|previous| previous.breaker.as_ref());
+        let breaker = config
+            .breaker
+            .as_ref()
+            .map(|config| match previous_breaker {
+                Some(previous) if previous.config() == config => previous.clone(),
+                _ => Arc::new(breaker(config.clone(), names.clone())),
+            });
+        let previous_health = previous.and_then(|previous| previous.health.as_ref());
+        let health = config.health.as_ref().map(|config| match previous_health {
+            Some(previous) if previous.config() == config => previous.clone(),
+            previous => Health::new(config.clone(), names, probe(), previous.map(Arc::as_ref)),
         });
         let load = config.load.then(|| {
-            let older_load = older.and_then(|older| older.load.clone());
-            older_load.unwrap_or_else(Load::new)
+            let previous_load = previous.and_then(|previous| previous.load.clone());
+            previous_load.unwrap_or_else(Load::new)
         });
-        let older_warmup = older.and_then(|older| older.warmup.as_ref());
-        if older_warmup.is_none()
+        let previous_warmup = previous.and_then(|previous| previous.warmup.as_ref());
+        if previous_warmup.is_none()
             && let Some(health) = &health
         {
-            // An outage from before `slow_start` was set does not count.
+            // Discard any outage recorded before `slow_start` was configured, so that it does not trigger a slow start now.
             health.take_outage();
         }
         let warmup = config
             .slow_start
-            .map(|time| Warmup::new(time, older_warmup, is_new));
+            .map(|time| Warmup::new(time, previous_warmup, is_new));
         let is_watched = breaker.is_some() || health.is_some() || load.is_some();
         if !is_watched && warmup.is_none() && role.record.is_none() && !role.is_backup {
             return None;

@@ -34,7 +34,7 @@ pub(super) struct StickySessions {
 /// The digests that the client sent, by cookie name. They are stored for retries because the first
 /// attempt removes the cookie from the headers.
 #[derive(Clone, Default)]
-struct SentDigests(SmallVec<[(Arc<str>, Digests); 1]>);
+struct ClientDigests(SmallVec<[(Arc<str>, Digests); 1]>);
 
 /// Withholds sticky session cookies from responses, so that the responses can be cached.
 #[derive(Clone, Copy)]
@@ -42,7 +42,7 @@ pub struct HoldCookies;
 
 /// The cookies withheld until [`HoldCookies::release`], by name.
 #[derive(Clone, Default)]
-struct HeldCookies(Vec<(Arc<str>, HeaderValue)>);
+struct WithheldCookies(Vec<(Arc<str>, HeaderValue)>);
 
 impl HoldCookies {
     /// Starts withholding sticky session cookies from this call's responses, including
@@ -53,16 +53,15 @@ impl HoldCookies {
 
     /// Adds the withheld sticky session cookies to the client's response headers.
     pub fn release(ctx: &Exchange, headers: &mut HeaderMap) {
-        let held = ctx.request_locals().remove::<HeldCookies>();
-        for (_, cookie) in held.unwrap_or_default().0 {
+        let withheld_cookies = ctx.request_locals().remove::<WithheldCookies>();
+        for (_, cookie) in withheld_cookies.unwrap_or_default().0 {
             add_cookie(headers, cookie);
         }
     }
 }
 
 impl StickySessions {
-    /// `labels` identify the endpoints on all nodes. Without a `key`, the digests are valid in this
-    /// process only. Returns `None` for a service without `sticky`.
+    /// Computes a digest for each endpoint from its entry in `labels`, which must be the same on all nodes. Without a `key`, the digests are valid only in this process. Returns `None` if the service does not set `sticky`.
     pub(super) fn new(
         balancing: &LoadBalancerConfig,
         key: Option<&[u8]>,
@@ -73,10 +72,10 @@ impl StickySessions {
             LazyLock::new(|| RandomState::new().hash_one(0u8).to_be_bytes());
         let name = balancing.sticky.as_deref()?;
         let config = balancing.sticky_cookie.clone().unwrap_or_default();
-        let keyed = <Hmac<Sha256>>::new_from_slice(key.unwrap_or(&PROCESS_KEY[..]))
+        let keyed_mac = <Hmac<Sha256>>::new_from_slice(key.unwrap_or(&PROCESS_KEY[..]))
             .expect("HMAC takes keys of any length");
         let digest = |label: &String| {
-            let mut mac = keyed.clone();
+            let mut mac = keyed_mac.clone();
             mac.update(label.as_bytes());
             let all: [u8; 32] = mac.finalize().into_bytes().into();
             config.prefixed(u64::from_be_bytes(std::array::from_fn(|index| all[index])))
@@ -93,7 +92,7 @@ impl StickySessions {
     pub(super) fn take(&self, ctx: &Exchange, headers: &mut HeaderMap) {
         let mut digests = Digests::new();
         let mut other_cookies: SmallVec<[Cookie<'_>; 16]> = SmallVec::new();
-        let mut is_sent = false;
+        let mut has_cookie = false;
         for cookie in cookie::in_headers(headers) {
             let value = match cookie.value {
                 Some(value) if cookie.name == self.name.as_bytes() => value,
@@ -102,14 +101,14 @@ impl StickySessions {
                     continue;
                 }
             };
-            is_sent = true;
+            has_cookie = true;
             for digest in value.split(|b| *b == b'.').filter_map(parse_digest) {
                 if digests.len() < MAX_DIGESTS && !digests.contains(&digest) {
                     digests.push(digest);
                 }
             }
         }
-        if !is_sent {
+        if !has_cookie {
             return;
         }
         match cookie::join(other_cookies.into_iter()) {
@@ -117,23 +116,23 @@ impl StickySessions {
             None => headers.remove(COOKIE),
         };
         let mut locals = ctx.locals();
-        let SentDigests(sent) = locals.get_or_insert_default::<SentDigests>();
-        sent.retain(|(name, _)| *name != self.name);
-        sent.push((self.name.clone(), digests));
+        let ClientDigests(client_digests) = locals.get_or_insert_default::<ClientDigests>();
+        client_digests.retain(|(name, _)| *name != self.name);
+        client_digests.push((self.name.clone(), digests));
     }
 
     /// Returns the index of the endpoint named by the client's cookie, if it still exists.
     pub(super) fn endpoint(&self, ctx: &Exchange) -> Option<usize> {
-        let position = |digest: u64| self.digests.iter().position(|own| *own == digest);
-        self.sent(ctx).into_iter().find_map(position)
+        let position = |digest: u64| self.digests.iter().position(|entry| *entry == digest);
+        self.client_digests(ctx).into_iter().find_map(position)
     }
 
     /// Sets the cookie for the endpoint with this index.
     pub(super) fn set(&self, ctx: &Exchange, index: usize, headers: &mut HeaderMap) {
-        let sent = self.sent(ctx).into_iter();
-        let others = sent.filter(|digest| !self.digests.contains(digest));
+        let client_digests = self.client_digests(ctx).into_iter();
+        let unknown_digests = client_digests.filter(|digest| !self.digests.contains(digest));
         let all = std::iter::once(self.digests[index])
-            .chain(others)
+            .chain(unknown_digests)
             .take(MAX_DIGESTS);
         let all: Vec<_> = all.map(|digest| format!("{digest:0DIGITS$x}")).collect();
         let attributes = self.config.attributes(ctx.client().is_https());
@@ -148,18 +147,20 @@ impl StickySessions {
             return;
         }
         let mut locals = ctx.request_locals();
-        let HeldCookies(held) = locals.get_or_insert_default::<HeldCookies>();
-        held.retain(|(other, _)| other != name);
-        held.push((name.clone(), cookie));
+        let WithheldCookies(withheld_cookies) = locals.get_or_insert_default::<WithheldCookies>();
+        withheld_cookies.retain(|(other, _)| other != name);
+        withheld_cookies.push((name.clone(), cookie));
     }
 
-    fn sent(&self, ctx: &Exchange) -> Digests {
+    fn client_digests(&self, ctx: &Exchange) -> Digests {
         let locals = ctx.locals();
         let all = locals
-            .get::<SentDigests>()
-            .map_or(&[][..], |sent| &sent.0[..]);
-        let own = all.iter().find(|(name, _)| *name == self.name);
-        own.map(|(_, digests)| digests.clone()).unwrap_or_default()
+            .get::<ClientDigests>()
+            .map_or(&[][..], |client_digests| &client_digests.0[..]);
+        let entry = all.iter().find(|(name, _)| *name == self.name);
+        entry
+            .map(|(_, digests)| digests.clone())
+            .unwrap_or_default()
     }
 }
 

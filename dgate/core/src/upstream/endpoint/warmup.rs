@@ -22,57 +22,61 @@ pub(super) struct Warmup {
     time: Duration,
     epoch: Instant,
     /// The start in milliseconds since `epoch`, or [`WARM`] or [`DOWN`].
-    since: AtomicU64,
+    start_millis: AtomicU64,
 }
 
 impl Warmup {
-    /// Starts now if the endpoint `is_new`, and otherwise continues the `older` one.
-    pub(super) fn new(time: Duration, older: Option<&Arc<Self>>, is_new: bool) -> Arc<Self> {
-        let (epoch, since) = match older {
+    /// Starts now if the endpoint `is_new`, and otherwise continues the `previous` one.
+    pub(super) fn new(time: Duration, previous: Option<&Arc<Self>>, is_new: bool) -> Arc<Self> {
+        let (epoch, start_millis) = match previous {
             _ if is_new => (Instant::now(), 0),
-            Some(older) if older.time == time => return older.clone(),
+            Some(previous) if previous.time == time => return previous.clone(),
             // Check `percent`, because a slow start that finished without traffic has not been set
             // to `WARM`.
-            Some(older) if older.percent().is_some() => (older.epoch, older.since.load(Relaxed)),
+            Some(previous) if previous.percent().is_some() => {
+                (previous.epoch, previous.start_millis.load(Relaxed))
+            }
             _ => (Instant::now(), WARM),
         };
         Arc::new(Self {
             time,
             epoch,
-            since: AtomicU64::new(since),
+            start_millis: AtomicU64::new(start_millis),
         })
     }
 
     /// Records whether the endpoint is down and returns the current fraction of its weight, or
     /// `None` while it is down. Reads the clock only during a slow start.
     pub(super) fn observe(&self, is_down: bool) -> Option<f32> {
-        let since = self.since.load(Relaxed);
-        let (next, share) = match since {
+        let start_millis = self.start_millis.load(Relaxed);
+        let (next, share) = match start_millis {
             _ if is_down => (DOWN, None),
             DOWN => (self.now(), Some(INITIAL_SHARE)),
-            _ => match self.current_share(since) {
-                Some(share) => (since, Some(share)),
+            _ => match self.current_share(start_millis) {
+                Some(share) => (start_millis, Some(share)),
                 None => (WARM, Some(1.0)),
             },
         };
-        if next != since {
+        if next != start_millis {
             // Losing the race is harmless because the other thread observed the same state.
-            let _ = self.since.compare_exchange(since, next, Relaxed, Relaxed);
+            let _ = self
+                .start_millis
+                .compare_exchange(start_millis, next, Relaxed, Relaxed);
         }
         share
     }
 
     /// Returns the current percentage of the weight for statistics, or `None` outside a slow start.
     pub(super) fn percent(&self) -> Option<u8> {
-        let share = self.current_share(self.since.load(Relaxed))?;
+        let share = self.current_share(self.start_millis.load(Relaxed))?;
         Some((share * 100.0).round() as u8)
     }
 
-    fn current_share(&self, since: u64) -> Option<f32> {
-        if since >= DOWN {
+    fn current_share(&self, start_millis: u64) -> Option<f32> {
+        if start_millis >= DOWN {
             return None;
         }
-        let elapsed = Duration::from_millis(self.now().saturating_sub(since));
+        let elapsed = Duration::from_millis(self.now().saturating_sub(start_millis));
         if elapsed >= self.time {
             return None;
         }

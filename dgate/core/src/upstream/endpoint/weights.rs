@@ -7,7 +7,7 @@ use crate::target::Target;
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-/// All weights are multiplied by this number, so that they can be divided among addresses.
+/// All weights are multiplied by this number, which has many small divisors, so that they can be divided evenly among addresses.
 const WEIGHT_SCALE: u32 = 720;
 /// The scale used with SRV records, which need more precision because they have weights of their
 /// own.
@@ -56,12 +56,12 @@ pub(super) fn distribute<'a>(
     urls: &'a [EndpointUrl],
     lookup_results: &LookupResults,
 ) -> Vec<WeightedTarget<'a>> {
-    let heaviest = urls.iter().map(|url| url.weight).fold(1, u32::max);
+    let max_weight = urls.iter().map(|url| url.weight).fold(1, u32::max);
     let scale = if urls
         .iter()
         .any(|url| lookup_results.instances(&url.target).is_some())
     {
-        SRV_WEIGHT_SCALE.min(u32::MAX / heaviest)
+        SRV_WEIGHT_SCALE.min(u32::MAX / max_weight)
     } else if urls
         .iter()
         .any(|url| lookup_results.is_resolved(&url.target))
@@ -70,7 +70,7 @@ pub(super) fn distribute<'a>(
     } else {
         1
     };
-    let mut shares = Vec::with_capacity(urls.len());
+    let mut weighted_targets = Vec::with_capacity(urls.len());
     for entry in urls
         .iter()
         .filter(|url| !lookup_results.awaits_srv_lookup(&url.target))
@@ -78,7 +78,7 @@ pub(super) fn distribute<'a>(
         let url = &entry.target;
         let weight = entry.weight.saturating_mul(scale);
         let tier = entry.first_tier();
-        let share = |target: Target, weight: u32| WeightedTarget {
+        let weighted_target = |target: Target, weight: u32| WeightedTarget {
             url,
             target,
             weight,
@@ -88,18 +88,22 @@ pub(super) fn distribute<'a>(
         };
         match (lookup_results.instances(url), lookup_results.addresses(url)) {
             (Some(instances), _) => {
-                shares.extend(distribute_among_records(url, weight, tier, instances));
+                weighted_targets.extend(distribute_among_records(url, weight, tier, instances));
             }
             // A TCP URL has no default port, so it is unusable without SRV records.
             (None, _) if url.is_tcp() && url.is_srv() => {}
             (None, Some(ips)) => {
-                let each = fraction(weight, 1, ips.len() as u64);
-                shares.extend(pinned(url, ips).into_iter().map(|t| share(t, each)));
+                let weight_per_ip = fraction(weight, 1, ips.len() as u64);
+                weighted_targets.extend(
+                    pinned(url, ips)
+                        .into_iter()
+                        .map(|t| weighted_target(t, weight_per_ip)),
+                );
             }
-            (None, None) => shares.push(share(url.clone(), weight)),
+            (None, None) => weighted_targets.push(weighted_target(url.clone(), weight)),
         }
     }
-    shares
+    weighted_targets
 }
 
 /// Divides the URL's full weight among the records of each priority. A record with weight 0 gets a
@@ -111,12 +115,12 @@ fn distribute_among_records<'a>(
     instances: &[SrvInstance],
 ) -> Vec<WeightedTarget<'a>> {
     // Consul lists an instance twice if it is registered twice.
-    let mut known = HashSet::new();
+    let mut seen_instances = HashSet::new();
     let instances: Vec<&SrvInstance> = instances
         .iter()
-        .filter(|i| known.insert((i.port, i.addresses.clone())))
+        .filter(|i| seen_instances.insert((i.port, i.addresses.clone())))
         .collect();
-    let mut shares = Vec::new();
+    let mut weighted_targets = Vec::new();
     let tiers = instances.chunk_by(|a, b| a.priority == b.priority);
     for (tier, peers) in (first_tier..).zip(tiers) {
         let sum: u64 = peers.iter().map(|i| u64::from(i.weight)).sum();
@@ -127,22 +131,24 @@ fn distribute_among_records<'a>(
             };
             let targets = pinned(&url.for_srv_record(instance.port), &instance.addresses);
             let weight = fraction(weight, numerator, sum * targets.len() as u64);
-            let room = MAX_ENDPOINTS - shares.len();
-            shares.extend(targets.into_iter().take(room).map(|target| WeightedTarget {
-                url,
-                target,
-                weight,
-                tier,
-                declared_weight: instance.weight.into(),
-                record: Some(SrvStatus {
-                    name: url.host().into(),
-                    priority: instance.priority,
-                    weight: instance.weight,
-                }),
+            let remaining_slots = MAX_ENDPOINTS - weighted_targets.len();
+            weighted_targets.extend(targets.into_iter().take(remaining_slots).map(|target| {
+                WeightedTarget {
+                    url,
+                    target,
+                    weight,
+                    tier,
+                    declared_weight: instance.weight.into(),
+                    record: Some(SrvStatus {
+                        name: url.host().into(),
+                        priority: instance.priority,
+                        weight: instance.weight,
+                    }),
+                }
             }));
         }
     }
-    shares
+    weighted_targets
 }
 
 /// Scales a weight by a fraction, without rounding a nonzero weight down to 0.
@@ -153,13 +159,16 @@ fn fraction(weight: u32, numerator: u64, denominator: u64) -> u32 {
 
 /// Creates one target per IP address, each with an address of the other family as its fallback.
 fn pinned(url: &Target, ips: &[IpAddr]) -> Vec<Target> {
-    let target = |(at, ip): (usize, &IpAddr)| {
-        let others: Vec<_> = ips
+    let target = |(index, ip): (usize, &IpAddr)| {
+        let fallback_ips: Vec<_> = ips
             .iter()
             .filter(|o| o.is_ipv4() != ip.is_ipv4())
             .copied()
             .collect();
-        url.pinned(*ip, others.get(at % others.len().max(1)).copied())
+        url.pinned(
+            *ip,
+            fallback_ips.get(index % fallback_ips.len().max(1)).copied(),
+        )
     };
     ips.iter().enumerate().map(target).collect()
 }

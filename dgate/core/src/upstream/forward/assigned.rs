@@ -68,8 +68,8 @@ impl AssignedHeader {
         if let Some(WatchedHeaders(all)) = ctx.locals().get_mut()
             && all.len() > count_before
         {
-            let WatchedHeaders(own) = req.extensions_mut().get_or_insert_default();
-            own.extend(all.drain(count_before..));
+            let WatchedHeaders(request_headers) = req.extensions_mut().get_or_insert_default();
+            request_headers.extend(all.drain(count_before..));
         }
     }
 }
@@ -78,16 +78,16 @@ impl AssignedHeader {
 #[derive(Clone, Default)]
 struct WatchedHeaders(Vec<AssignedHeader>);
 
-/// Reports the watched headers that are missing in `sent`.
+/// Reports the watched headers that are missing in `outgoing_headers`.
 pub(super) fn report_dropped(
     ctx: &Exchange,
     extensions: &Extensions,
-    sent: &HeaderMap,
+    outgoing_headers: &HeaderMap,
     rules: &ForwardLayer,
 ) {
     let WatchedHeaders(mut watched) = ctx.locals().remove().unwrap_or_default();
-    if let Some(WatchedHeaders(own)) = extensions.get() {
-        watched.extend_from_slice(own);
+    if let Some(WatchedHeaders(request_headers)) = extensions.get() {
+        watched.extend_from_slice(request_headers);
     }
     for AssignedHeader {
         name,
@@ -95,7 +95,7 @@ pub(super) fn report_dropped(
         author,
     } in watched
     {
-        let mut lines = sent.get_all(&name).iter();
+        let mut lines = outgoing_headers.get_all(&name).iter();
         if !lines.any(|line| line.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
             && let Some(reason) = reason(ctx, &name, rules)
         {

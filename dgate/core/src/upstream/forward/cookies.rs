@@ -22,7 +22,7 @@ impl CookieRules {
         };
         if let Some(value) = [from, to].into_iter().find(|path| !is_path(path)) {
             return Err(format!(
-                "invalid cookie path `{value}`: it begins with `/`, and has no spaces and no `;`"
+                "invalid cookie path `{value}`: it must begin with `/` and must not contain spaces or `;`"
             ));
         }
         self.paths
@@ -44,7 +44,7 @@ impl CookieRules {
         let invalid = [from, to].into_iter().find(|name| !is_domain(name));
         if let Some(value) = invalid.or(from.is_empty().then_some(from)) {
             return Err(format!(
-                "invalid cookie domain `{value}`: write a host name such as `example.com`, without a port"
+                "invalid cookie domain `{value}`: expected a host name such as `example.com`, without a port"
             ));
         }
         self.domains

@@ -55,8 +55,8 @@ impl ClientHeaders {
     pub fn note_credentials(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) {
         let values = headers.get_all(name).iter();
         let mut locals = ctx.request_locals();
-        let known = locals.get_or_insert_default::<Self>();
-        known
+        let overrides = locals.get_or_insert_default::<Self>();
+        overrides
             .credentials
             .extend(values.map(|value| (name.clone(), value.clone())));
     }
@@ -64,9 +64,9 @@ impl ClientHeaders {
     /// Exempts the header's current values from removal in requests to `service`.
     pub fn note_intended(ctx: &Exchange, service: &str, headers: &HeaderMap, name: &HeaderName) {
         let mut locals = ctx.request_locals();
-        let known = locals.get_or_insert_default::<Self>();
+        let overrides = locals.get_or_insert_default::<Self>();
         for value in headers.get_all(name) {
-            known.exempt.push(ExemptHeader {
+            overrides.exempt.push(ExemptHeader {
                 service: service.into(),
                 name: name.clone(),
                 value: value.clone(),
@@ -82,34 +82,39 @@ impl ClientHeaders {
         headers: &mut HeaderMap,
         affected: impl Fn(&HeaderName) -> bool,
     ) {
-        let known: Self = ctx.request_locals().get().cloned().unwrap_or_default();
+        let overrides: Self = ctx.request_locals().get().cloned().unwrap_or_default();
         // Credentials that no authentication plugin accepted may be intended for the upstream.
         if ctx.is_personal() {
-            for (name, credential) in known.credentials.iter().filter(|(name, _)| affected(name)) {
+            for (name, credential) in overrides
+                .credentials
+                .iter()
+                .filter(|(name, _)| affected(name))
+            {
                 retain_values(headers, name, |value| value != credential);
             }
         }
-        let mut configured = ctx.id_headers();
-        configured.extend_from_slice(ctx.client().ip_headers.as_deref().unwrap_or_default());
+        let mut configured_names = ctx.id_headers();
+        configured_names.extend_from_slice(ctx.client().ip_headers.as_deref().unwrap_or_default());
         let is_hidden = |name: &HeaderName| {
-            affected(name) && (describes_client(name) || configured.contains(name))
+            affected(name) && (describes_client(name) || configured_names.contains(name))
         };
-        let mut kept = HeaderMap::new();
-        for exempt in known.exempt {
+        let mut preserved_headers = HeaderMap::new();
+        for exempt in overrides.exempt {
             let is_present = headers
                 .get_all(&exempt.name)
                 .iter()
                 .any(|value| *value == exempt.value);
-            let is_kept = kept
+            let is_duplicate = preserved_headers
                 .get_all(&exempt.name)
                 .iter()
                 .any(|value| *value == exempt.value);
-            if *exempt.service == *service && is_hidden(&exempt.name) && is_present && !is_kept {
-                kept.append(exempt.name, exempt.value);
+            if *exempt.service == *service && is_hidden(&exempt.name) && is_present && !is_duplicate
+            {
+                preserved_headers.append(exempt.name, exempt.value);
             }
         }
         drop_all(headers, is_hidden);
-        headers.extend(kept);
+        headers.extend(preserved_headers);
     }
 }
 
@@ -117,7 +122,7 @@ pub(super) fn describes_client(name: &HeaderName) -> bool {
     is_origin_header(name)
         || claims_identity(name)
         || carries_trace(name)
-        || HIDDEN_NAMES.iter().any(|known| is_variant_of(name, known))
+        || HIDDEN_NAMES.iter().any(|entry| is_variant_of(name, entry))
         || HIDDEN_PREFIXES
             .iter()
             .any(|start| name.as_str().starts_with(start))

@@ -54,7 +54,7 @@ impl ForwardLayer {
     fn prepare(&self, call: &mut Call, attempt: &mut Attempt) -> Result<(), Error> {
         let path = request::path(call, &attempt.endpoint.peer.target, self)?;
         let needs_original_headers =
-            call.is_retried && (self.keeps_headers || call.ctx.has_recorded_hook());
+            call.may_be_retried && (self.keeps_headers || call.ctx.has_deferred_hook());
         let request = match &mut attempt.request {
             Some(earlier) if !needs_original_headers => {
                 earlier.path = path;
@@ -80,7 +80,7 @@ impl ForwardLayer {
         } else if let Some(timing) = &attempt.timing {
             timing.propagate(&mut request.headers);
         }
-        if call.ctx.has_passed_module() || call.ctx.has_recorded_hook() {
+        if call.ctx.has_passed_module() || call.ctx.has_deferred_hook() {
             assigned::report_dropped(&call.ctx, &call.head.extensions, &request.headers, self);
         }
         Ok(())

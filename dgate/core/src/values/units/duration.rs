@@ -84,7 +84,7 @@ impl FromStr for Duration {
     fn from_str(text: &str) -> Result<Self, UnitError> {
         let invalid = || {
             UnitError::new(format!(
-                "invalid duration `{text}`: write a number with one of the units ns, us, ms, s, m, h \
+                "invalid duration `{text}`: expected a number with one of the units ns, us, ms, s, m, h \
                  and d, for example `250ms` or `1m30s`"
             ))
         };

@@ -74,7 +74,7 @@ impl FromStr for Size {
     fn from_str(text: &str) -> Result<Self, UnitError> {
         let invalid = || {
             UnitError::new(format!(
-                "invalid size `{text}`: write bytes as a number, or a number with one of the units \
+                "invalid size `{text}`: expected a number of bytes, or a number with one of the units \
                  KiB, MiB, GiB, TiB, KB, MB, GB and TB, for example `64KiB`"
             ))
         };

@@ -51,7 +51,7 @@ impl FromStr for Statuses {
                 Ok(Self { first, last })
             }
             _ => Err(UnitError::new(format!(
-                "invalid statuses `{text}`: write a status from 100 to 599 such as 429, or an ascending range such as `500-599`"
+                "invalid statuses `{text}`: expected a status from 100 to 599 such as 429, or an ascending range such as `500-599`"
             ))),
         }
     }

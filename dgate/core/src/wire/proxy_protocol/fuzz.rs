@@ -23,35 +23,40 @@ pub const TARGET: FuzzTarget = FuzzTarget {
 };
 
 fn check(input: &[u8]) {
-    let whole = parse(input);
+    let full_result = parse(input);
     let needs_more_input = |parsed| matches!(parsed, Ok(Parsed::Undecided | Parsed::Partial));
-    assert!(input.len() < MAX_HEADER || !needs_more_input(whole));
+    assert!(input.len() < MAX_HEADER || !needs_more_input(full_result));
     for reads in cuts(input) {
         let mut seen = 0;
         for read in reads {
             seen += read.len();
             let early = parse(&input[..seen]);
             assert!(
-                needs_more_input(early) || early == whole,
+                needs_more_input(early) || early == full_result,
                 "the result depends on read boundaries"
             );
             // The listener consumes the bytes after a `Partial` result, so they must all belong to
             // the header.
             if early == Ok(Parsed::Partial) {
-                assert!(!matches!(whole, Ok(Parsed::Absent | Parsed::Undecided)));
-                assert!(!matches!(whole, Ok(Parsed::Header(_, length)) if length <= seen));
+                assert!(!matches!(
+                    full_result,
+                    Ok(Parsed::Absent | Parsed::Undecided)
+                ));
+                assert!(!matches!(full_result, Ok(Parsed::Header(_, length)) if length <= seen));
             }
         }
     }
-    if let Ok(Parsed::Header(addresses, length)) = whole {
-        assert_eq!(parse(&input[..length]), whole);
+    if let Ok(Parsed::Header(addresses, length)) = full_result {
+        assert_eq!(parse(&input[..length]), full_result);
         assert_round_trip(addresses);
     }
 }
 
 fn assert_round_trip(addresses: Option<Addresses>) {
-    let sent = addresses.map(Addresses::with_matching_families);
-    let expected = sent.map(|sent| Addresses::new(sent.source, sent.destination));
+    let encoded_addresses = addresses.map(Addresses::with_matching_families);
+    let expected = encoded_addresses.map(|encoded_addresses| {
+        Addresses::new(encoded_addresses.source, encoded_addresses.destination)
+    });
     assert_eq!(
         expected.map(|entry| entry.source),
         addresses.map(|entry| entry.source)

@@ -132,7 +132,7 @@ pub enum InvalidHeader {
     Unknown,
     #[error("the header is shorter than its fields")]
     Short,
-    #[error("the checksum of the header is wrong")]
+    #[error("the header checksum does not match")]
     Checksum,
 }
 

@@ -192,10 +192,10 @@ impl AccessRecord {
     }
 
     #[cold]
-    fn add_rejection_reason(&mut self, refusal: &str) {
+    fn add_rejection_reason(&mut self, denial_reason: &str) {
         let detail = match self.text(Text::Detail) {
-            Some(error) => format!("{error}; {refusal}"),
-            None => refusal.to_owned(),
+            Some(error) => format!("{error}; {denial_reason}"),
+            None => denial_reason.to_owned(),
         };
         self.set_text(Text::Detail, detail.as_bytes());
     }
@@ -255,14 +255,14 @@ impl AccessRecord {
 
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
-        let refusal = ctx.denial_detail();
+        let denial_reason = ctx.denial_detail();
         let failed =
-            || outcome.error.is_some() || outcome.status.as_u16() >= 400 || refusal.is_some();
+            || outcome.error.is_some() || outcome.status.as_u16() >= 400 || denial_reason.is_some();
         if !policy::should_log(failed) && !ctx.has_debug_token() {
             return;
         }
-        if let Some(refusal) = refusal {
-            self.add_rejection_reason(&refusal);
+        if let Some(denial_reason) = denial_reason {
+            self.add_rejection_reason(&denial_reason);
         }
         self.set_text(Text::Id, ctx.id_value().as_bytes());
         if let Some(trace) = ctx.trace_id_bytes() {
@@ -575,6 +575,6 @@ fn without_userinfo(url: &[u8]) -> Cow<'_, [u8]> {
 
 #[inline]
 fn micros(time: Duration) -> u64 {
-    let whole = time.as_secs().wrapping_mul(1_000_000);
-    whole.wrapping_add(time.subsec_micros().into())
+    let seconds_as_micros = time.as_secs().wrapping_mul(1_000_000);
+    seconds_as_micros.wrapping_add(time.subsec_micros().into())
 }

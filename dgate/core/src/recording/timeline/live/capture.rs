@@ -1,4 +1,4 @@
-//! The unredacted details of a request's spans, kept until the request ends.
+//! Collects a request's data for `dgate trace`. Each *step*, such as a plugin hook or an upstream attempt, stores the request and response heads that entered and left it. The data is unredacted, and is kept only until the request ends.
 
 use super::credential_names::CredentialNames;
 use super::record::TraceStep;
@@ -90,18 +90,18 @@ impl Reply {
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let Some(error) = error.downcast_ref::<Error>() else {
         let causes: Vec<_> = chain(Some(error)).map(ToString::to_string).collect();
-        return bounded(&causes.join(": "));
+        return truncate_line(&causes.join(": "));
     };
     match error.cause_text() {
-        Some(cause) if error.detail() == error.kind().title() => bounded(&cause),
-        Some(cause) => bounded(&format!("{}: {cause}", error.detail())),
-        None => bounded(error.detail()),
+        Some(cause) if error.detail() == error.kind().title() => truncate_line(&cause),
+        Some(cause) => truncate_line(&format!("{}: {cause}", error.detail())),
+        None => truncate_line(error.detail()),
     }
 }
 
 /// Truncates a long line at a token boundary, because redaction would not recognize a partial
 /// credential.
-fn bounded(line: &str) -> String {
+fn truncate_line(line: &str) -> String {
     if line.len() <= MAX_LINE_BYTES {
         return line.to_owned();
     }
@@ -112,7 +112,7 @@ fn bounded(line: &str) -> String {
 
 fn push_line(lines: &mut Vec<String>, line: &str) {
     match lines.len() {
-        ..MAX_LINES => lines.push(bounded(line)),
+        ..MAX_LINES => lines.push(truncate_line(line)),
         MAX_LINES => lines.push("… further lines are omitted".to_owned()),
         _ => {}
     }
@@ -121,7 +121,7 @@ fn push_line(lines: &mut Vec<String>, line: &str) {
 #[derive(Default)]
 pub(crate) struct CapturedStep {
     /// The output fields that are known without diffing the messages.
-    pub(crate) shown: TraceStep,
+    pub(crate) output: TraceStep,
     /// The name of the module that runs in this step.
     pub(crate) module: Option<String>,
     /// Whether to leave the step out if it had no visible effect.
@@ -194,7 +194,7 @@ impl Capture {
             parent = step.parent;
         }
         captured.steps.push(CapturedStep {
-            shown: TraceStep {
+            output: TraceStep {
                 name: name.to_owned(),
                 ..TraceStep::default()
             },
@@ -210,13 +210,14 @@ impl Capture {
     }
 
     pub(crate) fn count_omitted_step(&self) {
-        self.update(|all| all.omitted_steps = all.omitted_steps.saturating_add(1));
+        self.update(|trace| trace.omitted_steps = trace.omitted_steps.saturating_add(1));
     }
 
-    /// The step of a plugin or module: `current` if that is one of its steps, or else its latest.
-    pub(crate) fn step_of(&self, owner: &str, current: Option<Step>) -> Option<Step> {
-        let is_owned =
-            |step: &CapturedStep| step.shown.name == owner || step.module.as_deref() == Some(owner);
+    /// Finds the step for the plugin or module `owner`. Prefers `current` if it belongs to `owner`, and otherwise uses the owner's most recent step.
+    pub(crate) fn step_for_owner(&self, owner: &str, current: Option<Step>) -> Option<Step> {
+        let is_owned = |step: &CapturedStep| {
+            step.output.name == owner || step.module.as_deref() == Some(owner)
+        };
         if current
             .as_ref()
             .and_then(|step| step.update(|step| is_owned(step)))
@@ -224,7 +225,7 @@ impl Capture {
         {
             return current;
         }
-        let latest = self.update(|all| all.steps.iter().rposition(is_owned))?;
+        let latest = self.update(|trace| trace.steps.iter().rposition(is_owned))?;
         // A module that another module calls has no step of its own.
         latest
             .map(|index| Step {
@@ -236,12 +237,12 @@ impl Capture {
 
     #[cold]
     pub(crate) fn set_response_headers(&self, headers: &HeaderMap) {
-        self.update(|all| all.response_headers = headers.clone());
+        self.update(|trace| trace.response_headers = headers.clone());
     }
 
     pub(crate) fn set_error(&self, error: &(dyn std::error::Error + 'static)) {
         let detail = describe(error);
-        self.update(|all| all.error_detail = Some(detail));
+        self.update(|trace| trace.error_detail = Some(detail));
     }
 }
 
@@ -255,20 +256,20 @@ pub(crate) struct Step {
 impl Step {
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut CapturedStep) -> T) -> Option<T> {
         self.capture
-            .update(|all| all.steps.get_mut(self.index).map(change))?
+            .update(|trace| trace.steps.get_mut(self.index).map(change))?
     }
 
     pub(crate) fn add_note(&self, note: &str) {
         self.update(|step| {
-            if !step.notes.iter().any(|known| known == note) {
+            if !step.notes.iter().any(|existing| existing == note) {
                 push_line(&mut step.notes, note);
             }
         });
     }
 
     pub(crate) fn add_console_line(&self, level: &str, text: &str) {
-        let line = format!("{level}: {}", bounded(text));
-        self.update(|step| push_line(&mut step.shown.console, &line));
+        let line = format!("{level}: {}", truncate_line(text));
+        self.update(|step| push_line(&mut step.output.console, &line));
     }
 
     pub(crate) fn receive_request(&self, req: &Request) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A name is a conventional credential name if one of its words ends with one of these.
-const ENDINGS: &str = "assertion auth authentication authorization bearer cookie credential \
+const CREDENTIAL_SUFFIXES: &str = "assertion auth authentication authorization bearer cookie credential \
     credentials csrf hmac jwt key otp passcode passphrase passwd password pwd secret session \
     sessionid sid sig signature ticket token xsrf";
 
@@ -34,10 +34,14 @@ static PUBLISHED: ArcSwapOption<Counts> = ArcSwapOption::const_empty();
 pub fn is_credential_header(name: &str) -> bool {
     let mut words = name.split(|c: char| !c.is_ascii_alphabetic());
     !PUBLIC_HEADERS.contains(&name)
-        && words.any(|word| ENDINGS.split(' ').any(|ending| word.ends_with(ending)))
+        && words.any(|word| {
+            CREDENTIAL_SUFFIXES
+                .split(' ')
+                .any(|ending| word.ends_with(ending))
+        })
 }
 
-/// Some servers treat `_` and `-` alike, so plugins accept both.
+/// Lowercases a name and replaces `_` with `-`. Plugins accept credentials under both spellings, because some servers treat them alike.
 fn normalize(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }
@@ -108,7 +112,7 @@ impl CredentialNames {
             })
         };
         let is_declared = match namespace {
-            Some(own) => ["", own]
+            Some(namespace_name) => ["", namespace_name]
                 .iter()
                 .filter_map(|key| self.0.get(*key))
                 .any(has_name),

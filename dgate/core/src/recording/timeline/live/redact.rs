@@ -62,7 +62,7 @@ impl<'a> Redactor<'a> {
             .collect();
         let (cookies, others): (Vec<_>, Vec<_>) =
             fields.into_values().partition(|(name, _)| **name == COOKIE);
-        // Headers come first, so that a flood of parameters or cookies cannot displace them.
+        // Register header credentials first, so that a flood of query parameters or cookies cannot use up `MAX_SEARCHED_VALUES` before them.
         for (name, value) in others {
             redactor.register_header(name, value);
         }
@@ -99,8 +99,7 @@ impl<'a> Redactor<'a> {
         }
     }
 
-    /// Recognizes the values of cookies such as `user=acme-corp` and `return_to=/orders`. The
-    /// access log shows them anyway, and searching for them would make filters miss the request.
+    /// Returns whether a cookie value merely repeats the consumer name or path, as in `user=acme-corp` or `return_to=/orders`. The access log shows these anyway. Treating them as credentials would redact the consumer or path too, and trace filters, which match redacted values, would miss the request.
     fn repeats_consumer_or_path(&self, value: &str) -> bool {
         let path = self
             .captured
@@ -147,10 +146,10 @@ impl<'a> Redactor<'a> {
     }
 
     fn is_credential(&self, name: &HeaderName, value: &HeaderValue) -> bool {
-        // The module runtime uses the same flag to mark UTF-8 values and content codings.
-        let is_marked =
+        // The module runtime also uses the sensitive flag to mark UTF-8 values and content codings, which are not credentials.
+        let has_sensitive_flag =
             value.is_sensitive() && value.as_bytes().is_ascii() && name != CONTENT_ENCODING;
-        is_marked || self.is_credential_name(name.as_str())
+        has_sensitive_flag || self.is_credential_name(name.as_str())
     }
 
     /// Finds the credentials in the parameters and fragments of any URLs in a string.
@@ -198,12 +197,12 @@ impl<'a> Redactor<'a> {
             found.extend(jwts(bytes));
             found
         });
-        let mut shown = (self.privacy.mask_client)(&secrets::replace(text, ranges));
-        if shown.len() > MAX_SHOWN_BYTES {
-            shown.truncate(shown.floor_char_boundary(MAX_SHOWN_BYTES));
-            shown.push('…');
+        let mut output = (self.privacy.mask_client)(&secrets::replace(text, ranges));
+        if output.len() > MAX_SHOWN_BYTES {
+            output.truncate(output.floor_char_boundary(MAX_SHOWN_BYTES));
+            output.push('…');
         }
-        shown
+        output
     }
 
     /// Redacts one header value. Cookie names and attributes, and well-known schemes, stay visible.

@@ -13,7 +13,7 @@ pub(super) struct Renderer<'a> {
     pub(super) captured: &'a CapturedRequest,
     pub(super) redactor: &'a Redactor<'a>,
     pub(super) duration: Duration,
-    /// A team does not see where native plugins send subrequests, because a plugin may be global.
+    /// Whether the reader is limited to certain namespaces. Such a reader must not see the destinations of native plugins' subrequests, because they could reveal a global plugin's configuration.
     pub(super) is_for_team: bool,
 }
 
@@ -58,86 +58,86 @@ impl Renderer<'_> {
         let redactor = self.redactor;
         let ancestors = std::iter::successors(self.parent(step), |step| self.parent(step));
         let notes: Vec<_> = step.notes.iter().map(|note| redactor.text(note)).collect();
-        let mut shown = TraceStep {
+        let mut output = TraceStep {
             phase: step.phase.as_str().to_owned(),
             start_ms: millis(step.start),
             duration_ms: millis(step.end.unwrap_or(self.duration).saturating_sub(step.start)),
             depth: ancestors.filter(|step| !step.is_optional).count(),
-            unfinished: step.shown.unfinished || step.end.is_none(),
+            unfinished: step.output.unfinished || step.end.is_none(),
             note: (!notes.is_empty()).then(|| notes.join("; ")),
             console: step
-                .shown
+                .output
                 .console
                 .iter()
                 .map(|line| redactor.text(line))
                 .collect(),
-            ..step.shown.clone()
+            ..step.output.clone()
         };
-        self.add_request_changes(step, &mut shown);
-        self.add_reply_changes(step, &mut shown);
-        self.add_upstream_messages(step, &mut shown);
-        let has_effect = shown.headers.is_some()
-            || shown.response_headers.is_some()
-            || shown.method.is_some()
-            || shown.path.is_some()
-            || shown.status.is_some()
-            || shown.error.is_some()
-            || shown.note.is_some();
-        (has_effect || !step.is_optional).then_some(shown)
+        self.add_request_changes(step, &mut output);
+        self.add_reply_changes(step, &mut output);
+        self.add_upstream_messages(step, &mut output);
+        let has_effect = output.headers.is_some()
+            || output.response_headers.is_some()
+            || output.method.is_some()
+            || output.path.is_some()
+            || output.status.is_some()
+            || output.error.is_some()
+            || output.note.is_some();
+        (has_effect || !step.is_optional).then_some(output)
     }
 
-    fn add_request_changes(&self, step: &CapturedStep, shown: &mut TraceStep) {
+    fn add_request_changes(&self, step: &CapturedStep, output: &mut TraceStep) {
         let (Some(before), Some(after)) = (&step.request_in, &step.request_out) else {
             return;
         };
-        shown.headers = self.changes(&before.headers, &after.headers);
-        shown.method = (before.method != after.method).then(|| after.method.to_string());
-        shown.path = (before.target != after.target).then(|| self.redactor.text(&after.target));
+        output.headers = self.changes(&before.headers, &after.headers);
+        output.method = (before.method != after.method).then(|| after.method.to_string());
+        output.path = (before.target != after.target).then(|| self.redactor.text(&after.target));
     }
 
-    fn add_reply_changes(&self, step: &CapturedStep, shown: &mut TraceStep) {
+    fn add_reply_changes(&self, step: &CapturedStep, output: &mut TraceStep) {
         if step.reply_in == step.reply_out {
             return;
         }
         match (&step.reply_in, &step.reply_out) {
             (Some(Reply::Head(old_status, before)), Some(Reply::Head(status, after))) => {
-                shown.status = (status != old_status).then_some(status.as_u16());
+                output.status = (status != old_status).then_some(status.as_u16());
                 if step.phase == Phase::Handler {
-                    shown.response_headers = self.changes(before, after);
+                    output.response_headers = self.changes(before, after);
                 } else {
-                    shown.headers = self.changes(before, after);
+                    output.headers = self.changes(before, after);
                 }
             }
-            (_, Some(Reply::Head(status, _))) => shown.status = Some(status.as_u16()),
+            (_, Some(Reply::Head(status, _))) => output.status = Some(status.as_u16()),
             (_, Some(Reply::Error(kind, cause))) => {
-                shown.error = Some(kind.code().to_owned());
-                shown.cause = Some(self.redactor.text(cause));
+                output.error = Some(kind.code().to_owned());
+                output.cause = Some(self.redactor.text(cause));
             }
             (_, None) => {}
         }
     }
 
-    fn add_upstream_messages(&self, step: &CapturedStep, shown: &mut TraceStep) {
-        let Some(mut url) = shown.url.take() else {
+    fn add_upstream_messages(&self, step: &CapturedStep, output: &mut TraceStep) {
+        let Some(mut url) = output.url.take() else {
             return;
         };
         let is_from_module = self
             .parent(step)
             .is_some_and(|owner| owner.module.is_some());
         if self.is_for_team && step.phase == Phase::Fetch && !is_from_module {
-            shown.address = None;
-            shown.cause = None;
+            output.address = None;
+            output.cause = None;
             return;
         }
         if let Some(sent) = &step.request_out {
             url += &sent.target;
-            shown.method = Some(sent.method.to_string());
-            shown.sent_headers = Some(self.redactor.headers(&sent.headers));
+            output.method = Some(sent.method.to_string());
+            output.sent_headers = Some(self.redactor.headers(&sent.headers));
         }
         if let Some(Reply::Head(_, headers)) = &step.reply_out {
-            shown.received_headers = Some(self.redactor.headers(headers));
+            output.received_headers = Some(self.redactor.headers(headers));
         }
-        shown.url = Some(self.redactor.text(&url));
+        output.url = Some(self.redactor.text(&url));
     }
 
     fn changes(&self, before: &HeaderMap, after: &HeaderMap) -> Option<HeaderChanges> {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MAX_TRACES: usize = 8;
-/// Reserves slots for operators, who cannot stop a team's traces.
+/// The limit for traces by namespace-scoped readers (teams). The remaining slots are reserved for operators, who cannot stop a team's traces.
 const MAX_TEAM_TRACES: usize = 6;
 const MAX_BUFFERED_RECORDS: usize = 256;
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
@@ -123,12 +123,12 @@ impl Traces {
         node: Option<u64>,
         lease: Duration,
     ) -> Result<(), TooManyTraces> {
-        self.change(|running| {
-            if let Some(known) = running
+        self.update_running(|running| {
+            if let Some(existing) = running
                 .iter()
                 .find(|trace| trace.subscription.id == subscription.id)
             {
-                known.renew(lease);
+                existing.renew(lease);
                 return Ok(());
             }
             let is_for_team = |subscription: &Subscription| subscription.filter.team.is_some();
@@ -156,7 +156,7 @@ impl Traces {
     pub fn unsubscribe(&self, id: u64) {
         if let Some(trace) = self.find(id) {
             trace.lease_end.store(0, Relaxed);
-            self.change(|_| ());
+            self.update_running(|_| ());
         }
     }
 
@@ -183,28 +183,30 @@ impl Traces {
         let mut buffer = trace.buffer.lock();
         buffer.lost += batch.lost;
         for node in batch.unreachable {
-            buffer.unreachable.retain(|known| known.node != node.node);
+            buffer
+                .unreachable
+                .retain(|existing| existing.node != node.node);
             buffer.unreachable.push(node);
         }
     }
 
     /// The traces that an arriving request may match, or `None` if there are none.
-    pub(crate) fn audience(
+    pub(crate) fn subscribers(
         &self,
         req: &Request,
         namespace: Option<&str>,
         client: Option<IpAddr>,
     ) -> Option<Subscribers> {
-        let mut interested = Vec::new();
+        let mut matching_traces = Vec::new();
         for trace in self.running.load().iter() {
             let filter = &trace.subscription.filter;
             if trace.has_expired() {
-                self.change(|_| ());
+                self.update_running(|_| ());
             } else if filter.may_match(namespace, client, req.uri().path(), req.headers()) {
-                interested.push(trace.clone());
+                matching_traces.push(trace.clone());
             }
         }
-        (!interested.is_empty()).then_some(Subscribers(interested))
+        (!matching_traces.is_empty()).then_some(Subscribers(matching_traces))
     }
 
     fn find(&self, id: u64) -> Option<Arc<RunningTrace>> {
@@ -216,7 +218,7 @@ impl Traces {
     }
 
     /// Removes the expired traces, and lets `edit` change the others.
-    fn change<T>(&self, edit: impl FnOnce(&mut Vec<Arc<RunningTrace>>) -> T) -> T {
+    fn update_running<T>(&self, edit: impl FnOnce(&mut Vec<Arc<RunningTrace>>) -> T) -> T {
         let _writer = self.writer.lock();
         let mut running = self.running.load().to_vec();
         running.retain(|trace| !trace.has_expired());
@@ -257,8 +259,7 @@ impl Subscribers {
             if !has_module || !filter.matches_summary(summary) {
                 continue;
             }
-            // Check before counting a dropped record, because that count could also confirm a
-            // guessed credential.
+            // Match against redacted values, so that a filter cannot be used to test a guessed credential. Do so before counting a dropped record, because that count would also reveal a match.
             let reads_values = !filter.path_prefix.is_empty()
                 || !filter.headers.is_empty()
                 || filter.consumer.is_some();
@@ -298,9 +299,9 @@ fn matches_after_redaction(
             .consumer
             .as_ref()
             .is_none_or(|name| redactor.text(name) == *name)
-        && filter.headers.iter().all(|(wanted, expected)| {
+        && filter.headers.iter().all(|(filter_name, expected)| {
             request.headers.iter().any(|(name, value)| {
-                name.as_str() == wanted && redactor.value(name, value) == *expected
+                name.as_str() == filter_name && redactor.value(name, value) == *expected
             })
         })
 }

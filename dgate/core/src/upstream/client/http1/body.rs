@@ -46,7 +46,7 @@ pub(super) fn new(
         framing,
         upload_rejected,
         chunks: ChunkedDecoder::default(),
-        held: None,
+        delayed_end: None,
         last: None,
         idle: transfer.idle_timer(),
     });
@@ -62,7 +62,7 @@ struct StreamedBody {
     upload_rejected: bool,
     chunks: ChunkedDecoder,
     /// The last data frame, held back until an accepted upload finishes.
-    held: Option<Box<HeldResponseEnd>>,
+    delayed_end: Option<Box<HeldResponseEnd>>,
     /// The trailers or the error that follow the data.
     last: Option<Box<Result<HeaderMap, Error>>>,
     idle: IdleTimer,
@@ -84,15 +84,19 @@ fn is_close(error: &Error, upload_rejected: bool) -> bool {
 }
 
 impl StreamedBody {
-    /// Decodes the result of one read into body data, which may be empty. `more` is `Ok(false)` at
+    /// Decodes the result of one read into body data, which may be empty. `has_more` is `Ok(false)` at
     /// EOF.
-    fn decode_read(&mut self, mut h1: Box<Http1Connection>, more: Result<bool, Error>) -> Bytes {
-        let (mut data, ended) = match (more, &mut self.framing) {
+    fn decode_read(
+        &mut self,
+        mut h1: Box<Http1Connection>,
+        has_more: Result<bool, Error>,
+    ) -> Bytes {
+        let (mut data, ended) = match (has_more, &mut self.framing) {
             (Err(error), Framing::Close) if is_close(&error, self.upload_rejected) => {
                 (Bytes::new(), Ok(true))
             }
             (Err(error), _) => (Bytes::new(), Err(error)),
-            (Ok(more), Framing::Close) => (std::mem::take(&mut h1.unread), Ok(!more)),
+            (Ok(has_more), Framing::Close) => (std::mem::take(&mut h1.unread), Ok(!has_more)),
             (Ok(false), _) => (
                 Bytes::new(),
                 Err(reset_error(
@@ -115,7 +119,7 @@ impl StreamedBody {
                 let trailers = self.chunks.trailers().map_err(reset_error);
                 if trailers.is_ok() && h1.is_sending() && !self.upload_rejected {
                     let last = (!data.is_empty()).then(|| Frame::data(std::mem::take(&mut data)));
-                    self.held = Some(h1.finish(self.pools.clone(), self.idle.limit(), last));
+                    self.delayed_end = Some(h1.finish(self.pools.clone(), self.idle.limit(), last));
                 } else if trailers.is_ok() {
                     h1.release(&self.pools, Instant::now());
                 }
@@ -136,22 +140,22 @@ impl http_body::Body for StreamedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         while let Some(mut h1) = self.h1.take() {
-            let Poll::Ready(more) = h1.poll_fill(cx) else {
+            let Poll::Ready(has_more) = h1.poll_fill(cx) else {
                 self.h1 = Some(h1);
                 return self
                     .idle
                     .poll_waiting(cx)
                     .map(|error| Some(Err(error.into())));
             };
-            let data = self.decode_read(h1, more);
+            let data = self.decode_read(h1, has_more);
             if !data.is_empty() {
                 self.idle.note_progress();
                 return Poll::Ready(Some(Ok(Frame::data(data))));
             }
         }
-        if let Some(held) = &mut self.held {
-            let data = ready!(held.poll(cx));
-            self.held = None;
+        if let Some(delayed_end) = &mut self.delayed_end {
+            let data = ready!(delayed_end.poll(cx));
+            self.delayed_end = None;
             if let Some(data) = data {
                 return Poll::Ready(Some(Ok(data)));
             }
@@ -160,14 +164,14 @@ impl http_body::Body for StreamedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.h1.is_none() && self.held.is_none() && self.last.is_none()
+        self.h1.is_none() && self.delayed_end.is_none() && self.last.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.framing {
-            Framing::Length(remaining) => {
-                SizeHint::with_exact(remaining + HeldResponseEnd::length(self.held.as_deref()))
-            }
+            Framing::Length(remaining) => SizeHint::with_exact(
+                remaining + HeldResponseEnd::length(self.delayed_end.as_deref()),
+            ),
             _ => SizeHint::default(),
         }
     }

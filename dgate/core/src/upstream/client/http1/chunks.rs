@@ -73,8 +73,7 @@ impl ChunkedDecoder {
             };
         }
         if input.is_empty() {
-            // An empty slice would keep the read buffer while the joined copy waits for a slow
-            // client.
+            // Release the read buffer. Even an empty slice would keep it allocated while a slow client consumes the merged copy.
             *input = Bytes::new();
         }
         if joined.is_empty() {
@@ -97,7 +96,7 @@ impl ChunkedDecoder {
         }
         self.expected = match self.expected {
             Expected::LineBreak if !b"\r\n".starts_with(text) => {
-                Expected::Invalid("a chunk is longer than its size")
+                Expected::Invalid("a chunk is longer than its declared size")
             }
             _ if !complete => return,
             Expected::LineBreak => Expected::Size,

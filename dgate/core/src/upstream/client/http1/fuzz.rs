@@ -35,41 +35,41 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
 };
 
 fn check(input: &[u8]) {
-    let [whole, others @ ..] = cuts(input);
-    let (found, rest) = heads(&whole);
-    for reads in &others {
+    let [single_read, split_reads @ ..] = cuts(input);
+    let (parsed, rest) = heads(&single_read);
+    for reads in &split_reads {
         let (other, other_rest) = heads(reads);
-        assert_eq!(parts(&other), parts(&found));
+        assert_eq!(parts(&other), parts(&parsed));
         assert_eq!(other_rest, rest);
     }
-    found.iter().for_each(check_framing);
+    parsed.iter().for_each(check_framing);
     check_chunks(&rest.unwrap_or_else(|| input.to_vec()));
-    check_round_trip(&others[1]);
+    check_round_trip(&split_reads[1]);
 }
 
 /// Parses heads up to and including the final response, and returns them with the remaining bytes.
 fn heads(reads: &[&[u8]]) -> (Vec<Response<()>>, Option<Vec<u8>>) {
     let mut reader = HeadReader::default();
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     for (at, read) in reads.iter().enumerate() {
         let mut input = Bytes::copy_from_slice(read);
         while !input.is_empty() {
             let Ok(head) = reader.read(&mut input) else {
-                return (found, None);
+                return (parsed, None);
             };
-            found.extend(head);
-            if found
+            parsed.extend(head);
+            if parsed
                 .last()
                 .is_some_and(|head| !head.status().is_informational())
             {
                 return (
-                    found,
+                    parsed,
                     Some([&input[..], &reads[at + 1..].concat()].concat()),
                 );
             }
         }
     }
-    (found, None)
+    (parsed, None)
 }
 
 fn parts(heads: &[Response<()>]) -> Vec<(StatusCode, Version, Option<&ReasonPhrase>, &HeaderMap)> {
@@ -96,28 +96,28 @@ fn check_framing(head: &Response<()>) {
             .collect()
     };
     let lengths = list(header::CONTENT_LENGTH);
-    let coded = head.headers().contains_key(header::TRANSFER_ENCODING);
+    let has_transfer_encoding = head.headers().contains_key(header::TRANSFER_ENCODING);
     let closes = list(header::CONNECTION).iter().any(|item| item == "close");
     assert!(matches!(
         framing(head, &Method::HEAD),
         Ok((Framing::Length(0), _))
     ));
-    let Ok((found, reused)) = framing(head, &Method::GET) else {
-        assert!(coded || !lengths.is_empty());
+    let Ok((parsed, is_reusable)) = framing(head, &Method::GET) else {
+        assert!(has_transfer_encoding || !lengths.is_empty());
         return;
     };
-    assert!(!(reused && closes));
-    match found {
-        _ if matches!(head.status().as_u16(), 204 | 304) => assert_eq!(found, Framing::Length(0)),
+    assert!(!(is_reusable && closes));
+    match parsed {
+        _ if matches!(head.status().as_u16(), 204 | 304) => assert_eq!(parsed, Framing::Length(0)),
         Framing::Length(length) => {
             let is_same = |text: &String| !text.starts_with('+') && text.parse() == Ok(length);
-            assert!(!coded && !lengths.is_empty() && lengths.iter().all(is_same));
+            assert!(!has_transfer_encoding && !lengths.is_empty() && lengths.iter().all(is_same));
         }
         Framing::Chunked => {
-            assert!(coded && head.version() == Version::HTTP_11);
-            assert!(!reused || lengths.is_empty());
+            assert!(has_transfer_encoding && head.version() == Version::HTTP_11);
+            assert!(!is_reusable || lengths.is_empty());
         }
-        Framing::Close => assert!(!coded && lengths.is_empty() && !reused),
+        Framing::Close => assert!(!has_transfer_encoding && lengths.is_empty() && !is_reusable),
     }
 }
 
@@ -148,14 +148,14 @@ fn decode(reads: &[&[u8]]) -> Decoded {
 }
 
 fn check_chunks(body: &[u8]) {
-    let [whole, others @ ..] = cuts(body).map(|reads| decode(&reads));
-    for other in others {
-        assert_eq!(other, whole);
+    let [single_read, split_reads @ ..] = cuts(body).map(|reads| decode(&reads));
+    for other in split_reads {
+        assert_eq!(other, single_read);
     }
     let mut data = Vec::new();
     let rest = reference_decode(body, &mut data);
-    assert_eq!(whole.data, data);
-    assert_eq!(whole.end.as_ref().map(|(_, rest)| &rest[..]), rest);
+    assert_eq!(single_read.data, data);
+    assert_eq!(single_read.end.as_ref().map(|(_, rest)| &rest[..]), rest);
 }
 
 /// A reference decoder for RFC 9112 §7.1. Returns the bytes that follow a valid, complete body.

@@ -82,8 +82,8 @@ impl HeadReader {
 #[cold]
 fn invalid_value(input: &[u8]) -> BoxError {
     for line in input.split_inclusive(|byte| *byte == b'\n').skip(1) {
-        let mut room = [httparse::EMPTY_HEADER];
-        match httparse::parse_headers(line, &mut room) {
+        let mut header_slot = [httparse::EMPTY_HEADER];
+        match httparse::parse_headers(line, &mut header_slot) {
             Ok(Status::Partial) => {}
             Err(httparse::Error::HeaderValue) => {
                 let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
@@ -204,7 +204,7 @@ pub(super) fn framing(
     }
     let status = head.status();
     let max_codings = if is_http_10 { 0 } else { 1 };
-    let (framing, has_clear_end) = match length {
+    let (framing, has_unambiguous_end) = match length {
         // Some upstreams send a body with a 204, so the connection is reusable only if none is
         // declared.
         _ if status == StatusCode::NO_CONTENT => (
@@ -221,7 +221,7 @@ pub(super) fn framing(
         Some(length) => (Framing::Length(length), true),
         None => (Framing::Close, false),
     };
-    Ok((framing, has_clear_end && keep_alive && !close))
+    Ok((framing, has_unambiguous_end && keep_alive && !close))
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub(super) struct Http1Connection {
     pub(super) owner: Owner,
     idle_since: Instant,
     /// Tracks TCP acknowledgements while an accepted upload is blocked on the upstream.
-    acknowledged: Option<Box<Watch>>,
+    ack_watch: Option<Box<Watch>>,
 }
 
 impl Http1Connection {
@@ -63,7 +63,7 @@ impl Http1Connection {
             unread: Bytes::new(),
             owner: Owner::Anyone,
             idle_since: Instant::now(),
-            acknowledged: None,
+            ack_watch: None,
         })
     }
 
@@ -118,15 +118,15 @@ impl Http1Connection {
         idle: Option<Duration>,
         last: Option<Frame<Bytes>>,
     ) -> Box<HeldResponseEnd> {
-        let (hold, held) = HeldResponseEnd::new(last);
+        let (end_guard, delayed_end) = HeldResponseEnd::new(last);
         tokio::spawn(async move {
             // Release the frame only after pooling the connection, so that the client's next
             // request can reuse it.
-            let mut hold = Some(hold);
-            early_response::finish(&mut *self, &mut hold, idle).await;
+            let mut end_guard = Some(end_guard);
+            early_response::finish(&mut *self, &mut end_guard, idle).await;
             self.release(&pools, Instant::now());
         });
-        held
+        delayed_end
     }
 
     /// Returns the connection to the pool if the request was fully written and no extra bytes
@@ -180,13 +180,12 @@ impl PendingUpload for Http1Connection {
         {
             return true;
         }
-        // A socket accepts writes only after a third of its buffer is free, which can take a slow
-        // reader a minute.
+        // No write succeeded, but the upstream may still be reading: a socket becomes writable only when a third of its buffer is free, which can take a slow reader a minute. New TCP acknowledgements therefore count as progress too.
         if !self.is_blocked() {
             return false;
         }
         let watch = self
-            .acknowledged
+            .ack_watch
             .get_or_insert_with(|| Box::new(Watch::new(Duration::MAX)));
         watch.look(self.stream.tcp()).unwrap_or(false)
     }
@@ -258,7 +257,7 @@ pub(super) fn send<'a>(
         if head.status() == StatusCode::SWITCHING_PROTOCOLS {
             if h1.writer.is_some() {
                 return Err(Failure::Failed(invalid(
-                    "101 before the end of the request".into(),
+                    "received status 101 before the end of the request".into(),
                 )));
             }
             let connection = (h1.stream, Bytes::copy_from_slice(&h1.unread));
@@ -275,19 +274,19 @@ pub(super) fn send<'a>(
             h1.owner = Owner::client(transfer.client);
         }
         let now = Instant::now();
-        let accepted = head.status().is_success();
-        if accepted && let Some(writer) = &mut h1.writer {
+        let is_success = head.status().is_success();
+        if is_success && let Some(writer) = &mut h1.writer {
             writer.shutdown_guard = transfer.client.and_then(|client| client.shutdown_guard());
             writer.namespace = transfer.namespace();
         }
-        if accepted
+        if is_success
             && h1.is_sending()
             && let head::Framing::Length(length) = framing
             && length <= h1.unread.len() as u64
         {
             let last = Frame::data(h1.unread.split_to(length as usize));
-            let mut held = h1.finish(pools.clone(), transfer.idle_timeout, Some(last));
-            let last = poll_fn(|cx| held.poll(cx)).await;
+            let mut delayed_end = h1.finish(pools.clone(), transfer.idle_timeout, Some(last));
+            let last = poll_fn(|cx| delayed_end.poll(cx)).await;
             let data = last.and_then(|last| last.into_data().ok());
             let body = data.map_or_else(Body::empty, Body::from);
             return Ok(UpstreamReply::Response(
@@ -295,8 +294,8 @@ pub(super) fn send<'a>(
                 HeadReceived::with_whole_body(now),
             ));
         }
-        let refused = has_body && !accepted;
-        let (body, received) = body::new(h1, framing, refused, pools, &transfer, now);
+        let upload_rejected = has_body && !is_success;
+        let (body, received) = body::new(h1, framing, upload_rejected, pools, &transfer, now);
         Ok(UpstreamReply::Response(head.map(|()| body), received))
     }
 }

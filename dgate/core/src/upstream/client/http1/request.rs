@@ -62,7 +62,7 @@ pub(super) enum SendError {
 }
 
 impl RequestWriter {
-    /// With `title_case`, header names are written like `Content-Type`.
+    /// Serializes the request head. With `title_case`, header names are written like `Content-Type`.
     pub(super) fn new(head: &OutgoingRequest, body: Body, title_case: bool) -> Self {
         let remaining = if body.is_end_stream() {
             Some(0)
@@ -203,7 +203,7 @@ impl RequestWriter {
                 }
             }
             (_, Some(_)) => {
-                let detail = "the request body does not have its announced length";
+                let detail = "the request body does not match its declared length";
                 return Err(Error::new(ErrorKind::BadRequest).with_detail(detail));
             }
             (Some(Ok(data)), None) => {

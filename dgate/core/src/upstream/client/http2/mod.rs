@@ -83,7 +83,7 @@ struct ConnectionList {
 struct PooledConnection {
     connection: Connection,
     /// Whether the connection had a request since the last sweep.
-    used: bool,
+    was_used: bool,
     /// The time of the last sweep that found the connection in use.
     idle_since: Instant,
 }
@@ -160,7 +160,7 @@ impl Connections {
                 continue;
             };
             if !pooled.connection.is_closed() {
-                pooled.used = true;
+                pooled.was_used = true;
                 return Some(slot);
             }
             state.open.remove(index);
@@ -225,7 +225,8 @@ impl Connections {
         let now = Instant::now();
         let mut state = self.0.lock();
         state.open.retain_mut(|pooled| {
-            if std::mem::take(&mut pooled.used) || pooled.connection.used.streams.load(Relaxed) > 0
+            if std::mem::take(&mut pooled.was_used)
+                || pooled.connection.usage.streams.load(Relaxed) > 0
             {
                 pooled.idle_since = now;
             }
@@ -264,7 +265,7 @@ impl Connections {
         state.opening = opened.downgrade().map(|opened| Opening {
             opened,
             waiting: 1,
-            stage: stage.own.clone(),
+            stage: stage.this_request.clone(),
         });
         opened
     }
@@ -298,7 +299,7 @@ impl Connections {
             state.streams = Some(connection.max_streams());
             state.open.push(PooledConnection {
                 connection: connection.clone(),
-                used: true,
+                was_used: true,
                 idle_since: Instant::now(),
             });
         }
@@ -325,7 +326,7 @@ fn copy_error(error: &Error) -> Error {
 #[derive(Clone)]
 struct Connection {
     send: SendRequest<Bytes>,
-    used: Arc<ConnectionUsage>,
+    usage: Arc<ConnectionUsage>,
     /// Maximum size of response headers.
     max_head: usize,
 }
@@ -388,10 +389,10 @@ impl Connection {
             .initial_max_send_streams(0)
             .handshake(stream)
             .await?;
-        let used = Arc::default();
+        let usage = Arc::default();
         let connection = Self {
             send,
-            used,
+            usage,
             max_head,
         };
         poll_fn(|cx| match pin!(&mut task).poll(cx) {
@@ -422,12 +423,12 @@ impl Connection {
     /// it.
     fn is_closed(&mut self) -> bool {
         let mut cx = Context::from_waker(Waker::noop());
-        self.used.is_retired.load(Relaxed)
+        self.usage.is_retired.load(Relaxed)
             || matches!(self.send.poll_ready(&mut cx), Poll::Ready(Err(_)))
     }
 
     fn slot(&self, sharing: Sharing) -> Option<Slot> {
-        self.used
+        self.usage
             .streams
             .fetch_update(Relaxed, Relaxed, |streams| match sharing {
                 _ if streams == ALL_STREAMS || streams >= self.max_streams() => None,
@@ -453,17 +454,17 @@ pub(super) struct Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let used = &self.connection.used;
+        let usage = &self.connection.usage;
         if self.is_unfinished {
-            let unfinished = used.unfinished.fetch_add(1, Relaxed) + 1;
-            // The upstream may be about to close the connection because of an exclusive request.
+            let unfinished = usage.unfinished.fetch_add(1, Relaxed) + 1;
+            // An exclusive request is one that may make the upstream close the connection. If it failed, retire the connection so that no other request is caught in that close.
             if unfinished >= MAX_UNFINISHED_STREAMS || self.sharing == Sharing::Exclusive {
-                used.is_retired.store(true, Relaxed);
+                usage.is_retired.store(true, Relaxed);
             }
         }
         match self.sharing {
-            Sharing::Shared => _ = used.streams.fetch_sub(1, Relaxed),
-            Sharing::Exclusive => used.streams.store(0, Relaxed),
+            Sharing::Shared => _ = usage.streams.fetch_sub(1, Relaxed),
+            Sharing::Exclusive => usage.streams.store(0, Relaxed),
         }
     }
 }

@@ -77,7 +77,7 @@ impl ReplayBuffer {
             return Some(rest.unwrap_or_else(Body::empty));
         }
         Some(Body::new(ReplayedBody {
-            sent: self.chunks.into(),
+            buffered: self.chunks.into(),
             rest,
         }))
     }
@@ -85,7 +85,7 @@ impl ReplayBuffer {
 
 /// A body that yields the buffered chunks and then the unread remainder.
 struct ReplayedBody {
-    sent: VecDeque<Bytes>,
+    buffered: VecDeque<Bytes>,
     rest: Option<Body>,
 }
 
@@ -97,7 +97,7 @@ impl http_body::Body for ReplayedBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum_core::Error>>> {
-        if let Some(data) = self.sent.pop_front() {
+        if let Some(data) = self.buffered.pop_front() {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
         match &mut self.rest {
@@ -107,12 +107,12 @@ impl http_body::Body for ReplayedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.sent.is_empty() && self.rest.as_ref().is_none_or(Body::is_end_stream)
+        self.buffered.is_empty() && self.rest.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        let sent = self.sent.iter().map(|data| data.len() as u64).sum();
+        let buffered = self.buffered.iter().map(|data| data.len() as u64).sum();
         let rest = self.rest.as_ref().map(Body::size_hint);
-        size_hint_with_prefix(sent, rest.unwrap_or(SizeHint::with_exact(0)))
+        size_hint_with_prefix(buffered, rest.unwrap_or(SizeHint::with_exact(0)))
     }
 }

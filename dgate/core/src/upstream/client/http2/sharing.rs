@@ -44,7 +44,7 @@ impl Sharing {
     }
 }
 
-/// The size of headers as HTTP/2 counts it (RFC 9113 §6.5.2).
+/// Returns the header list size as defined in RFC 9113 §6.5.2: each field's name and value, plus 32 bytes of overhead.
 pub(super) fn header_list_size(headers: &HeaderMap) -> usize {
     headers
         .iter()

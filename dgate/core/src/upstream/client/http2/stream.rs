@@ -56,7 +56,7 @@ pub(in crate::upstream::client) async fn send(
     };
     slot.is_unfinished = true;
     let mut upload = Upload {
-        connection: slot.connection.used.clone(),
+        connection: slot.connection.usage.clone(),
         body,
         ended,
         stream,
@@ -102,7 +102,7 @@ pub(in crate::upstream::client) async fn send(
         }
     };
     let now = Instant::now();
-    slot.connection.used.has_response.store(true, Relaxed);
+    slot.connection.usage.has_response.store(true, Relaxed);
     slot.is_unfinished = !response.body().is_end_stream();
     let max_head = slot.connection.max_head;
     if header_list_size(response.headers()) > max_head {
@@ -136,7 +136,7 @@ pub(in crate::upstream::client) async fn send(
         let rest = (!upload.ended).then(|| BackgroundUpload::start(upload, transfer.idle_timeout));
         Body::new(ResponseBody {
             stream,
-            held: Some((rest, slot)),
+            resources: Some((rest, slot)),
             upload_continues,
             end: None,
             length,
@@ -165,16 +165,16 @@ fn classify_stream_error(mut error: h2::Error, mut slot: Slot, upload: Upload) -
         }
     }
     if is_rejection && !error.is_reset() && slot.sharing == Sharing::Exclusive {
-        // No other request can be the cause, so this one would end the next connection too.
+        // This request was alone on the connection, so it must have caused the close. Do not retry it, because it would close the next connection too.
         let cause = format!(
-            "the upstream closed its HTTP/2 connection, probably for a long URL, long headers or trailers of this request: {error}"
+            "the upstream closed its HTTP/2 connection, probably because this request has a long URL, long headers or trailers: {error}"
         );
         let error = Error::new(ErrorKind::UpstreamReset).with_cause(cause);
         return Failure::Failed(error.into_rejection().into_final());
     }
     match refusal(&error) {
         Some(refusal) => Failure::Refused(refusal, upload.into_replay(), unsent_error(error)),
-        None if !error.is_reset() && slot.connection.used.has_response.load(Relaxed) => {
+        None if !error.is_reset() && slot.connection.usage.has_response.load(Relaxed) => {
             Failure::Ended(failure(error, is_rejection))
         }
         None => Failure::Failed(failure(error, is_rejection)),
@@ -282,9 +282,9 @@ impl Upload {
                 return Poll::Ready(Ok(()));
             }
             if let Some(next) = self.next.take() {
-                let joins_head = next.len() <= initial_send_budget;
+                let is_sent_with_head = next.len() <= initial_send_budget;
                 initial_send_budget = initial_send_budget.saturating_sub(next.len());
-                while !joins_head && self.stream.capacity() == 0 {
+                while !is_sent_with_head && self.stream.capacity() == 0 {
                     match self.stream.poll_capacity(cx) {
                         Poll::Ready(Some(Ok(_))) => {}
                         Poll::Ready(_) => return Poll::Ready(Ok(())),
@@ -361,8 +361,8 @@ impl BackgroundUpload {
                 finished = receiver => finished,
                 () = poll_fn(|cx| upload.poll_send(cx)) => return,
             };
-            if let Ok((hold, _slot)) = finished {
-                early_response::finish(&mut upload, &mut Some(hold), idle).await;
+            if let Ok((end_guard, _slot)) = finished {
+                early_response::finish(&mut upload, &mut Some(end_guard), idle).await;
             }
         });
         Self(sender)
@@ -371,11 +371,11 @@ impl BackgroundUpload {
     /// Lets the upload outlive the response, and holds back the `last` response frame in the
     /// meantime.
     fn finish(self, slot: Slot, last: Option<Frame<Bytes>>) -> Box<HeldResponseEnd> {
-        let (hold, held) = HeldResponseEnd::new(last);
-        // If the upload has already ended, the send fails and drops `hold`, which releases the
+        let (end_guard, delayed_end) = HeldResponseEnd::new(last);
+        // If the upload has already ended, the send fails and drops `end_guard`, which releases the
         // frame.
-        let _ = self.0.send((hold, slot));
-        held
+        let _ = self.0.send((end_guard, slot));
+        delayed_end
     }
 }
 
@@ -383,7 +383,7 @@ impl BackgroundUpload {
 struct ResponseBody {
     stream: RecvStream,
     /// The rest of the upload and the slot on the connection, until the response has ended.
-    held: Option<(Option<BackgroundUpload>, Slot)>,
+    resources: Option<(Option<BackgroundUpload>, Slot)>,
     /// Whether the upload may outlive the response.
     upload_continues: bool,
     /// The last frame, held back until the upload ends.
@@ -433,18 +433,18 @@ impl http_body::Body for ResponseBody {
         self.idle.note_progress();
         let ended = self.stream.is_end_stream() || !matches!(next, Some(Ok(_)));
         let is_complete = (ended || self.length == Some(0)) && !matches!(next, Some(Err(_)));
-        if is_complete && let Some((_, slot)) = &mut self.held {
+        if is_complete && let Some((_, slot)) = &mut self.resources {
             slot.is_unfinished = false;
         }
         if self.upload_continues
             && is_complete
-            && let Some((Some(rest), slot)) = self.held.take()
+            && let Some((Some(rest), slot)) = self.resources.take()
         {
             self.end = Some(rest.finish(slot, next.and_then(Result::ok)));
             return self.poll_frame(cx);
         }
         if ended {
-            self.held = None;
+            self.resources = None;
         }
         let next = next.map(|frame| {
             frame.map_err(|error| {
@@ -460,9 +460,9 @@ impl http_body::Body for ResponseBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let held = HeldResponseEnd::length(self.end.as_deref());
+        let delayed_bytes = HeldResponseEnd::length(self.end.as_deref());
         self.length.map_or_else(SizeHint::default, |remaining| {
-            SizeHint::with_exact(remaining + held)
+            SizeHint::with_exact(remaining + delayed_bytes)
         })
     }
 }

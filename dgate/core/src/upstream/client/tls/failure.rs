@@ -114,7 +114,7 @@ impl TlsErrorExplainer {
             Error::InvalidCertificate(error) => self.certificate(error),
             Error::AlertReceived(alert) => self.alert(*alert),
             Error::NoCertificatesPresented => {
-                "the upstream sent no certificate: give it one for this port".to_owned()
+                "the upstream sent no certificate: configure one for this port".to_owned()
             }
             Error::NoApplicationProtocol => self.no_http_version(),
             Error::PeerIncompatible(
@@ -141,11 +141,11 @@ impl TlsErrorExplainer {
                 self.trust_remedy()
             ),
             CertificateError::BadSignature => format!(
-                "is not trusted, because its authority has another key than the trusted one of that name, or an RSA key below 2048 bits: {}",
+                "is not trusted, because its authority's key differs from that of the trusted CA with the same name, or is an RSA key below 2048 bits: {}",
                 self.trust_remedy()
             ),
             CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-                "names no host in its subjectAltName, and the common name does not count: issue one with that extension".to_owned()
+                "names no host in its subjectAltName, and the common name is ignored: issue one with that extension".to_owned()
             }
             CertificateError::NotValidForNameContext { expected, presented } => format!(
                 "is for {}, and not for `{}`: {}",
@@ -172,7 +172,7 @@ impl TlsErrorExplainer {
             }
             // The next two cases return early because `skip_verify` would not help.
             CertificateError::BadEncoding => {
-                return "the certificate of the upstream is damaged: issue a new one".to_owned();
+                return "the certificate of the upstream is malformed: issue a new one".to_owned();
             }
             CertificateError::Other(other) if other.0.is::<InvalidHandshakeSignature>() => {
                 return "the signature of the upstream's TLS handshake is invalid: it needs the key of its certificate, \

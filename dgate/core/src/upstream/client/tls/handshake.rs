@@ -123,7 +123,9 @@ pub(super) fn build_with_verifier(
         (None, None) => builder.with_no_client_auth(),
         _ => {
             let PemNames { cert, key, .. } = fields.pem_names();
-            return Err(format!("{cert} and {key} belong together: give both or none").into());
+            return Err(
+                format!("{cert} and {key} must be set together: specify both or neither").into(),
+            );
         }
     };
     // Enough sessions for 32 host names. The cache is per service, so a session is never resumed
@@ -154,13 +156,18 @@ fn client_identity(
     let key = pem::private_key(key.as_bytes()).map_err(|e| format!("{key_name} {e}"))?;
     let chain = pem::certificates(cert.as_bytes()).map_err(|e| format!("{cert_name} {e}"))?;
     let Ok(key) = provider.key_provider.load_private_key(key) else {
-        return Err(format!("{key_name} is damaged or not supported: use RSA with at least 2048 bits, ECDSA or Ed25519").into());
+        return Err(format!("{key_name} is malformed or not supported: use RSA with at least 2048 bits, ECDSA or Ed25519").into());
     };
     let Some(certified) = chain.first().and_then(public_key) else {
-        return Err(format!("{cert_name} has a damaged certificate: export it again").into());
+        return Err(
+            format!("{cert_name} contains a malformed certificate: export it again").into(),
+        );
     };
-    if key.public_key().is_some_and(|own| own != certified) {
-        return Err(format!("{key_name} does not belong to the first certificate of {cert_name}: give its key, and put the chain after it").into());
+    if key
+        .public_key()
+        .is_some_and(|derived_key| derived_key != certified)
+    {
+        return Err(format!("{key_name} does not match the first certificate in {cert_name}: provide the matching key, and list the leaf certificate first").into());
     }
     Ok(CertifiedKey::new(chain, key))
 }
@@ -178,7 +185,7 @@ pub(super) fn roots(settings: &TlsConfig, fields: TlsFields) -> Result<RootCertS
     let found = pem::certificates(text.as_bytes()).map_err(|e| format!("{name} {e}"))?;
     for certificate in found {
         let added = roots.add(certificate);
-        added.map_err(|_| format!("{name} has a damaged certificate: export it again"))?;
+        added.map_err(|_| format!("{name} contains a malformed certificate: export it again"))?;
     }
     Ok(roots)
 }

@@ -58,13 +58,13 @@ fn has_name(cert: &webpki::EndEntityCert<'_>, name: &str) -> bool {
     cert.valid_uri_names().any(|uri| uri == name)
         || cert
             .valid_dns_names()
-            .any(|own| own.eq_ignore_ascii_case(name))
+            .any(|candidate_name| candidate_name.eq_ignore_ascii_case(name))
 }
 
 /// The upstream failed to prove possession of its certificate's private key. rustls uses the same
 /// error for a bad signature in the chain, but the two cases need different advice.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid signature of the handshake")]
+#[error("invalid handshake signature")]
 pub(super) struct InvalidHandshakeSignature;
 
 impl From<InvalidHandshakeSignature> for rustls::Error {
@@ -115,7 +115,7 @@ impl Verifier {
             let host = name.strip_prefix("*.").unwrap_or(name);
             if !name.contains(':') && ServerName::try_from(host).is_err() {
                 return Err(format!(
-                    "invalid name `{name}` in subject_alt_names: write a host name or a URI"
+                    "invalid name `{name}` in subject_alt_names: expected a host name or a URI"
                 )
                 .into());
             }

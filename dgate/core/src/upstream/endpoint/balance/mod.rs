@@ -100,11 +100,11 @@ impl LoadBalancerConfig {
     pub fn check_sticky_key(&self) -> Result<(), &'static str> {
         match self.sticky_key.as_deref() {
             Some(_) if self.sticky.is_none() => {
-                Err("`sticky_key` needs `sticky`: set the name of a cookie there")
+                Err("`sticky_key` needs `sticky`: set it to a cookie name")
             }
-            Some("") => Err("`sticky_key` is empty: write a random string, or remove it"),
+            Some("") => Err("`sticky_key` is empty: set it to a random string, or remove it"),
             Some(text) if text.contains("${secret:") => {
-                Err("`sticky_key` cannot refer to a secret: write the value itself")
+                Err("`sticky_key` cannot refer to a secret: use a literal value")
             }
             _ => Ok(()),
         }
@@ -122,10 +122,10 @@ impl LoadBalancerConfig {
                 "`sticky` is not valid with `policy: hash`, which already keeps a client on one endpoint: remove one of them",
             ),
             Some(name) if !(1..=128).contains(&name.len()) || !name.bytes().all(is_token) => Err(
-                "`sticky` is the name of a cookie, such as `endpoint`: write up to 128 letters, digits, `-`, `_` and `.`",
+                "`sticky` must be the name of a cookie, such as `endpoint`, with at most 128 letters, digits, `-`, `_` and `.`",
             ),
             None if self.sticky_cookie.is_some() => {
-                Err("`sticky_cookie` needs `sticky`: set the name of a cookie there")
+                Err("`sticky_cookie` needs `sticky`: set it to a cookie name")
             }
             _ => self
                 .sticky_cookie

@@ -55,7 +55,7 @@ impl StickyCookieConfig {
             && !(path.starts_with('/') && is_attribute(path))
         {
             return Err(
-                "`sticky_cookie.path` is invalid: write a path such as `/shop`, in ASCII without spaces and `;`",
+                "`sticky_cookie.path` is invalid: expected an ASCII path such as `/shop`, without spaces or `;`",
             );
         }
         if self
@@ -63,11 +63,13 @@ impl StickyCookieConfig {
             .as_deref()
             .is_some_and(|domain| !is_attribute(domain))
         {
-            return Err("`sticky_cookie.domain` is invalid: write a name such as `example.com`");
+            return Err(
+                "`sticky_cookie.domain` is invalid: expected a domain such as `example.com`",
+            );
         }
         if self.max_age.is_some_and(|age| age.get().as_secs() == 0) {
             return Err(
-                "`sticky_cookie.max_age` would delete the cookie immediately: write at least `1s`, or remove it",
+                "`sticky_cookie.max_age` would delete the cookie immediately: set it to at least `1s`, or remove it",
             );
         }
         if self
@@ -76,7 +78,7 @@ impl StickyCookieConfig {
             .is_some_and(|prefix| !is_prefix(prefix))
         {
             return Err(
-                "`sticky_cookie.value_prefix` is invalid: write 1 to 8 of the characters 0-9 and a-f",
+                "`sticky_cookie.value_prefix` is invalid: expected 1 to 8 hex digits (0-9, a-f)",
             );
         }
         Ok(())

@@ -183,11 +183,11 @@ fn srv_records(answer: &Lookup, name: &Name, max_ttl: u32) -> Vec<SrvRecord> {
             ttl: Duration::from_secs(seconds.min(max_ttl).into()),
         })
     };
-    let own = answer
+    let matching_records = answer
         .answers()
         .iter()
         .filter(|record| record.name == *name);
-    own.filter_map(read).collect()
+    matching_records.filter_map(read).collect()
 }
 
 /// Parses a host name, allowing underscores because container names use them.

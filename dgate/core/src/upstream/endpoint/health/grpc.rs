@@ -42,7 +42,7 @@ pub(super) enum GrpcFailure {
     )]
     UnknownService(String),
     #[error(
-        "the server reports no health for itself: name one of its services in `health_check.active.grpc.service`"
+        "the server reports no overall health status: name one of its services in `health_check.active.grpc.service`"
     )]
     UnknownServer,
     #[error(

@@ -311,11 +311,11 @@ impl AsyncWrite for BatchedStream {
         if total == 0 {
             return Poll::Ready(Ok(0));
         }
-        let held = waiting.bytes.len();
-        if held + total <= self.max_bytes {
-            if held + total > MAX_BYTES {
+        let buffered_len = waiting.bytes.len();
+        if buffered_len + total <= self.max_bytes {
+            if buffered_len + total > MAX_BYTES {
                 // Growing in steps would copy the frames again.
-                waiting.bytes.reserve_exact(self.max_bytes - held);
+                waiting.bytes.reserve_exact(self.max_bytes - buffered_len);
             }
             return writer.queue(waiting, bufs, cx).map_ok(|()| total);
         }
