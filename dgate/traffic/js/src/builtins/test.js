@@ -217,8 +217,8 @@ class Gateway {
   }
   #totals(kind, name, labels = {}) {
     const { metrics } = JSON.parse(native.testRecorded(this.#id));
-    const wanted = Object.entries(labels);
-    const hasLabels = (series) => wanted.every(([label, value]) => (series.labels[label] ?? "") === String(value ?? ""));
+    const expectedLabels = Object.entries(labels);
+    const hasLabels = (series) => expectedLabels.every(([label, value]) => (series.labels[label] ?? "") === String(value ?? ""));
     const matching = metrics.filter((series) => series.kind === kind && series.name === name && hasLabels(series));
     const total = (field) => matching.reduce((sum, series) => sum + series[field], 0);
     return { count: total("count"), sum: total("sum") };

@@ -205,8 +205,8 @@ impl StateStore for MemoryState {
             version: if_version,
             revision: None,
         };
-        let written = self.write(path, data, condition, ttl).await;
-        Ok(written.map_err(|failure| failure.error)?.into_document())
+        let result = self.write(path, data, condition, ttl).await;
+        Ok(result.map_err(|failure| failure.error)?.into_document())
     }
 
     async fn increment(

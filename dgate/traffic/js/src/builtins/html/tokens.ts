@@ -153,9 +153,9 @@ export class Element extends Token {
   }
 
   #find(name: string): [string, string] | undefined {
-    const wanted = asciiLowercase(`${name}`);
+    const lowercaseName = asciiLowercase(`${name}`);
     assertActive(this.#call, this);
-    return this.#attributes.find((attribute) => attribute[0] === wanted);
+    return this.#attributes.find((attribute) => attribute[0] === lowercaseName);
   }
 
   getAttribute(name: string): string | null {

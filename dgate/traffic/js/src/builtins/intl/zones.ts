@@ -37,15 +37,15 @@ function detectSystemZone(): Zone {
   const name = native.machineZoneName();
   // Verify the name against the actual offsets: a container may set `TZ` without the zone's files, or mount another
   // zone's file as UTC.
-  let named = name === undefined ? undefined : resolveZone(name);
-  if (sampleTimes.some((time, index) => named?.at(time)[0] !== offsets[index])) named = undefined;
-  if (named === UTC || (named === undefined && offsets.every((offset) => offset === 0))) return UTC;
+  let resolvedZone = name === undefined ? undefined : resolveZone(name);
+  if (sampleTimes.some((time, index) => resolvedZone?.at(time)[0] !== offsets[index])) resolvedZone = undefined;
+  if (resolvedZone === UTC || (resolvedZone === undefined && offsets.every((offset) => offset === 0))) return UTC;
   const isFixed = offsets.every((offset) => offset === offsets[0]);
   return {
-    name: named?.name ?? (isFixed ? nameOfOffset(offsets[0]) : UNKNOWN),
+    name: resolvedZone?.name ?? (isFixed ? nameOfOffset(offsets[0]) : UNKNOWN),
     at(time) {
       const offset = offsetOfDate(time);
-      const rule = named?.at(time);
+      const rule = resolvedZone?.at(time);
       return rule?.[0] === offset ? rule : [offset, false, ""];
     },
   };

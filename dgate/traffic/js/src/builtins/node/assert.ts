@@ -34,14 +34,17 @@ function difference(actual: unknown, expected: unknown): string {
   const shorter = Math.min(a.length, b.length);
   while (start < shorter && a[start] === b[start]) start++;
   while (start + end < shorter && a.at(-1 - end) === b.at(-1 - end)) end++;
-  const marked = (mark: string, lines: string[]) => lines.map((line) => `${mark} ${line}`);
-  const changed = [...marked("+", a.slice(start, a.length - end)), ...marked("-", b.slice(start, b.length - end))];
+  const prefixLines = (mark: string, lines: string[]) => lines.map((line) => `${mark} ${line}`);
+  const changed = [
+    ...prefixLines("+", a.slice(start, a.length - end)),
+    ...prefixLines("-", b.slice(start, b.length - end)),
+  ];
   return [
     "+ actual - expected",
     "",
-    ...marked(" ", a.slice(0, start)),
+    ...prefixLines(" ", a.slice(0, start)),
     ...changed,
-    ...marked(" ", a.slice(a.length - end)),
+    ...prefixLines(" ", a.slice(a.length - end)),
   ].join("\n");
 }
 
@@ -127,7 +130,7 @@ export function ifError(actual: unknown): void {
   raise({ actual, expected: null, operator: "ifError", message: `ifError got unwanted exception: ${text}` });
 }
 
-function matching(operator: string, wanted: boolean): Assertion {
+function matching(operator: string, expectedValue: boolean): Assertion {
   return (actual, expected, message) => {
     if (!(expected instanceof RegExp)) throw invalidType("regexp", "an instance of RegExp", expected);
     const failure = { actual, expected, operator, message };
@@ -136,10 +139,10 @@ function matching(operator: string, wanted: boolean): Assertion {
         failure,
         `The "string" argument must be of type string. Received type ${typeof actual} (${inspect(actual)})`,
       );
-    if (expected.test(actual) === wanted) return;
+    if (expected.test(actual) === expectedValue) return;
     raise(
       failure,
-      `The input ${wanted ? "did not" : "was expected to not"} match the regular expression ${expected}. Input:\n\n${inspect(actual)}\n`,
+      `The input ${expectedValue ? "did not" : "was expected to not"} match the regular expression ${expected}. Input:\n\n${inspect(actual)}\n`,
     );
   };
 }
@@ -170,10 +173,10 @@ function mismatch(error: unknown, expected: unknown): string | undefined {
     throw invalidType("error", "of type function or an instance of Error, RegExp, or Object", expected);
   for (const key of [...Object.keys(expected as object), ...(expected instanceof Error ? ["name", "message"] : [])]) {
     const found = Object(error)[key];
-    const wanted = Object(expected)[key];
-    if (typeof found === "string" && wanted instanceof RegExp && wanted.test(found)) continue;
-    if (!(key in Object(error)) || !isDeepStrictEqual(found, wanted)) {
-      return describe({ actual: { [key]: found }, expected: { [key]: wanted }, operator: "deepStrictEqual" });
+    const expectedValue = Object(expected)[key];
+    if (typeof found === "string" && expectedValue instanceof RegExp && expectedValue.test(found)) continue;
+    if (!(key in Object(error)) || !isDeepStrictEqual(found, expectedValue)) {
+      return describe({ actual: { [key]: found }, expected: { [key]: expectedValue }, operator: "deepStrictEqual" });
     }
   }
   return undefined;

@@ -198,8 +198,8 @@ function text(this: Uint8Array, encoding?: string, start?: number, end?: number)
 
 function inspect(this: Uint8Array): string {
   const more = this.length - INSPECT_MAX_BYTES;
-  const shown = text.call(this, "hex", 0, INSPECT_MAX_BYTES).replace(/..(?!$)/g, "$& ");
-  return `<Buffer ${shown}${more > 0 ? ` ... ${more} more byte${more > 1 ? "s" : ""}` : ""}>`;
+  const preview = text.call(this, "hex", 0, INSPECT_MAX_BYTES).replace(/..(?!$)/g, "$& ");
+  return `<Buffer ${preview}${more > 0 ? ` ... ${more} more byte${more > 1 ? "s" : ""}` : ""}>`;
 }
 
 const methods = {

@@ -39,11 +39,11 @@ export const invalidValue = (name: string, value: unknown, reason = "is invalid"
 
 export function outOfRange(name: string, range: string, value: unknown): NodeError {
   const large = (typeof value === "bigint" || Number.isInteger(value)) && Math.abs(Number(value)) > 2 ** 32;
-  const shown = large ? inspect(value).replace(/\B(?=(\d{3})+n?$)/g, "_") : inspect(value);
+  const preview = large ? inspect(value).replace(/\B(?=(\d{3})+n?$)/g, "_") : inspect(value);
   return nodeError(
     RangeError,
     "ERR_OUT_OF_RANGE",
-    `The value of "${name}" is out of range. It must be ${range}. Received ${shown}`,
+    `The value of "${name}" is out of range. It must be ${range}. Received ${preview}`,
   );
 }
 

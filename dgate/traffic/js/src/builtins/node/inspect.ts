@@ -220,9 +220,9 @@ class NodeInspector extends Inspector {
     if (types.isPromise(value)) return () => this.promiseEntries(value);
     if (types.isAnyArrayBuffer(value)) {
       const { byteLength } = value as ArrayBuffer;
-      const shown = new Uint8Array(value as ArrayBuffer).subarray(0, this.#options.maxArrayLength ?? Infinity);
-      const more = shown.length < byteLength ? ` ... ${plural(byteLength - shown.length, "more byte")}` : "";
-      return () => this.bufferEntries(shown, more, byteLength);
+      const preview = new Uint8Array(value as ArrayBuffer).subarray(0, this.#options.maxArrayLength ?? Infinity);
+      const more = preview.length < byteLength ? ` ... ${plural(byteLength - preview.length, "more byte")}` : "";
+      return () => this.bufferEntries(preview, more, byteLength);
     }
     const state = contents(value) as Contents | undefined;
     if (state === undefined) return undefined;

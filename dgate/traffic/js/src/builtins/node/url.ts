@@ -82,13 +82,13 @@ export class Url {
       host = `//${host}`;
       if (pathname && pathname[0] !== "/") pathname = `/${pathname}`;
     } else if (protocol === "file:") host = "//";
-    const marked = (mark: string, text: string | null) => (!text ? "" : text[0] === mark ? text : mark + text);
+    const withPrefix = (mark: string, text: string | null) => (!text ? "" : text[0] === mark ? text : mark + text);
     return (
       protocol +
       host +
       pathname +
-      marked("?", this.search || stringify(query)).replaceAll("#", "%23") +
-      marked("#", this.hash)
+      withPrefix("?", this.search || stringify(query)).replaceAll("#", "%23") +
+      withPrefix("#", this.hash)
     );
   }
 

@@ -119,8 +119,8 @@ export function hasSubset(value: unknown, expected: unknown): boolean {
   if (!isPlain) return equal(value, expected);
   if (!isObject(value)) return false;
   return Reflect.ownKeys(expected).every((key) => {
-    const wanted = Reflect.get(expected, key);
+    const expectedValue = Reflect.get(expected, key);
     const found = Reflect.get(value, key);
-    return wanted === undefined ? found === undefined : key in value && hasSubset(found, wanted);
+    return expectedValue === undefined ? found === undefined : key in value && hasSubset(found, expectedValue);
   });
 }

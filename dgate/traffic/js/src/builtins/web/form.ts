@@ -64,20 +64,20 @@ export class FormData {
     else this.#entries = this.#entries.with(first, entry).filter(([name], at) => at === first || name !== entry[0]);
   }
   delete(...args: unknown[]): void {
-    const wanted = nameOf(args, "delete");
-    this.#entries = this.#entries.filter(([name]) => name !== wanted);
+    const fieldName = nameOf(args, "delete");
+    this.#entries = this.#entries.filter(([name]) => name !== fieldName);
   }
   get(...args: unknown[]): Value | null {
-    const wanted = nameOf(args, "get");
-    return this.#entries.find(([name]) => name === wanted)?.[1] ?? null;
+    const fieldName = nameOf(args, "get");
+    return this.#entries.find(([name]) => name === fieldName)?.[1] ?? null;
   }
   getAll(...args: unknown[]): Value[] {
-    const wanted = nameOf(args, "getAll");
-    return this.#entries.filter(([name]) => name === wanted).map(([, value]) => value);
+    const fieldName = nameOf(args, "getAll");
+    return this.#entries.filter(([name]) => name === fieldName).map(([, value]) => value);
   }
   has(...args: unknown[]): boolean {
-    const wanted = nameOf(args, "has");
-    return this.#entries.some(([name]) => name === wanted);
+    const fieldName = nameOf(args, "has");
+    return this.#entries.some(([name]) => name === fieldName);
   }
   /** A live iterator, which reflects changes made during iteration. */
   *#each<T>(pick: (entry: Entry) => T): Generator<T> {

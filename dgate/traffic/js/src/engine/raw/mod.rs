@@ -229,21 +229,23 @@ impl Memory {
     }
 
     fn has_room(&self, size: usize) -> bool {
-        let wanted = self.total().saturating_add(size);
-        wanted <= self.granted.load(Relaxed) || self.grow(size, wanted)
+        let new_total = self.total().saturating_add(size);
+        new_total <= self.granted.load(Relaxed) || self.grow(size, new_total)
     }
 
     #[cold]
-    fn grow(&self, size: usize, wanted: usize) -> bool {
-        if wanted <= self.limit && process_has_room(size) {
-            self.granted
-                .store(wanted.saturating_add(GROWTH_STEP).min(self.limit), Relaxed);
+    fn grow(&self, size: usize, new_total: usize) -> bool {
+        if new_total <= self.limit && process_has_room(size) {
+            self.granted.store(
+                new_total.saturating_add(GROWTH_STEP).min(self.limit),
+                Relaxed,
+            );
             return true;
         }
         self.exceeded.store(true, Relaxed);
         let with_reserve = self.granted.load(Relaxed).saturating_add(RESERVE_BYTES);
         let max_bytes = with_reserve.max(self.interrupt_limit.load(Relaxed));
-        size <= MAX_RESERVE_ALLOCATION && wanted <= max_bytes || IS_LIMIT_SUSPENDED.get()
+        size <= MAX_RESERVE_ALLOCATION && new_total <= max_bytes || IS_LIMIT_SUSPENDED.get()
     }
 
     // No atomic add is needed, because only one thread runs an engine at a time.

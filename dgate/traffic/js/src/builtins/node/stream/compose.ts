@@ -27,7 +27,7 @@ import {
  */
 function join(input: Any, output: Any, work?: Promise<unknown>): Any {
   const parts = [input, output].filter(Boolean);
-  const written = input && Promise.all([whenFinished(input, { readable: false }), work]);
+  const inputFinished = input && Promise.all([whenFinished(input, { readable: false }), work]);
   const duplex = new Duplex({
     readable: Boolean(output),
     writable: Boolean(input),
@@ -40,7 +40,7 @@ function join(input: Any, output: Any, work?: Promise<unknown>): Any {
     },
     final(done: Callback) {
       input.end();
-      written.then(() => nextTick(done), noop);
+      inputFinished.then(() => nextTick(done), noop);
     },
     destroy(error: unknown, done: Callback) {
       const isComplete = duplex.readableEnded && duplex.writableFinished;
@@ -49,7 +49,7 @@ function join(input: Any, output: Any, work?: Promise<unknown>): Any {
       done(reason);
     },
   });
-  written?.catch((error: unknown) => duplex.destroy(error));
+  inputFinished?.catch((error: unknown) => duplex.destroy(error));
   if (!output) return duplex;
   output.pause();
   output.on("data", (chunk: unknown) => duplex.push(chunk) || output.pause());

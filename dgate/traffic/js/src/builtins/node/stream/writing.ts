@@ -220,8 +220,8 @@ function finish(stream: Sink): void {
 
 export function end(stream: Sink, chunk: Any, encoding?: string, callback?: Callback): void {
   const state = stream._writableState;
-  const written = chunk === null || chunk === undefined ? true : write(stream, chunk, encoding);
-  let error = written instanceof Error ? written : undefined;
+  const writeResult = chunk === null || chunk === undefined ? true : write(stream, chunk, encoding);
+  let error = writeResult instanceof Error ? writeResult : undefined;
   if (state.corked > 0) {
     state.corked = 1;
     stream.uncork();
