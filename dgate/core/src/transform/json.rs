@@ -319,7 +319,7 @@ impl Node {
     }
 
     /// Removes fields that match a step of the path case-insensitively, unless they are on one of
-    /// the `configured_paths` paths.
+    /// the `configured_paths`.
     fn remove_other_cases(&mut self, steps: &[String], configured_paths: &[&[String]]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
