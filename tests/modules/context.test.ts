@@ -3,7 +3,7 @@ import { describe, expect, gateway, type ModuleOptions, test, upstream } from "d
 
 const limits = { cpu: "20s" } as const;
 
-/** The names of the first release. Never add one here: add it to `LATER_NAMES` in `compile/own_names.rs`. */
+/** The names of the first release. Never add one here: add it to `NEWER_PROPERTIES` in `compile/custom_properties.rs`. */
 const FIRST_NAMES =
   "attempt client consumer id module namespace params query request response route service state url waitUntil";
 

@@ -98,7 +98,7 @@ describe("ctx.next", () => {
   test("does not keep a large upload for a second call", async () => {
     const body = "await ctx.next(); return ctx.next().catch((error) => new Response(error.message));";
     const large = { method: "POST", body: "x".repeat(2 << 20) };
-    expect(await through(body, large)).toContain("call clone() before that");
+    expect(await through(body, large)).toContain("call clone() first");
   });
 
   test("works in waitUntil, after the response", async () => {
@@ -149,7 +149,7 @@ describe("ctx.next", () => {
   test("is refused in a modifier", async () => {
     const source = "export const requestModifier = (ctx) => ctx.next().catch((error) => new Response(error.message));";
     const gw = gateway({ modules: [{ source }], service: [echo()] });
-    expect(await (await gw.fetch("/")).text()).toContain("only possible in `fetch` and `requestHandler`");
+    expect(await (await gw.fetch("/")).text()).toContain("only available in `fetch` and `requestHandler`");
   });
 
   test("lets error handlers see a failure that is passed on, but not a page of the handler", async () => {

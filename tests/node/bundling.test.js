@@ -132,7 +132,7 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
   assert.match(app.dgate("check", "hello.ts").stderr, /these packages import such a module: @x\/new, old$/m);
   const { logs } = await app.dev();
   await logs(/hello\.ts: DGate lacks .*: child_process, fs, fs\/promises, util\.parseArgs$/);
-  await logs(/hello\.ts: DGate has no WebAssembly.*: draw\.wasm$/);
+  await logs(/hello\.ts: DGate does not support WebAssembly.*: draw\.wasm$/);
 });
 
 test("in the files of the module itself, an import of what DGate lacks is an error", (t) => {

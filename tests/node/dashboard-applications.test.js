@@ -263,7 +263,7 @@ test("an application below a wildcard keeps that domain, and its login outranks 
   };
   const { gateway, page } = await dashboard(t, { config: { ...HTTPS, resources }, at: FORM });
   await review(page, { Host: "a.shop.localhost", Upstream: url, Authentication: "API key" });
-  await page.getByRole("dialog").getByText("the new domain takes it away").waitFor();
+  await page.getByRole("dialog").getByText("the new domain reassigns it").waitFor();
   await press(page, "Cancel");
   const command = await add(page, { Namespace: "shop" });
   await row(page, "Certificates", "days left").waitFor();

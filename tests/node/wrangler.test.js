@@ -123,7 +123,7 @@ test("what DGate lacks is named at the start, and throws only when it is used", 
   const app = worker(t, { d1_databases: [{ binding: "DB" }] }, source, loader);
   const { open, run } = await target(t, app);
   const deployed = run("deploy");
-  assert.match(deployed, /wrangler\.jsonc:\d+:\d+: DGate has no D1: `env\.DB`/);
+  assert.match(deployed, /wrangler\.jsonc:\d+:\d+: DGate does not support D1: `env\.DB`/);
   assert.match(deployed, /lacks these Node modules.*child_process/);
   assert.match(await open("shop.localhost"), /^200 .*the package `loader` needs.*child_process.*D1/);
 });
@@ -368,7 +368,7 @@ test("a module still runs in a project that is not built, or whose wrangler file
 test("a project with Workers Sites is led to assets", (t) => {
   const source = `import manifest from "__STATIC_CONTENT_MANIFEST"; ${responding("manifest")}`;
   const app = worker(t, { site: { bucket: "public" } }, source);
-  assert.match(app.dgate("module", "run", "src/index.ts").text, /DGate has no Workers Sites/);
+  assert.match(app.dgate("module", "run", "src/index.ts").text, /DGate does not support Workers Sites/);
 });
 
 test("deploy names the permissions that a private database needs", async (t) => {

@@ -157,6 +157,6 @@ async fn a_deletion_counts_the_warnings_that_its_head_has_no_room_for() {
     let headers: Vec<_> = deleted.headers_named("x-dgate-warning").collect();
     let (last, shown) = headers.split_last().unwrap();
     assert!(shown[0].contains("opens:guard"), "{headers:?}");
-    let omitted = format!("no room for {} of", all - shown.len());
+    let omitted = format!("omitted {} of", all - shown.len());
     assert!(last.contains(&omitted), "{last}");
 }

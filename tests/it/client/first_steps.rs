@@ -117,7 +117,7 @@ fn output_of_get_can_be_put_back_unchanged() {
             "nothing to change: route default/help, revision 2\n"
         );
         assert!(
-            output.stderr.contains("`${NAME}` in it stays as it is"),
+            output.stderr.contains("`${NAME}` is not expanded"),
             "{output:?}"
         );
     }

@@ -280,7 +280,7 @@ fn a_running_gateway_gives_all_pages_and_no_secrets() {
 fn errors_of_a_gateway_show_no_credentials() {
     for (status, body, cause) in [
         (401, "hush", "status 401"),
-        (200, "<html>hush", "not a list"),
+        (200, "<html>hush", "resource list"),
         (302, "", "status 302"),
         (500, "hush", "see its log"),
     ] {

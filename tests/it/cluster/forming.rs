@@ -120,7 +120,7 @@ fn expect_needs_seeds_and_excludes_bootstrap() {
         (json!({"expect": 0, "seeds": ["a:1"]}), "expect"),
         (
             json!({"expect": 3, "seeds": ["a:1"], "bootstrap": true}),
-            "exclude each other",
+            "mutually exclusive",
         ),
     ] {
         let output =

@@ -56,7 +56,7 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     change(&first, "namespace/meanwhile", json!({})).await;
     let working = third.run(&["cluster", "recover", "--yes"]);
     assert!(
-        working.code == Some(1) && working.stderr.contains("the cluster works"),
+        working.code == Some(1) && working.stderr.contains("recovery is not needed"),
         "{working:?}"
     );
 

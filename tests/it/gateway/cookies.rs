@@ -93,9 +93,9 @@ async fn invalid_rules_are_errors() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(json!({}));
     for (field, from, to, says) in [
-        ("cookie_path", "app", "/", "begins with `/`"),
-        ("cookie_path", "/app", "", "begins with `/`"),
-        ("cookie_path", "/app", "/; Secure", "no `;`"),
+        ("cookie_path", "app", "/", "must begin with `/`"),
+        ("cookie_path", "/app", "", "must begin with `/`"),
+        ("cookie_path", "/app", "/; Secure", "spaces or `;`"),
         ("cookie_domain", "a.test:80", "b.test", "without a port"),
         ("cookie_domain", "a.test", "https://b.test", "a host name"),
     ] {

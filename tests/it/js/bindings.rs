@@ -129,7 +129,7 @@ async fn failures_reject_the_call_and_name_their_reason() {
         (
             call,
             "export const requestHandler = (ctx) => ctx.next();",
-            "not possible in a call of a service binding",
+            "not available in a service binding call",
         ),
         ("await env.NEXT.fetch('/relative');", &fine, "not absolute"),
         (

@@ -56,7 +56,7 @@ async fn the_log_has_the_errors_inside_an_error() {
         ("throw", "suppressed", "[suppressed]: Error: working"),
         ("console", "suppressed", "[error]: Error: closing"),
         ("throw", "cycle", "\n    [cause]: [Circular]"),
-        ("throw", "endless", "… further errors are left out"),
+        ("throw", "endless", "… further errors omitted"),
         ("throw", "wide", "… 9992 more errors"),
         ("throw", "getter", "[errors][0]: kept"),
         ("throw", "secret", "yyy<hidden>zz… (8998 bytes more)"),

@@ -145,11 +145,11 @@ async fn settings_without_an_effect_get_a_warning() {
         [{"statuses": [200, 206]}, null, "remove `206`"],
         [{"ttl_by_status": {"304": "1m"}}, null, "remove `304`"],
         [{"ttl": "1m", "statuses": [404], "ttl_by_status": {"404": "1s"}}, null, "`ttl` has no effect"],
-        [{"bypass": {"cookies": ["*_session"]}}, null, "only at its end"],
+        [{"bypass": {"cookies": ["*_session"]}}, null, "optionally ending in"],
         [{"vary_headers": ["x-*"]}, null, "not a wildcard"],
         [{"ignore_headers": ["x-*"]}, null, "not a wildcard"],
-        [{"ignore_headers": ["Cookie"]}, null, "tells users apart"],
-        [{"ignore_headers": ["Set-Cookie"]}, null, "is for requests"],
+        [{"ignore_headers": ["Cookie"]}, null, "identifies users"],
+        [{"ignore_headers": ["Set-Cookie"]}, null, "only applies to requests"],
     ]);
     assert_diagnostics("cache", rows).await;
 }

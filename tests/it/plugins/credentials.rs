@@ -105,7 +105,7 @@ async fn a_file_that_lets_nobody_in_gets_a_warning() {
         .file("broken", "ann\n");
     let rows = [
         ("missing", "cannot be read"),
-        ("empty", "it has no user"),
+        ("empty", "no users are defined"),
         ("broken", "line 1 is ignored: expected `name:hash`"),
     ];
     let rows = rows.map(|(name, says)| json!([{"users_file": dir.path().join(name)}, null, says]));

@@ -82,7 +82,7 @@ async fn a_trusted_proxy_reports_the_host_and_the_scheme() {
 async fn invalid_origins_are_errors_and_open_ones_are_warnings() {
     let rows = json!([
         [{"allow_origins": ["https://a.test/"]}, "/allow_origins/0", "without a path"],
-        [{"allow_origins": ["*"]}, null, "protects nothing"],
+        [{"allow_origins": ["*"]}, null, "disables CSRF protection"],
     ]);
     assert_diagnostics("csrf", rows).await;
 }

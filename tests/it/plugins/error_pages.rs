@@ -197,11 +197,11 @@ async fn invalid_pages_are_errors_and_unreadable_ones_are_warnings() {
     let file = std::fs::File::create(&huge).unwrap();
     file.set_len((16 << 20) + 1).unwrap();
     let rows = json!([
-        [{"pages": {}}, "/pages", "there is no page"],
+        [{"pages": {}}, "/pages", "no pages are configured"],
         [{"pages": {"302": {"body": "x"}}}, "/pages/302", "from 400 to 599"],
         [{"pages": {"40x": {"body": "x"}}}, "/pages/40x", "`4xx` or `5xx`"],
-        [{"pages": {"404": {}}}, "/pages/404", "either `file` or `body`"],
-        [{"pages": {"404": {"body": "x", "file": huge}}}, "/pages/404", "either `file` or `body`"],
+        [{"pages": {"404": {}}}, "/pages/404", "exactly one of `file`"],
+        [{"pages": {"404": {"body": "x", "file": huge}}}, "/pages/404", "exactly one of `file`"],
         [{"pages": {"404": {"body": "x", "status": 302}}}, "/pages/404/status", "400 to 599"],
         [{"pages": {"404": {"body": "x", "content_type": "a\nb"}}}, "/pages/404/content_type", "invalid header value"],
         [{"pages": {"404": {"body": "{request.idd}"}}, "placeholders": true}, "/pages/404/body", "`{request.id}`"],

@@ -525,7 +525,7 @@ async fn invalid_settings_are_errors_and_missing_files_are_warnings() {
         [{"root": root, "fallback": "/docs/"}, "/fallback", "such as `/index.html`"],
         [{"root": root, "cache_control": "a\nb"}, "/cache_control", "invalid header value"],
         [{"root": root, "try_files": ["$uri", "/index.html"]}, "/try_files/1", "set `fallback`"],
-        [{"root": root, "try_files": ["=404"]}, "/try_files/0", "leave out `=404`"],
+        [{"root": root, "try_files": ["=404"]}, "/try_files/0", "omit `=404`"],
         [{"root": root, "try_files": ["$uri $uri.html"]}, "/try_files/0", "one path"],
         [{"root": root, "try_files": ["/$host$uri"]}, "/try_files/0", "other variables"],
         [{"root": root, "try_files": ["/..$uri"]}, "/try_files/0", "below `root`"],

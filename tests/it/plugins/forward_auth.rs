@@ -300,7 +300,7 @@ async fn invalid_settings_are_errors() {
         [{"address": address, "request_headers": ["A,B"]}, "/request_headers/0", "invalid header name"],
         [{"address": address, "upstream_headers": ["*"]}, "/upstream_headers/0", "`Remote-*`"],
         [{"address": address, "client_headers": ["Content-Length"]}, "/client_headers/0", "cannot be copied"],
-        [{"address": address, "set_headers": {"Connection": "a"}}, "/set_headers/Connection", "belongs to the connection"],
+        [{"address": address, "set_headers": {"Connection": "a"}}, "/set_headers/Connection", "connection-specific headers"],
         [{"address": address, "set_headers": {"A": "{request.url}"}}, "/set_headers/A", "unknown placeholder"],
         [{"address": address, "sign_in": "https://{response.header.a}/"}, "/sign_in", "whole URL"],
     ]);

@@ -289,7 +289,7 @@ fn test_has_exit_codes_for_missing_and_invalid_tests() {
     assert!(
         output
             .stderr
-            .contains("m.ts:1:22: `dgate/test` is for tests"),
+            .contains("m.ts:1:22: `dgate/test` can only be imported by"),
         "{}",
         output.stderr
     );

@@ -291,7 +291,7 @@ fn check_names_the_place_of_an_invalid_setting() {
         (
             "geoip_file: [good.mmdb, packed.tar.gz]",
             27,
-            "name the unpacked `.mmdb` file",
+            "expected an unpacked `.mmdb` file",
         ),
         ("client_ip_headers: ['a b']", 23, "expected a header name"),
         (

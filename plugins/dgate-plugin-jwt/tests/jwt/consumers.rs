@@ -141,7 +141,7 @@ async fn rejects_ambiguous_and_malformed_tokens() {
     let sign = |header: &str, claims: &str| signer.sign_text("HS256", header, claims);
     send_token(&stack, &sign(header, &claims)).await.unwrap();
 
-    let twice = "the token names a claim or a header parameter twice";
+    let twice = "the token contains a duplicate claim or header parameter";
     let broken = "the token is malformed";
     let with = |more: &str| claims.replacen('{', &format!("{{{more},"), 1);
     for (header, claims, reason) in [
@@ -161,12 +161,12 @@ async fn rejects_ambiguous_and_malformed_tokens() {
         (
             r#"{"alg":"HS256","crit":["exp"],"exp":1}"#,
             claims.clone(),
-            "the token needs an extension that is not known (crit)".into(),
+            "the token requires an unsupported extension (crit)".into(),
         ),
         (
             r#"{"alg":"HS256","crit":[]}"#,
             claims.clone(),
-            "the token needs an extension that is not known (crit)".into(),
+            "the token requires an unsupported extension (crit)".into(),
         ),
         (r#"{"alg":256}"#, claims.clone(), broken.into()),
         (r#"{"alg":["HS256"]}"#, claims.clone(), broken.into()),
@@ -375,7 +375,7 @@ fn rejects_invalid_credentials() {
         (
             json!({"key": "k", "algorithm": "ES256", "secret": long}),
             Some("/secret"),
-            "takes a `public_key`",
+            "requires a `public_key`",
         ),
         (
             json!({"key": "k", "secret": long, "public_key": rsa.pem()}),
@@ -385,7 +385,7 @@ fn rejects_invalid_credentials() {
         (
             json!({"key": "k", "algorithm": "RS256", "secret": long, "public_key": rsa.pem()}),
             Some("/secret"),
-            "no secret",
+            "not a secret",
         ),
         (
             json!({"key": "k", "algorithm": "RS256", "public_key": "AAAA"}),

@@ -175,6 +175,6 @@ async fn reload_keeps_authentication_on_public_addresses() {
     let open = config("127.0.0.1:0", json!({"type": "none"}));
     process.dir().write("dgate.json", &open);
     process.signal("HUP");
-    process.wait_for_line("need authentication");
+    process.wait_for_line("require authentication");
     assert_eq!(ask().await, 401);
 }

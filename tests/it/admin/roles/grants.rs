@@ -107,7 +107,7 @@ fn check_refuses_entries_that_would_allow_more_than_they_say() {
     for (auth, words) in [
         (
             of_key("role: admin, namespaces: [shop]"),
-            "has all namespaces",
+            "has access to all namespaces",
         ),
         (of_key("role: veiwer"), "viewer"),
         (of_key("role: null"), "empty"),
@@ -125,7 +125,7 @@ fn check_refuses_entries_that_would_allow_more_than_they_say() {
         (of_jwt("[{claim: groups}]"), "value"),
         (
             of_jwt("[{claim: a, value: b, role: admin, namespaces: [shop]}]"),
-            "has all namespaces",
+            "has access to all namespaces",
         ),
     ] {
         let text = format!("version: 1\nadmin:\n  auth: {auth}\n");

@@ -234,7 +234,7 @@ async fn a_refused_reload_shows_with_its_cause_until_the_next_one_succeeds() {
     let detail = status["problems"][0]["detail"].as_str().unwrap();
     assert!(detail.contains("<b>") && detail.chars().count() <= 2001);
     let text = assert_succeeds(&client(&process), &["status"]);
-    assert!(text.starts_with("1 problem: the configuration was refused\n"));
+    assert!(text.starts_with("1 problem: the configuration was rejected\n"));
     assert!(text.contains("<b>") && !text.contains('\u{1b}'), "{text}");
     process.reload(json!({}));
     wait_for_value(&process, "status", "/health", "ok").await;

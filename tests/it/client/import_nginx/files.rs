@@ -248,8 +248,8 @@ fn notes_name_only_what_is_left_out() {
         }",
     );
     let notes = &imported.notes;
-    assert!(notes.contains("comes from an upstream"), "{notes}");
-    assert!(!notes.contains("files of this block"), "{notes}");
+    assert!(notes.contains("its upstream requires"), "{notes}");
+    assert!(!notes.contains("static files"), "{notes}");
 }
 
 #[tokio::test]
@@ -314,7 +314,7 @@ fn the_exceptions_and_the_lifetimes_of_a_cache_are_translated() {
     assert_eq!(*imported.answer("some"), expected);
     let notes = &imported.notes;
     assert!(notes.contains("`proxy_ignore_headers`"), "{notes}");
-    assert!(!notes.contains("left out"), "{notes}");
+    assert!(!notes.contains("omitted"), "{notes}");
 }
 
 #[tokio::test]

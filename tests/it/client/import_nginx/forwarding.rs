@@ -220,7 +220,7 @@ fn a_source_of_addresses_in_only_one_location_gets_a_note_and_closes_limits() {
             }}"
         ));
         let notes = &imported.notes;
-        assert!(notes.contains("`set_real_ip_from` is left out"), "{notes}");
+        assert!(notes.contains("`set_real_ip_from` is omitted"), "{notes}");
         assert_eq!(imported.is_closed("root"), is_closed, "{check}");
     }
 }

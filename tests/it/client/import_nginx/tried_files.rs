@@ -158,7 +158,7 @@ async fn a_location_can_remove_its_prefix() {
         location / { proxy_pass http://UPSTREAM; }
     }"#;
     let notes = Imported::from_text(&site.replace("UPSTREAM", "app")).notes;
-    assert!(!notes.contains("no translation"), "{notes}");
+    assert!(!notes.contains("cannot be translated"), "{notes}");
     let cases = [
         ("GET a.test/bare/b.txt", "200 b"),
         ("GET a.test/bare/c?d", "/bare/c?d"),
@@ -197,7 +197,7 @@ fn variables_of_auth_request_are_empty_before_it() {
     }";
     let imported = Imported::from_text(site);
     assert!(
-        !imported.notes.contains("no translation"),
+        !imported.notes.contains("cannot be translated"),
         "{}",
         imported.notes
     );

@@ -38,7 +38,7 @@ async fn assert_responses(site: &str, names: &[&str], cases: &[(&str, &str)]) {
     let address = upstream.addr().to_string();
     let dir = TestDir::new().file("site.conf", &site.replace("UPSTREAM", &address));
     let imported = Imported::from_file(&dir, "site.conf");
-    assert!(!imported.notes.contains("left out"), "{}", imported.notes);
+    assert!(!imported.notes.contains("omitted"), "{}", imported.notes);
     let gateway = imported.serve(dir);
     for (request, expected) in cases {
         let lines = request.replace("UPSTREAM", &address).replace(" | ", "\r\n");

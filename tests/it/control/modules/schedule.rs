@@ -121,7 +121,7 @@ async fn a_schedule_needs_its_function_and_a_time_that_exists() {
     assert!(
         patch(json!([RARELY])).await[0]
             .1
-            .contains("no function for it")
+            .contains("no `scheduled` handler")
     );
     assert_eq!(
         patch(json!([RARELY, "0 0 31 4 *"])).await[0].0,

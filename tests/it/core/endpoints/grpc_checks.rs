@@ -312,7 +312,7 @@ async fn settings_that_rule_out_a_grpc_check_are_refused() {
             "h2c",
             "auto",
             json!({"grpc": {}, "path": "/health"}),
-            "has no `path`",
+            "does not support `path`",
         ),
         (
             "h2c",

@@ -34,7 +34,7 @@ async fn settings_that_cannot_work_are_refused_with_the_reason() {
             json!({"urls": ["tcp://127.0.0.1:0"]}),
             "between 1 and 65535",
         ),
-        (json!({"urls": ["tcp://127.0.0.1:9/shop"]}), "has no path"),
+        (json!({"urls": ["tcp://127.0.0.1:9/shop"]}), "cannot have a path"),
         (
             json!({"urls": ["tcp://me:secret@127.0.0.1:9"]}),
             "credentials",
@@ -43,16 +43,16 @@ async fn settings_that_cannot_work_are_refused_with_the_reason() {
             json!({"urls": ["postgres://127.0.0.1:9"]}),
             "tcp:// for a stream",
         ),
-        (json!({"urls": [URL, web[0]]}), "cannot have both"),
+        (json!({"urls": [URL, web[0]]}), "cannot mix"),
         (json!({"tls": {}}), "`tls` cannot work"),
         (json!({"protocol": "h2c"}), "`protocol` cannot work"),
         (
             json!({"plugins": [{"name": "basic-auth"}]}),
-            "`clients` of the stream",
+            "the stream's `clients`",
         ),
         (
             json!({"load_balancer": {"policy": "hash", "on": "header:x-user"}}),
-            "write `client_ip`",
+            "use `client_ip`",
         ),
         (
             json!({"load_balancer": {"sticky": "endpoint"}}),
@@ -97,7 +97,7 @@ async fn only_settings_without_an_effect_get_a_warning() {
         ),
         (
             json!({"timeouts": {"idle": "1h"}}),
-            Some("`idle_timeout` of the stream"),
+            Some("the stream's `idle_timeout`"),
         ),
         (
             json!({"preserve_host": true}),

@@ -112,11 +112,11 @@ async fn a_setting_that_the_route_overrules_gets_a_warning() {
     let cases = json!([
         [
             ["csrf", post],
-            "`csrf` lets a GET from another website pass before `method` changes it"
+            "`csrf` allows a cross-site GET before `method` changes it"
         ],
         [
             ["csrf", foreign("post")],
-            "`csrf` lets a GET from another website pass before `does` changes it"
+            "`csrf` allows a cross-site GET before `does` changes it"
         ],
         [
             [foreign("check-origin"), post],

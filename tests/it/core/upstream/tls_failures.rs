@@ -368,17 +368,17 @@ fn a_client_certificate_may_have_version_1_and_needs_its_key() {
     for (tls, part) in [
         (
             json!({"client_cert": old, "client_key": new_key().serialize_pem()}),
-            "does not belong",
+            "does not match",
         ),
         (
             json!({"client_cert": damaged, "client_key": key.serialize_pem()}),
-            "client_cert has a damaged",
+            "client_cert contains a malformed",
         ),
         (
             json!({"client_cert": old, "client_key": damaged.replace("CERTIFICATE", "PRIVATE KEY")}),
-            "client_key is damaged",
+            "client_key is malformed",
         ),
-        (json!({"ca_cert": damaged}), "ca_cert has a damaged"),
+        (json!({"ca_cert": damaged}), "ca_cert contains a malformed"),
     ] {
         assert_says(&build(tls).unwrap_err(), &[part]);
     }

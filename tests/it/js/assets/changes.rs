@@ -111,7 +111,7 @@ async fn put_replaces_the_files_and_patch_refuses_a_folder() {
         &format!("http://{}", gateway.admin_addr()),
     ]);
     assert!(
-        patched.stderr.contains("a patch cannot have"),
+        patched.stderr.contains("a patch cannot set"),
         "{patched:?}"
     );
     run(&gateway, "put module site -f module.yaml");

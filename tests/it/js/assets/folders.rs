@@ -181,7 +181,7 @@ fn a_deployment_names_each_link_that_leaves_the_folder() {
             assert!(output.stderr.contains(part), "{part}: {output:?}");
         }
         assert_eq!(
-            output.stderr.matches("leaves the folder").count(),
+            output.stderr.matches("points outside the assets folder").count(),
             2,
             "{output:?}"
         );
@@ -209,7 +209,7 @@ async fn hidden_files_of_a_stored_module_are_not_served() {
 
 #[test]
 fn check_serve_and_dev_name_a_link_that_leaves_the_folder() {
-    const WARNING: &str = "leaves the folder";
+    const WARNING: &str = "points outside the assets folder";
     let linked = || {
         let dir = project()
             .file("notes.txt", "plan")

@@ -97,5 +97,5 @@ async fn a_node_without_a_majority_refreshes_by_itself() {
         reply.header("set-cookie").is_some()
     })
     .await;
-    first.wait_for_line("each node refreshes by itself");
+    first.wait_for_line("each node refreshes independently");
 }

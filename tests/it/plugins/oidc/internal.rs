@@ -85,5 +85,5 @@ async fn a_provider_that_knows_only_its_internal_name_gets_advice() {
     let gateway =
         Process::start(json!({"resources": oidc_proxy(upstream.url(), &provider, config)}));
     assert_eq!(Browser::new(gateway.addr()).open("/").await.status, 503);
-    gateway.wait_for_line("tell the provider its public URL");
+    gateway.wait_for_line("public URL (`KC_HOSTNAME`");
 }

@@ -16,7 +16,7 @@ async fn a_wrong_discovery_document_is_503_until_it_is_corrected() {
         Process::start(json!({"resources": oidc_proxy(upstream.url(), &provider, json!({}))}));
     let mut browser = Browser::new(gateway.addr());
     for (discovery, cause) in [
-        (json!({"issuer": "http://127.0.0.1"}), "calls itself"),
+        (json!({"issuer": "http://127.0.0.1"}), "reports the issuer"),
         (
             json!({"token_endpoint": "http://id.test/token"}),
             "does not use HTTPS",

@@ -114,7 +114,7 @@ async fn a_callback_host_without_the_plugin_gets_a_warning() {
         )
         .await;
         assert_eq!(
-            reply.text().contains("has no callback"),
+            reply.text().contains("no route serves the callback"),
             warns,
             "{hosts}: {}",
             reply.text()

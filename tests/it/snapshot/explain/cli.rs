@@ -67,7 +67,7 @@ async fn it_prints_a_tree_or_the_response_of_the_api() {
 │  ├─ access login
 │  └─ id = \u{1b}7
 ├─ other routes
-│  └─ all (/**): it takes only GET
+│  └─ all (/**): it accepts only GET
 ├─ plugins
 │  └─ key-auth (route): request_modifier
 ├─ body limit 64GiB
@@ -89,7 +89,7 @@ note: plugin `key-auth` can reject the request: the explanation checks no creden
         (&["POST"], 2, "expected [METHOD] URL"),
         (&["/", "-H", "hunter2"], 2, "expected NAME: VALUE"),
         (&["/", "--client-ip", "x"], 2, "--client-ip"),
-        (&["/", "--send"], 2, "address of the gateway"),
+        (&["/", "--send"], 2, "points to the gateway"),
         (&["/", "--token"], 2, "cannot be used with"),
         (&["ftp://a.test/"], 2, "the scheme must be"),
         (&["--token", "--ttl", "2h"], 2, "1h"),

@@ -47,9 +47,9 @@ async fn near_misses_come_before_routes_that_match_too() {
         json!({"name": "user", "path": "/users/{id}", "methods": ["GET"], "priority": 0, "access": "everyone", "params": {"id": "a b"}})
     );
     let expected = [
-        "write it takes only POST, PUT",
+        "write it accepts only POST, PUT",
         "beta it needs the header `x-beta`",
-        "paged it needs another value of the query parameter `page`",
+        "paged it requires a different value for the query parameter `page`",
         "slash it matches `/users/a%20b/`, with the trailing slash",
         "upper it matches `/Users/a%20b`, and paths are case-sensitive",
         "intern it is only for `intern.test`",
@@ -107,7 +107,7 @@ async fn each_rule_of_precedence_is_named() {
         (
             json!({"paths": ["/a/{x}"], "methods": ["GET"]}),
             json!({"paths": ["/a/{y}"]}),
-            "names its methods",
+            "lists its methods explicitly",
         ),
         (
             json!({"paths": ["/a/1"]}),
@@ -157,7 +157,7 @@ async fn a_request_without_a_route_gets_the_nearest_ones() {
     assert_eq!(others(&report), ["orders method"]);
     let report = explain(&gateway, json!({"method": "HEAD", "url": "/api/orders/7"})).await;
     assert_eq!(report["route"]["name"], "orders");
-    assert_note(&report, "the route for GET");
+    assert_note(&report, "the GET route");
 }
 
 #[tokio::test]
