@@ -21,9 +21,7 @@ use std::collections::BTreeSet;
 /// # Errors
 /// Returns a message with the error's location if the schema is invalid.
 pub fn compile(schema: &Value, formats: bool) -> Result<Validator, String> {
-    RecursionGuard::new(schema)
-        .run(&Value::Null, || build(schema, formats))
-        .ok_or("a chain of `$ref` is too long: refer to the final schema directly")?
+    recursion::with_compiler_stack(schema, || build(schema, formats))
 }
 
 fn build(schema: &Value, formats: bool) -> Result<Validator, String> {

@@ -13,6 +13,8 @@ use std::{panic, ptr, thread};
 
 /// The stack reserved for applying one subschema. It is sufficient for unoptimized builds.
 const STACK_PER_STEP: usize = 8 << 10;
+/// The compiler's stack frames are larger than the validator's.
+const STEPS_PER_COMPILED_SCHEMA: usize = 4;
 /// Up to this recursion depth, the validator runs on the caller's stack.
 const MAX_INLINE_STEPS: usize = 256;
 /// Limits a dedicated stack to 1 GiB of address space. Only the pages in use take memory.
@@ -30,19 +32,16 @@ pub struct RecursionGuard {
 impl RecursionGuard {
     /// Measures a schema, in time proportional to its size.
     pub fn new(schema: &Value) -> Self {
-        let id_keyword = match Draft::default().detect(schema) {
-            Draft::Draft4 => "id",
-            _ => "$id",
-        };
         let mut applicators = Vec::new();
         let mut has_nested_id = false;
-        let mut pending = vec![schema];
-        while let Some(part) = pending.pop() {
-            has_nested_id |= part[id_keyword].is_string() && !ptr::eq(part, schema);
+        let mut uses_draft_4 = false;
+        for part in objects(schema) {
+            uses_draft_4 |= Draft::default().detect(part) == Draft::Draft4;
+            let has_id = part["$id"].is_string() || uses_draft_4 && part["id"].is_string();
+            has_nested_id |= has_id && !ptr::eq(part, schema);
             if is_reference(part) || in_place_subschemas(part).next().is_some() {
                 applicators.push(part);
             }
-            pending.extend(children(part).filter(|child| child.is_object() || child.is_array()));
         }
         if !applicators.iter().copied().any(is_reference) {
             return Self::default();
@@ -66,24 +65,44 @@ impl RecursionGuard {
             0 => 0,
             height => height.saturating_mul(depth(value)),
         };
-        if steps <= MAX_INLINE_STEPS {
-            return Some(validate());
-        }
-        if steps > MAX_STEPS {
-            return None;
-        }
-        let builder = thread::Builder::new().stack_size(steps * STACK_PER_STEP);
-        Some(thread::scope(|scope| {
-            match builder.spawn_scoped(scope, &validate) {
-                Ok(thread) => thread
-                    .join()
-                    .unwrap_or_else(|error| panic::resume_unwind(error)),
-                // All nodes of a cluster must reach the same result, so a node that cannot start a
-                // thread must not reject the value.
-                Err(_) => validate(),
-            }
-        }))
+        (steps <= MAX_STEPS).then(|| with_stack(steps, validate))
     }
+}
+
+/// Calls `compile` on a stack that is large enough for `schema`. The compiler also follows the references in nested properties, so a single chain can include every subschema.
+pub(crate) fn with_compiler_stack<T: Send>(schema: &Value, compile: impl Fn() -> T + Sync) -> T {
+    if !objects(schema).any(is_reference) {
+        return compile();
+    }
+    let steps = objects(schema)
+        .count()
+        .saturating_mul(STEPS_PER_COMPILED_SCHEMA);
+    with_stack(steps.min(MAX_STEPS), compile)
+}
+
+fn with_stack<T: Send>(steps: usize, task: impl Fn() -> T + Sync) -> T {
+    if steps <= MAX_INLINE_STEPS {
+        return task();
+    }
+    let builder = thread::Builder::new().stack_size(steps * STACK_PER_STEP);
+    thread::scope(|scope| match builder.spawn_scoped(scope, &task) {
+        Ok(thread) => thread
+            .join()
+            .unwrap_or_else(|error| panic::resume_unwind(error)),
+        // All nodes of a cluster must reach the same result, so a node that cannot start a thread must not reject the value.
+        Err(_) => task(),
+    })
+}
+
+/// Iterates over all objects in a schema, parents first.
+fn objects(schema: &Value) -> impl Iterator<Item = &Value> {
+    let mut pending = vec![schema];
+    let values = std::iter::from_fn(move || {
+        let value = pending.pop()?;
+        pending.extend(children(value));
+        Some(value)
+    });
+    values.filter(|value| value.is_object())
 }
 
 fn depth(value: &Value) -> usize {
