@@ -178,7 +178,8 @@ impl Access {
         match primary {
             None => set_identity_headers(&authentication, headers)?,
             Some(_) if headers.contains_key(X_CONSUMER_USERNAME) => {}
-            // Ignore the error, because an application may have set an identity that is not a valid header value.
+            // Ignore the error, because an application may have set an identity that is not a valid
+            // header value.
             Some(primary) => drop(set_identity_headers(primary, headers)),
         }
         if is_authenticated || primary.is_none() {
@@ -271,7 +272,8 @@ pub fn omits_claim(claims: &Map<String, Value>, name: &str) -> bool {
     is_distributed || name == "groups" && claims.contains_key("hasgroups")
 }
 
-/// Credential cookies (`name=value`) that plugins have removed from the request. They are saved so that inner authentication plugins can still read them.
+/// Credential cookies (`name=value`) that plugins have removed from the request. They are saved so
+/// that inner authentication plugins can still read them.
 #[derive(Clone, Default)]
 struct HiddenCookies(SmallVec<[HeaderValue; 1]>);
 
@@ -381,7 +383,8 @@ pub fn hide_again(ctx: &Exchange, headers: &mut HeaderMap) {
 }
 
 impl Exchange {
-    /// Removes credentials that plugins stripped from other requests sent by the same handler. If a handler calls two services, the API key for the first must not leak to the second.
+    /// Removes credentials that plugins stripped from other requests sent by the same handler. If a
+    /// handler calls two services, the API key for the first must not leak to the second.
     pub(crate) fn remove_credentials_of_other_calls(&self, headers: &mut HeaderMap) {
         let cookies = self.request_locals().get::<HiddenCookies>().cloned();
         if let Some(HiddenCookies(mut others)) = cookies {
@@ -435,8 +438,8 @@ pub fn shown_path<'a>(ctx: &'a Exchange, path: &'a str) -> &'a str {
         .unwrap_or(path)
 }
 
-/// Replaces the request URI with `stripped_uri`, a copy that omits the credentials. [`shown_target`]
-/// still returns the original URI.
+/// Replaces the request URI with `stripped_uri`, a copy that omits the credentials.
+/// [`shown_target`] still returns the original URI.
 pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, stripped_uri: Uri) {
     let original_uri = std::mem::replace(target, stripped_uri);
     if ctx.call_var::<UriWithCredentials>().is_none() {

@@ -1,7 +1,9 @@
 //! Determines which properties of its first argument a function accesses. Used by `outline`.
 //!
 //! `(ctx) => ctx.response.ok` uses only `response`, while `(ctx) => log(ctx)` may use any property.
-//! The gateway omits data that is reported as unused, so the analysis must never miss a use. It therefore ignores scopes, and counts a variable that shadows the argument as the argument itself.
+//! The gateway omits data that is reported as unused, so the analysis must never miss a use. It
+//! therefore ignores scopes, and counts a variable that shadows the argument as the argument
+//! itself.
 
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};

@@ -1,10 +1,15 @@
-//! Protects against stack overflows in swc, which is recursive and would abort the process on deeply nested source. There are three safeguards:
+//! Protects against stack overflows in swc, which is recursive and would abort the process on
+//! deeply nested source. There are three safeguards:
 //!
-//! 1. The compiler thread's stack is sized from the token count, which is an upper bound on the recursion depth. Only the pages in use take memory.
-//! 2. A scanner limits bracket depth, which gives users a clear error and keeps actual stack use low. It is only a heuristic, because it must guess whether a `/` starts a regular expression.
-//! 3. After parsing, [`check`] limits the depth of the syntax tree. This catches chains such as `a + a + …`, which the parser builds in a loop but later passes visit recursively.
+//! 1. The compiler thread's stack is sized from the token count, which is an upper bound on the
+//!    recursion depth. Only the pages in use take memory.
+//! 2. A scanner limits bracket depth, which gives users a clear error and keeps actual stack use
+//!    low. It is only a heuristic, because it must guess whether a `/` starts a regular expression.
+//! 3. After parsing, [`check`] limits the depth of the syntax tree. This catches chains such as
+//!    `a + a + …`, which the parser builds in a loop but later passes visit recursively.
 //!
-//! For a large source, such as a bundle, that stack would exceed the available memory. The source is then split into [`Parts`], and the stack is sized for the largest part.
+//! For a large source, such as a bundle, that stack would exceed the available memory. The source
+//! is then split into [`Parts`], and the stack is sized for the largest part.
 
 use std::ops::Range;
 
@@ -154,7 +159,8 @@ fn stack_for(bytes: &[u8]) -> Option<usize> {
 }
 
 fn split_into_parts(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
-    // Do not split before `else` or `while`, which may continue the previous statement, or before `#`, which could be parsed as a shebang.
+    // Do not split before `else` or `while`, which may continue the previous statement, or before
+    // `#`, which could be parsed as a shebang.
     let continues = |rest: &[u8]| {
         ["else", "while", "#"]
             .iter()
@@ -479,7 +485,8 @@ impl Visit for DepthChecker {
         self.nest(node);
     }
     fn visit_ts_namespace_body(&mut self, node: &TsNamespaceBody) {
-        // Later passes take quadratic time for `namespace A.B.C…`, so weight each level to allow only about 100 of them.
+        // Later passes take quadratic time for `namespace A.B.C…`, so weight each level to allow
+        // only about 100 of them.
         self.level += MAX_TREE_DEPTH / 100;
         self.nest(node);
         self.level -= MAX_TREE_DEPTH / 100;

@@ -43,7 +43,8 @@ pub(crate) fn outline(module: &Module, lines: &LineIndex<'_>) -> Vec<Outline> {
         let members = parameters.first().and_then(|first| find_uses(first));
         let members = members.iter().flat_map(|first| &first.members);
         let calls = members.filter(|member| member.is_called);
-        // The property list is complete only if every occurrence except the declaration is a member access.
+        // The property list is complete only if every occurrence except the declaration is a member
+        // access.
         let second = match parameters.get(1) {
             Some(second) => find_uses(second)
                 .filter(|second| second.count == second.members.len() + 1)

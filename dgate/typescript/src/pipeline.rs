@@ -75,7 +75,8 @@ fn compile(
     if !is_script {
         errors.extend(scope::check(&module));
     }
-    // Lower accessors first, so that the resolver assigns scopes to the generated names and the decorator pass sees ordinary getters.
+    // Lower accessors first, so that the resolver assigns scopes to the generated names and the
+    // decorator pass sees ordinary getters.
     let has_accessors = accessor::lower(&mut module).unwrap_or_else(|accessor_errors| {
         errors.extend(accessor_errors);
         false
@@ -106,7 +107,8 @@ fn compile(
         };
         program.mutate(typescript(config, unresolved, top_level));
     }
-    // Collect imports and exports before the hygiene pass, which renames bindings and discards the marks on undeclared names.
+    // Collect imports and exports before the hygiene pass, which renames bindings and discards the
+    // marks on undeclared names.
     let mut transpiled = collect::collect(module_of(&program)?, unresolved, lines)?;
     transpiled.is_script = is_script;
     if let Some(query) = input.engine_query {

@@ -264,7 +264,8 @@ fn is_known(basic: &BasicCredential, password: &str) -> bool {
     }
 }
 
-/// Verifies a password. For an unknown user, `exists` is false and `basic` is another user's credential. Verification then takes the same time, but always fails.
+/// Verifies a password. For an unknown user, `exists` is false and `basic` is another user's
+/// credential. Verification then takes the same time, but always fails.
 async fn verify(
     basic: &BasicCredential,
     password: String,
@@ -338,7 +339,8 @@ impl Plugin for BasicAuth {
         self.anonymous.as_deref()
     }
 
-    /// The synchronous fast path. Defers to `request_modifier` if a password must be hashed or the users file must be checked for changes.
+    /// The synchronous fast path. Defers to `request_modifier` if a password must be hashed or the
+    /// users file must be checked for changes.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let proof = match read_credentials(ctx, req.headers()) {
             PresentedCredentials::Missing => Proof::Missing,

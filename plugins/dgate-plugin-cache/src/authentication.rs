@@ -1,6 +1,10 @@
-//! Decides whether a response can be stored, and which headers it varies by, when a module or request handler may perform authentication.
+//! Decides whether a response can be stored, and which headers it varies by, when a module or
+//! request handler may perform authentication.
 //!
-//! A cache hit skips the handler and therefore any access check that it makes. To prevent a bypass, the cache key includes the headers that the handler read, plus a *synthetic header*: a placeholder in the entry's `Vary` list that stands for a group of request headers, such as all credentials (see `custom_headers`).
+//! A cache hit skips the handler and therefore any access check that it makes. To prevent a bypass,
+//! the cache key includes the headers that the handler read, plus a *synthetic header*: a
+//! placeholder in the entry's `Vary` list that stands for a group of request headers, such as all
+//! credentials (see `custom_headers`).
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::PARTIAL_HEADERS;
@@ -12,7 +16,8 @@ use dgate_core::Next;
 use http::{HeaderMap, HeaderName, StatusCode};
 
 impl CacheableRequest {
-    /// Whether the handler forwarded the request. The response is then cached by the lookup between the handler and the service, not by this one.
+    /// Whether the handler forwarded the request. The response is then cached by the lookup between
+    /// the handler and the service, not by this one.
     pub(crate) fn was_forwarded(&self) -> bool {
         self.handler_report
             .as_ref()
@@ -101,7 +106,8 @@ impl CacheableRequest {
         if self.has_reached_handler() {
             return Some(CREDENTIALS);
         }
-        // A plugin added a credential to the request. It may belong to one user, or accompany a header that identifies one, so vary by both.
+        // A plugin added a credential to the request. It may belong to one user, or accompany a
+        // header that identifies one, so vary by both.
         if audience < self.identity_level {
             return Some(ADDED_CREDENTIALS);
         }

@@ -1,6 +1,9 @@
-//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's cache keys and builds responses from cached entries.
+//! Defines the state of a `cache` instance, and `CacheableRequest`, which computes a request's
+//! cache keys and builds responses from cached entries.
 //!
-//! Three hashes select an entry: `url` identifies the public URL, `origin` identifies the route and service that produce the response, and the variant key covers the request's values for the `Vary` headers.
+//! Three hashes select an entry: `url` identifies the public URL, `origin` identifies the route and
+//! service that produce the response, and the variant key covers the request's values for the
+//! `Vary` headers.
 
 use crate::conditions;
 use crate::config::CacheConfig;
@@ -45,7 +48,9 @@ pub(crate) struct CacheState {
 impl CacheState {
     pub(crate) fn new(config: CacheConfig, setup: &Setup) -> Result<Self, BoxError> {
         let max_size = config.max_size;
-        // Size the auxiliary tables in proportion to the cache: one URL generation per KiB, and one key with coalescing disabled per 8 KiB. Incomplete bodies may use a further quarter of `max_size`.
+        // Size the auxiliary tables in proportion to the cache: one URL generation per KiB, and one
+        // key with coalescing disabled per 8 KiB. Incomplete bodies may use a further quarter of
+        // `max_size`.
         let max_urls = (max_size.as_usize() / 1024).min(1 << 22);
         let per_consumer = config.per_consumer;
         let policy = Policy::new(config)?;
@@ -129,9 +134,11 @@ pub(crate) struct CacheableRequest {
     pub(crate) url: CacheKey,
     /// See [`Entry::origin`].
     pub(crate) origin: CacheKey,
-    /// The stricter of the request's identity levels before and after plugins ran. Determines which stored responses it may receive.
+    /// The stricter of the request's identity levels before and after plugins ran. Determines which
+    /// stored responses it may receive.
     pub(crate) identity_level: IdentityLevel,
-    /// The identity level without credentials added by the gateway. Determines whether a response can be stored.
+    /// The identity level without credentials added by the gateway. Determines whether a response
+    /// can be stored.
     pub(crate) client_identity_level: IdentityLevel,
     pub(crate) is_head: bool,
     /// Whether the `compress` plugin will process the response.
@@ -140,7 +147,8 @@ pub(crate) struct CacheableRequest {
     pub(crate) withheld_encodings: Option<HeaderValue>,
     /// Set if the next handler may authenticate the request.
     pub(crate) handler_report: Option<Arc<HandlerReport>>,
-    /// Defers caching the next handler's subrequests until that handler has responded. Set together with `handler_report`.
+    /// Defers caching the next handler's subrequests until that handler has responded. Set together
+    /// with `handler_report`.
     pub(crate) review: Option<Arc<Review>>,
     /// For a handler's subrequest, the review that the response must pass before it is stored.
     pub(crate) caller: Option<Arc<Review>>,
@@ -208,7 +216,8 @@ impl CacheableRequest {
         }
     }
 
-    /// Restores the client's original identity level if plugins only added a static credential and did not identify the client.
+    /// Restores the client's original identity level if plugins only added a static credential and
+    /// did not identify the client.
     pub(crate) fn ignore_added_credentials(&mut self, before_plugins: IdentityLevel) {
         if before_plugins == self.identity_level || self.ctx.is_personal() {
             return;

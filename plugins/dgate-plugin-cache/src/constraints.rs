@@ -60,7 +60,8 @@ pub(crate) struct HandlerConstraints {
     /// The `Vary` headers, with their values in the handler's request.
     vary: Vec<(HeaderName, Vec<HeaderValue>)>,
     tags: Vec<u8>,
-    /// Whether the handler's response is derived from its only subrequest. Otherwise, a subrequest might be an authentication check, which is cached only if its response specifies a lifetime.
+    /// Whether the handler's response is derived from its only subrequest. Otherwise, a subrequest
+    /// might be an authentication check, which is cached only if its response specifies a lifetime.
     uses_only_call: bool,
 }
 
@@ -101,8 +102,8 @@ impl HandlerConstraints {
         })
     }
 
-    /// Applies the constraints to the response of a subrequest with the headers `subrequest_headers`. Returns
-    /// `None` if the response must not be stored.
+    /// Applies the constraints to the response of a subrequest with the headers
+    /// `subrequest_headers`. Returns `None` if the response must not be stored.
     pub(crate) fn amend(
         &self,
         mut draft: EntryDraft,

@@ -127,7 +127,8 @@ impl Directives {
     }
 }
 
-/// Splits at commas and semicolons outside quotes. Semicolons are invalid here, but some servers send `max-age=60; private`, and missing `private` would leak the response.
+/// Splits at commas and semicolons outside quotes. Semicolons are invalid here, but some servers
+/// send `max-age=60; private`, and missing `private` would leak the response.
 pub(crate) fn split_list(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     let mut is_escaped = false;

@@ -197,7 +197,8 @@ impl Entry {
         const REF_COUNT_BYTES: u64 = 32;
         let head = &self.head;
         let shared_buffer = |size| allocation_size(size) + REF_COUNT_BYTES;
-        // The `http` crate stores standard header names without allocating. Assume that long names and `x-` names are custom.
+        // The `http` crate stores standard header names without allocating. Assume that long names
+        // and `x-` names are custom.
         let names = head
             .headers
             .iter()

@@ -1,6 +1,10 @@
-//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111 §4.3).
+//! Fetches a response from the upstream and stores it, or revalidates a stale entry (RFC 9111
+//! §4.3).
 //!
-//! A fetch may own a `Flight`, which concurrent requests for the same response wait for. If the response headers allow caching, they become an `EntryDraft`, which is stored once the body is complete. A handler's subrequest is stored only after *review*: the handler's own response must also allow caching.
+//! A fetch may own a `Flight`, which concurrent requests for the same response wait for. If the
+//! response headers allow caching, they become an `EntryDraft`, which is stored once the body is
+//! complete. A handler's subrequest is stored only after *review*: the handler's own response must
+//! also allow caching.
 
 use crate::cacheable::CacheableRequest;
 use crate::conditions::{PARTIAL_HEADERS, complete_length, etags_match};
@@ -74,7 +78,8 @@ fn failure_in(result: &Result<FetchOutcome, Error>) -> Option<Failure> {
     }
 }
 
-/// Returns how long to buffer the body. A response with neither a lifetime nor a length is probably an uncacheable stream, so it is not delayed.
+/// Returns how long to buffer the body. A response with neither a lifetime nor a length is probably
+/// an uncacheable stream, so it is not delayed.
 fn buffer_time(draft: &EntryDraft) -> Duration {
     if draft.reuse.source == LifetimeSource::Missing && declared_length(&draft.headers).is_none() {
         return Duration::ZERO;
@@ -191,7 +196,8 @@ impl Fetch {
         {
             review.conclude(&self.request_head, response);
         }
-        // A handler may deny access by throwing. Remove the stale entry, so that `stale-if-error` cannot serve it to the rejected client.
+        // A handler may deny access by throwing. Remove the stale entry, so that `stale-if-error`
+        // cannot serve it to the rejected client.
         if result.is_err()
             && self.cacheable.has_reached_handler()
             && let Some(stale) = self.stale.take()
@@ -455,7 +461,9 @@ impl Fetch {
             vary.push(header::COOKIE);
         }
         vary.extend(cacheable.synthetic_vary_header(reuse.audience, &self.next));
-        // If the gateway added a credential, later requests will carry it too, so raise the audience to let them match. This is safe because the credential is now part of the variant key.
+        // If the gateway added a credential, later requests will carry it too, so raise the
+        // audience to let them match. This is safe because the credential is now part of the
+        // variant key.
         reuse.audience = reuse.audience.max(cacheable.identity_level);
         if status != StatusCode::NO_CONTENT {
             headers.insert(header::CONTENT_LENGTH, body.len().into());
@@ -672,7 +680,8 @@ impl Fetch {
             StatusCode::NOT_MODIFIED | StatusCode::PARTIAL_CONTENT
         ) {
             self.explain_not_stored("the response is a 206 or a 304");
-            // Fetch the full response in the background, because conditional and range requests would otherwise never populate the cache.
+            // Fetch the full response in the background, because conditional and range requests
+            // would otherwise never populate the cache.
             if self.should_fetch_full_response(&response, tags) {
                 self.in_background();
             }

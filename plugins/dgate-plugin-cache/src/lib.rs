@@ -102,7 +102,8 @@ impl Plugin for Cache {
         Ok(Guard::Passed)
     }
 
-    /// Performs the cache lookup. Request handlers run after all request modifiers, so a cache hit cannot bypass an authentication plugin, regardless of plugin order.
+    /// Performs the cache lookup. Request handlers run after all request modifiers, so a cache hit
+    /// cannot bypass an authentication plugin, regardless of plugin order.
     async fn request_handler(&self, ctx: &Exchange, req: Request, next: Next) -> Flow<Response> {
         let client_request = ctx.call_var::<ClientRequest>().map(Arc::unwrap_or_clone);
         let client_request =

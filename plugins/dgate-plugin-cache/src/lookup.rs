@@ -1,8 +1,13 @@
-//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC 9111 §4).
+//! Serves a request from the cache, coalesces it with a concurrent request, or forwards it (RFC
+//! 9111 §4).
 //!
-//! Concurrent misses with the same key share one upstream fetch, called a *flight*. The first request (the leader) fetches, and the others (followers) wait and then repeat their lookup. If the response cannot be reused, the key is marked *unshared*, which disables coalescing for a while.
+//! Concurrent misses with the same key share one upstream fetch, called a *flight*. The first
+//! request (the leader) fetches, and the others (followers) wait and then repeat their lookup. If
+//! the response cannot be reused, the key is marked *unshared*, which disables coalescing for a
+//! while.
 //!
-//! If a request handler may authenticate, there are two lookups: an outer one for the client's request, and an inner one for the handler's subrequests.
+//! If a request handler may authenticate, there are two lookups: an outer one for the client's
+//! request, and an inner one for the handler's subrequests.
 
 use crate::cacheable::{CacheState, CacheableRequest, host, path_and_query};
 use crate::client_request::{ClientRequest, without_dropped_parameters};
@@ -138,12 +143,14 @@ pub(crate) async fn serve(
     // Record the miss now, so that it is logged even if the request fails or is cancelled.
     ctx.set_cache_result(CacheResult::Miss);
 
-    // Responses with `Set-Cookie` are never stored, so defer adding the load balancer's sticky session cookie until the cache has processed the response.
+    // Responses with `Set-Cookie` are never stored, so defer adding the load balancer's sticky
+    // session cookie until the cache has processed the response.
     let is_outermost = cacheable.caller.is_none();
     if is_outermost {
         HoldCookies::begin(ctx);
     }
-    // The miss path has a large future. Boxing it keeps it out of this function's future, which every cache hit would otherwise have to allocate and move.
+    // The miss path has a large future. Boxing it keeps it out of this function's future, which
+    // every cache hit would otherwise have to allocate and move.
     let mut response = Box::pin(miss(cacheable, cached_entry, directives, req, next)).await?;
     if is_outermost {
         HoldCookies::release(ctx, response.headers_mut());
@@ -286,7 +293,8 @@ async fn miss(
             return Ok(response);
         }
     }
-    // If a handler follows, do not fail yet, because the inner lookup may have a cached response for its subrequest.
+    // If a handler follows, do not fail yet, because the inner lookup may have a cached response
+    // for its subrequest.
     if directives.only_if_cached && cacheable.handler_report.is_none() {
         return Err(Error::new(ErrorKind::NotCached).into());
     }
@@ -384,7 +392,8 @@ async fn wait_or_fetch(
         {
             return Ok(stale_fallback.respond(req.headers(), failure));
         }
-        // The upstream may be slow for one user only, so share the leader's error only with requests from the same user.
+        // The upstream may be slow for one user only, so share the leader's error only with
+        // requests from the same user.
         if user != Some(cacheable.user_key(req.headers())) {
             break;
         }
@@ -446,7 +455,8 @@ async fn bypass(
     let mut response = next.run(req).await?;
     if !auth_handlers.is_subrequest() {
         remove_tags(response.headers_mut());
-        // An earlier handler may have sent another request through the cache, whose sticky session cookie is still deferred.
+        // An earlier handler may have sent another request through the cache, whose sticky session
+        // cookie is still deferred.
         HoldCookies::release(ctx, response.headers_mut());
     }
     let has_reached_a_service = || ctx.fallbacks().fixed == fallbacks.fixed;

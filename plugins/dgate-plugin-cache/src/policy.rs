@@ -23,7 +23,8 @@ pub(crate) struct Policy {
     pub(crate) max_wait: Duration,
 }
 
-/// How strongly a request identifies its client, from least to most. Higher levels restrict which responses can be stored and served.
+/// How strongly a request identifies its client, from least to most. Higher levels restrict which
+/// responses can be stored and served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum IdentityLevel {
     Anonymous,
@@ -107,7 +108,8 @@ fn parse_header_names(field: &str, list: &[String]) -> Result<Vec<HeaderName>, F
     list.iter().enumerate().map(name).collect()
 }
 
-/// Whether a `Cookie` header contains only the load balancer's sticky session cookie, which is not forwarded and so cannot affect the response.
+/// Whether a `Cookie` header contains only the load balancer's sticky session cookie, which is not
+/// forwarded and so cannot affect the response.
 fn is_only_sticky(ctx: &Exchange, line: &HeaderValue) -> bool {
     let sticky = ctx.route().and_then(|route| route.sticky_cookie.as_deref());
     sticky.is_some_and(|sticky| cookie_names(line).all(|name| name == sticky.as_bytes()))
@@ -376,7 +378,8 @@ impl Policy {
                 audience,
             });
         };
-        // Round down because `Date` has one-second resolution. Ignore `Date` for configured lifetimes, so that upstream clock skew cannot shorten them.
+        // Round down because `Date` has one-second resolution. Ignore `Date` for configured
+        // lifetimes, so that upstream clock skew cannot shorten them.
         let apparent_age = match explicit_lifetime {
             Some(_) => now.duration_since(sent_at).unwrap_or_default().as_secs(),
             None => 0,
@@ -480,7 +483,8 @@ fn time_until_expires(headers: &HeaderMap, sent_at: SystemTime) -> Option<Durati
     Some(expires_at.duration_since(sent_at).unwrap_or_default())
 }
 
-/// Returns the highest identity level at which a response with these directives may be shared (RFC 9111 §3.5).
+/// Returns the highest identity level at which a response with these directives may be shared (RFC
+/// 9111 §3.5).
 fn audience(directives: &Directives, explicit_lifetime: Option<Duration>) -> IdentityLevel {
     if directives.public {
         return IdentityLevel::Authenticated;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 /// Maximum number of pending responses per handler invocation.
 const MAX_PENDING: usize = 16;
 
-/// A callback that receives the handlers' constraints, or `None` if caching was denied. Returns whether it
-/// stored the response.
+/// A callback that receives the handlers' constraints, or `None` if caching was denied. Returns
+/// whether it stored the response.
 type StoreAfterReview = Box<dyn FnOnce(Option<&[Arc<HandlerConstraints>]>) -> bool + Send>;
 
 /// A complete response awaiting review by every enclosing handler.

@@ -22,7 +22,8 @@ impl Seed {
         let mut hasher = self.0.build_hasher();
         parts.hash(&mut hasher);
         let high = hasher.finish();
-        // Derive the second 64 bits as SipHash-128 does, by mixing in a constant and finalizing again. The internal state is wide enough to provide both halves.
+        // Derive the second 64 bits as SipHash-128 does, by mixing in a constant and finalizing
+        // again. The internal state is wide enough to provide both halves.
         hasher.write_u8(0xee);
         CacheKey::from(high) << 64 | CacheKey::from(hasher.finish())
     }

@@ -120,8 +120,8 @@ pub(crate) async fn compress(
     ))
 }
 
-/// Compresses a complete body, or reuses the cached result in `encoding_cache`. Returns `None` if the
-/// worker is overloaded.
+/// Compresses a complete body, or reuses the cached result in `encoding_cache`. Returns `None` if
+/// the worker is overloaded.
 async fn compress_or_reuse(
     rules: &CompressionRules,
     encoding: Encoding,
@@ -147,7 +147,8 @@ async fn compress_or_reuse(
     };
     let make = async {
         let compressed = compress_whole(rules, encoding, data.clone()).await;
-        // Copy into an exactly sized buffer. The cache accounts for length only, so spare capacity would be untracked memory.
+        // Copy into an exactly sized buffer. The cache accounts for length only, so spare capacity
+        // would be untracked memory.
         compressed.map(|compressed| Bytes::copy_from_slice(&compressed))
     };
     encoding_cache

@@ -163,7 +163,8 @@ impl CompressionRules {
         }
         let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
         if !list_items(headers, header::VARY).any(covers) {
-            // Merge all values into one `Vary` header, because some clients and caches read only the first.
+            // Merge all values into one `Vary` header, because some clients and caches read only
+            // the first.
             let names: Vec<_> = list_items(headers, header::VARY)
                 .chain([&b"Accept-Encoding"[..]])
                 .collect();

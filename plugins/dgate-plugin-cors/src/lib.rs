@@ -163,7 +163,8 @@ impl CorsLayer {
         let mut layer = cors::CorsLayer::new()
             .allow_credentials(config.allow_credentials)
             .allow_private_network(config.allow_private_network)
-            // Only `Origin` affects cacheable responses. Preflight responses also depend on other headers, but proxies do not cache them.
+            // Only `Origin` affects cacheable responses. Preflight responses also depend on other
+            // headers, but proxies do not cache them.
             .vary([header::ORIGIN]);
         layer = if config.allow_origins.iter().any(|entry| entry == "*") {
             layer.allow_origin(cors::Any).vary([])
@@ -269,7 +270,9 @@ fn case_variants(method: Method) -> impl Iterator<Item = Method> {
 impl Plugin for CorsLayer {
     const NAME: &'static str = "cors";
     const CACHE_ROLE: CacheRole = CacheRole::Outside;
-    // Browsers send preflights without credentials, so this plugin must respond before authentication can reject them. Only one instance applies, because two policies could conflict.
+    // Browsers send preflights without credentials, so this plugin must respond before
+    // authentication can reject them. Only one instance applies, because two policies could
+    // conflict.
     const DECIDES_ALONE: bool = true;
     type Config = CorsConfig;
 
@@ -305,7 +308,8 @@ pub struct Cors {
     ignores_preflights: bool,
 }
 
-/// Marks an `OPTIONS` request that must be forwarded. tower-http treats every `OPTIONS` request as a preflight, so the method is temporarily changed to `GET`.
+/// Marks an `OPTIONS` request that must be forwarded. tower-http treats every `OPTIONS` request as
+/// a preflight, so the method is temporarily changed to `GET`.
 #[derive(Clone, Copy)]
 struct ForwardedOptions;
 
@@ -344,7 +348,8 @@ impl Service<Request> for Cors {
             if let Some(preflight) = traced {
                 preflight.explain(response.headers());
             }
-            // For a disallowed origin, tower-http omits only `Access-Control-Allow-Origin`. Remove the other CORS headers too.
+            // For a disallowed origin, tower-http omits only `Access-Control-Allow-Origin`. Remove
+            // the other CORS headers too.
             if !response
                 .headers()
                 .contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN)
@@ -385,7 +390,8 @@ fn expose_grpc_status(headers: &mut HeaderMap) {
     }
 }
 
-/// Wraps pipeline errors in placeholder responses, because tower-http only adds CORS headers to responses. `Cors` unwraps the error afterwards.
+/// Wraps pipeline errors in placeholder responses, because tower-http only adds CORS headers to
+/// responses. `Cors` unwraps the error afterwards.
 #[derive(Clone, Debug)]
 struct ErrorsAsResponses(Pipeline);
 

@@ -62,7 +62,8 @@ impl Plugin for Csrf {
     }
 
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        // Check WebSocket handshakes even though they use GET, because they carry cookies and are not subject to CORS.
+        // Check WebSocket handshakes even though they use GET, because they carry cookies and are
+        // not subject to CORS.
         if req.method().is_safe() && !req.headers().contains_key(header::UPGRADE) {
             return Ok(Guard::Passed);
         }

@@ -61,7 +61,8 @@ impl Files {
         mut req: Request,
         next: Next,
     ) -> Flow<Response> {
-        // Some upstreams echo request headers, which would let a client choose the file to download.
+        // Some upstreams echo request headers, which would let a client choose the file to
+        // download.
         req.headers_mut().remove(&ACCEL_REDIRECT);
         let is_first = req.extensions_mut().insert(HasEarlierPrefix).is_none();
         let head = request_for_file(&req);

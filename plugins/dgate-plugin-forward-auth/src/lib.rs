@@ -363,7 +363,8 @@ impl ForwardAuth {
     }
 
     fn on_outage(&self, ctx: &Exchange, req: Request, error: Error) -> Flow<Request> {
-        // A client can trigger loop detection with forged headers, so applying `fail_open` here would allow an authentication bypass.
+        // A client can trigger loop detection with forged headers, so applying `fail_open` here
+        // would allow an authentication bypass.
         if error.kind() == ErrorKind::LoopDetected {
             return Err(error
                 .with_cause("the `forward-auth` plugin's `address` points to a route that also uses this plugin")

@@ -89,7 +89,8 @@ pub(crate) fn headers(
     headers.insert(METHOD, req.method().as_str().parse()?);
     headers.insert(PROTO, HeaderValue::from_static(scheme));
     headers.insert(URI, target.parse()?);
-    // Send the host that was used for routing. Many load balancers forward a client-supplied `X-Forwarded-Host`, which would let the client select another site's access rules.
+    // Send the host that was used for routing. Many load balancers forward a client-supplied
+    // `X-Forwarded-Host`, which would let the client select another site's access rules.
     let host = host(req);
     match &host {
         Some(host) => headers.insert(HOST, host.parse()?),

@@ -165,7 +165,8 @@ impl http_body::Body for VerifyingBody {
         let this = self.get_mut();
         while let Some((rest, digest)) = &mut this.unread {
             match ready!(Pin::new(rest).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
-                // Skip empty chunks. They would release the withheld chunk, which may be the last, before verification.
+                // Skip empty chunks. They would release the withheld chunk, which may be the last,
+                // before verification.
                 Some(Ok(Ok(data))) if data.is_empty() => continue,
                 Some(Ok(Ok(data))) => {
                     digest.update(&data);

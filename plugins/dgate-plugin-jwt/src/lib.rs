@@ -316,7 +316,8 @@ impl Jwt {
         }
     }
 
-    /// Refreshes the issuer's key set, unless it was fetched too recently, and then verifies the token.
+    /// Refreshes the issuer's key set, unless it was fetched too recently, and then verifies the
+    /// token.
     async fn verify_with_new_keys(&self, token: Option<&[u8]>) -> Result<Proof, Refused> {
         let text = token.ok_or(Rejected::Malformed)?;
         match &self.keys {

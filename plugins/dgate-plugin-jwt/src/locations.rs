@@ -90,7 +90,8 @@ impl TokenLocations {
         Ok(first)
     }
 
-    /// Extracts the token from a constant value that another plugin writes to the request field `place`.
+    /// Extracts the token from a constant value that another plugin writes to the request field
+    /// `place`.
     pub(crate) fn in_constant<'a>(
         &'a self,
         place: &Fact,

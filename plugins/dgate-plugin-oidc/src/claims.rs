@@ -62,7 +62,8 @@ pub(crate) fn carried_over(earlier: Claims, new: &Claims) -> Claims {
     }
 }
 
-/// Removes the `earlier` claims that the userinfo response (`extra`) replaces. An unchanged email address keeps its verification flags.
+/// Removes the `earlier` claims that the userinfo response (`extra`) replaces. An unchanged email
+/// address keeps its verification flags.
 pub(crate) fn supersede(earlier: &mut Claims, extra: &Claims) {
     let has_other_email = extra
         .get("email")

@@ -82,7 +82,8 @@ struct ForbiddenPage(Link);
 impl Plugin for Oidc {
     const NAME: &'static str = "oidc";
     const CACHE_ROLE: CacheRole = CacheRole::Shapes;
-    /// The plugin identifies the consumer, so it must run before a rollout that assigns traffic by consumer.
+    /// The plugin identifies the consumer, so it must run before a rollout that assigns traffic by
+    /// consumer.
     const CONSUMERS: bool = true;
     type Config = OidcConfig;
 

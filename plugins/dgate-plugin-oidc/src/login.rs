@@ -287,7 +287,9 @@ fn has_newer_attempt(site: &Site, jar: &CookieJar, name: &str) -> bool {
     names.any(|other| other.starts_with(ATTEMPT_PREFIX) && other > name)
 }
 
-/// Returns `Set-Cookie` values that delete sessions from earlier configurations. They may instead belong to a gateway on another port of this host, so they are deleted only if their total size exceeds one full cookie.
+/// Returns `Set-Cookie` values that delete sessions from earlier configurations. They may instead
+/// belong to a gateway on another port of this host, so they are deleted only if their total size
+/// exceeds one full cookie.
 fn remove_abandoned_sessions(clients: &Clients, site: &Site, jar: &CookieJar) -> Vec<HeaderValue> {
     const MAX_EXAMINED_COOKIES: usize = 64;
     let is_unknown = |name: &str| {

@@ -61,7 +61,8 @@ pub(crate) async fn refresh_if_due(
                 return SessionStatus::Ended;
             }
             RefreshOutcome::Postponed => {
-                // The refresh task also shortens the entry's TTL, but it may have finished before the entry was inserted.
+                // The refresh task also shortens the entry's TTL, but it may have finished before
+                // the entry was inserted.
                 client.history.settle(&session.id);
                 break;
             }

@@ -139,7 +139,8 @@ impl Session {
             None => None,
         };
         let claims_size = serde_json::to_vec(&claims).map_or(0, |json| json.len());
-        // A rough estimate: fixed overhead, the cookie and its decoded tokens, and the parsed claims, which are several times larger than their JSON.
+        // A rough estimate: fixed overhead, the cookie and its decoded tokens, and the parsed
+        // claims, which are several times larger than their JSON.
         let size = 1024 + 3 * cookie.len() + 8 * claims_size;
         Some(Self {
             id: session_id(cookie.as_bytes())?,

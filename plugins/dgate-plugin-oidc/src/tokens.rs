@@ -111,7 +111,8 @@ pub(crate) async fn refresh(
                     Jwt::parse(text).ok_or(Failure::Invalid("the token is malformed"))?;
                 new_claims = Some(claims);
             }
-            // The signing keys are unavailable. Continue with the old ID token, because failing would discard the new refresh token after the old one was consumed.
+            // The signing keys are unavailable. Continue with the old ID token, because failing
+            // would discard the new refresh token after the old one was consumed.
             Err(Failure::Unavailable(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -163,7 +164,8 @@ fn with_tokens(
         ForwardToken::Access => tokens.access_token.or(content.access_token),
         _ => None,
     };
-    // If the forwarded token cannot be renewed, end the session with it, so that the upstream never receives an expired token.
+    // If the forwarded token cannot be renewed, end the session with it, so that the upstream never
+    // receives an expired token.
     if content.refresh_token.is_none() && forward != ForwardToken::None {
         content.ends_at = content
             .ends_at

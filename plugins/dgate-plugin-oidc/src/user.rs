@@ -35,7 +35,8 @@ impl User {
     ) -> Option<Self> {
         let has_unknown_groups = omits_claim(&claims, &config.groups_claim);
         put_groups(&mut claims, &config.groups_claim);
-        // Without userinfo, the user probably has no groups, but that is not certain. Mark the claim as omitted, so that `acl` rejects the user wherever a `deny` list applies.
+        // Without userinfo, the user probably has no groups, but that is not certain. Mark the
+        // claim as omitted, so that `acl` rejects the user wherever a `deny` list applies.
         if lacks_userinfo && !claims.contains_key("groups") {
             claims.insert("_claim_names".to_owned(), json!({"groups": "userinfo"}));
         }

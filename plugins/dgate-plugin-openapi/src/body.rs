@@ -47,7 +47,8 @@ pub(crate) enum BodyCheck {
     Content(Recording, usize),
 }
 
-/// Whether the request appears to have a body. In HTTP/3, even a bodyless request's stream may still be open, so the headers decide.
+/// Whether the request appears to have a body. In HTTP/3, even a bodyless request's stream may
+/// still be open, so the headers decide.
 pub(crate) fn has_request_body(req: &Request) -> bool {
     !req.body().is_end_stream()
         && (req.version() != Version::HTTP_3

@@ -1,6 +1,9 @@
 //! Records a request body at the plugin's position, without reading it there.
 //!
-//! Validation runs after authentication, so that unauthenticated clients cannot make the gateway buffer a body. By then, another plugin may have transformed it. The body is therefore wrapped to keep a copy of the original bytes as they are read. If the validator reads them first, they are queued and forwarded unchanged.
+//! Validation runs after authentication, so that unauthenticated clients cannot make the gateway
+//! buffer a body. By then, another plugin may have transformed it. The body is therefore wrapped to
+//! keep a copy of the original bytes as they are read. If the validator reads them first, they are
+//! queued and forwarded unchanged.
 
 use bytes::{Bytes, BytesMut};
 use dgate_core::body::patient;
@@ -27,7 +30,8 @@ struct Recorder {
     queued_data: BytesMut,
     /// The trailers and errors that follow the data.
     final_frames: VecDeque<Result<Frame<Bytes>, Error>>,
-    /// The tasks waiting for data. The source stores only the most recent waker, so the task that receives a frame wakes the others.
+    /// The tasks waiting for data. The source stores only the most recent waker, so the task that
+    /// receives a frame wakes the others.
     readers: Vec<Waker>,
 }
 

@@ -124,7 +124,8 @@ fn policy_header(name: &str, count: Count, policy: AdvertisedPolicy) -> HeaderVa
         .expect("a word, two numbers and their punctuation are visible ASCII")
 }
 
-/// Builds the `RateLimit` value. Avoids `format!`, which takes five times as long, because this runs for every response.
+/// Builds the `RateLimit` value. Avoids `format!`, which takes five times as long, because this
+/// runs for every response.
 fn ratelimit_header(word: &str, remaining: u64, reset: u64) -> HeaderValue {
     let mut digits = itoa::Buffer::new();
     let mut text = Vec::with_capacity(64);

@@ -1,4 +1,6 @@
-//! Implements `scope: cluster`. Each node leases batches of tokens from a cluster-wide bucket and spends them locally. A *claim* is a node's request for tokens, and a *grant* is the reply. *Spare* tokens are claimed in advance for future requests.
+//! Implements `scope: cluster`. Each node leases batches of tokens from a cluster-wide bucket and
+//! spends them locally. A *claim* is a node's request for tokens, and a *grant* is the reply.
+//! *Spare* tokens are claimed in advance for future requests.
 //!
 //! Tokens leave the bucket before they are spent, so the average rate never exceeds the limit. A
 //! single window can exceed it by the tokens that nodes held when it began: at most a tenth of the
@@ -126,7 +128,8 @@ impl Lease {
 }
 
 impl Leases {
-    /// Creates the leases for a limit. For a rollout candidate, `live` is the current version, provided that it uses the same keys.
+    /// Creates the leases for a limit. For a rollout candidate, `live` is the current version,
+    /// provided that it uses the same keys.
     pub(crate) fn new(
         config: &RateLimitConfig,
         rate: Rate,
@@ -174,7 +177,8 @@ impl Leases {
         }
     }
 
-    /// Returns an unused token to this node's lease, unless the lease is already at its maximum size.
+    /// Returns an unused token to this node's lease, unless the lease is already at its maximum
+    /// size.
     pub(crate) fn refund(&self, key: u128) {
         if let Some(lease) = self.shard(key).get_mut(&key)
             && lease.tokens < self.max_spare.max(1)
@@ -183,7 +187,8 @@ impl Leases {
         }
     }
 
-    /// Returns an unused token to the cluster-wide bucket. The limit must also be enforced by a budget account, because tokens returned late could otherwise permit an excessive burst.
+    /// Returns an unused token to the cluster-wide bucket. The limit must also be enforced by a
+    /// budget account, because tokens returned late could otherwise permit an excessive burst.
     pub(crate) fn release(self: &Arc<Self>, key: u128) {
         let mut shard = self.shard(key);
         let lease = shard.entry(key).or_default();
@@ -230,7 +235,8 @@ impl Leases {
         let now = self.now();
         let mut shard = self.shard(key);
         if shard.len() >= KEYS_PER_SHARD && !shard.contains_key(&key) {
-            // Evicting idle leases is safe: the cluster stores the counts, so only spare tokens are lost.
+            // Evicting idle leases is safe: the cluster stores the counts, so only spare tokens are
+            // lost.
             shard.retain(|_, lease| lease.is_returning || !lease.waiting.is_empty());
         }
         let lease = shard.entry(key).or_default();
@@ -285,7 +291,8 @@ impl Leases {
         let used = source.claim(claim).await.map_or(0, |grant| grant.full);
         let used = self.rate.converted(used, previous.rate);
         if used > 0 {
-            // Claim everything from a bucket whose capacity is declared as `used`. This raises its usage to `used` but no further, so the claim is idempotent.
+            // Claim everything from a bucket whose capacity is declared as `used`. This raises its
+            // usage to `used` but no further, so the claim is idempotent.
             claim.bucket = key;
             claim.interval = 1;
             claim.capacity = used;

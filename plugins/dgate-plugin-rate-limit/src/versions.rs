@@ -79,7 +79,8 @@ impl OtherVersions {
     /// version.
     fn add_weight(&self, weight: u64) -> bool {
         let before = self.weights.fetch_add(weight, Relaxed);
-        // Count a request whenever the sum, rounded up, reaches the next whole request. Each node has its own sum, so rounding down would undercount on every node.
+        // Count a request whenever the sum, rounded up, reaches the next whole request. Each node
+        // has its own sum, so rounding down would undercount on every node.
         before.wrapping_sub(1) % FULL_WEIGHT + weight >= FULL_WEIGHT
     }
 }

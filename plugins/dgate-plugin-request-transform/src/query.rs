@@ -81,7 +81,9 @@ impl QueryOperations {
             && !operations.rename.iter().any(|(from, _)| *from == pair.name)
     }
 
-    /// Applies `rename`. All source parameters are marked first, so that `{a: b, b: a}` swaps them. If a source is missing from the original query, it can match the result of an earlier rename.
+    /// Applies `rename`. All source parameters are marked first, so that `{a: b, b: a}` swaps them.
+    /// If a source is missing from the original query, it can match the result of an earlier
+    /// rename.
     fn rename(&self, pairs: &mut Vec<Pair>) {
         let renames = &self.operations.rename;
         for pair in pairs.iter_mut() {

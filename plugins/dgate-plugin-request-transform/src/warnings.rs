@@ -101,7 +101,8 @@ fn is_credential(name: &str) -> bool {
     name == "authorization" || CREDENTIAL_SUFFIXES.iter().any(|end| name.ends_with(end))
 }
 
-/// Whether a value is the same for all requests. Templated credentials, such as a token copied from a cookie, need no warning because the client already controls them.
+/// Whether a value is the same for all requests. Templated credentials, such as a token copied from
+/// a cookie, need no warning because the client already controls them.
 fn is_constant(config: &RequestTransformConfig, text: &str) -> bool {
     !(config.placeholders
         && Template::parse(text, Escape::None)

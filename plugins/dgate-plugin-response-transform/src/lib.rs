@@ -376,7 +376,8 @@ impl Transforms {
         !self.text_rules.is_empty() || self.body.applies_to(&headers)
     }
 
-    /// Whether the full response corresponding to a 206 or 304 would be transformed. `is_likely_transformed` is the guess to use for a 304 without a media type.
+    /// Whether the full response corresponding to a 206 or 304 would be transformed.
+    /// `is_likely_transformed` is the guess to use for a 304 without a media type.
     fn changes_whole_body(&self, res: &Response, is_likely_transformed: bool) -> bool {
         if !self.selection.contains_with_status(res, StatusCode::OK) || is_encoded(res.headers()) {
             return false;
@@ -424,7 +425,9 @@ impl Transforms {
         if head.status == StatusCode::PARTIAL_CONTENT
             && range.is_some_and(|range| range.as_bytes().starts_with(b"bytes"))
         {
-            // The range was not replaced by a full response, because an inner layer set the media type afterwards. Fail, because the client would combine this range with transformed data and corrupt the file.
+            // The range was not replaced by a full response, because an inner layer set the media
+            // type afterwards. Fail, because the client would combine this range with transformed
+            // data and corrupt the file.
             return Err("`replace_text` cannot transform a partial response: remove `Range` with `request-transform`".into());
         }
         let searches = text::searches(&self.text_rules, ctx, &head.headers);

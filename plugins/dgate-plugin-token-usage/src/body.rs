@@ -63,7 +63,8 @@ struct MeteredBody {
     inner: Body,
     meter: Arc<Meter>,
     decoder: Option<Box<MultiGzDecoder<Decoded>>>,
-    /// Whether the client receives the decompressed stream without the usage event, instead of the original bytes.
+    /// Whether the client receives the decompressed stream without the usage event, instead of the
+    /// original bytes.
     filters_stream: bool,
     has_ended: bool,
     /// Whether to keep reading for the usage event after the client drops the body.

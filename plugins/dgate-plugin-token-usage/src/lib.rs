@@ -116,7 +116,8 @@ impl Plugin for TokenUsage {
             .extensions_mut()
             .get_or_insert_default::<OuterInstance>();
         outer.prices.insert(0, self.prices.clone());
-        // Meter each of a module's upstream calls separately, because a module can make several and discard their responses.
+        // Meter each of a module's upstream calls separately, because a module can make several and
+        // discard their responses.
         let plugin = self.clone();
         Next::wrap_module_calls(&mut req, move |ctx, req, next| {
             let plugin = plugin.clone();
@@ -152,7 +153,8 @@ impl TokenUsage {
         let outer = req.extensions().get::<OuterInstance>();
         let outer_requested_usage = outer.is_some_and(|outer| outer.requested_usage);
         let mut requested_usage = false;
-        // The innermost instance is specific to the provider, so it may remove an option that an outer instance added.
+        // The innermost instance is specific to the provider, so it may remove an option that an
+        // outer instance added.
         if api == Api::Completions && (self.ask_for_usage || outer_requested_usage) {
             let is_changed = request::set_usage_option(ctx, &mut req, self.ask_for_usage).await?;
             requested_usage = is_changed && self.ask_for_usage;
@@ -172,7 +174,8 @@ impl TokenUsage {
     }
 }
 
-/// Whether the provider may bill a failed call because the model started processing it. Providers do not bill their own error responses.
+/// Whether the provider may bill a failed call because the model started processing it. Providers
+/// do not bill their own error responses.
 fn may_be_billed(failed: &Result<Response, BoxError>) -> bool {
     match failed {
         // A proxy in front of the model timed out. Cloudflare uses 524 for this.

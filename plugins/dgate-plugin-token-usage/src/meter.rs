@@ -1,6 +1,10 @@
-//! Reports the token usage of one LLM call to the access log, metrics and budgets, even if the call fails or is cancelled.
+//! Reports the token usage of one LLM call to the access log, metrics and budgets, even if the call
+//! fails or is cancelled.
 //!
-//! Meters can be nested: a route's *outer* meter wraps a module, and each upstream call that the module makes has an *inner* meter. The outer meter skips usage that inner meters have counted. A *lost attempt* is an upstream attempt that received no response, but whose prompt may still be billed.
+//! Meters can be nested: a route's *outer* meter wraps a module, and each upstream call that the
+//! module makes has an *inner* meter. The outer meter skips usage that inner meters have counted. A
+//! *lost attempt* is an upstream attempt that received no response, but whose prompt may still be
+//! billed.
 
 use crate::TokenUsage;
 use crate::accuracy::{self, Accuracy};
@@ -174,7 +178,9 @@ impl Meter {
     fn is_counted_by_inner_meter(&self, state: &MeterState) -> bool {
         let inner = *self.inner_calls.lock();
         if inner.started == inner.failed {
-            // No inner call succeeded. If the response names a model or reports usage, the module may have called another provider with `fetch`, so this meter counts it. Otherwise, a response after failed calls is a static fallback and costs nothing.
+            // No inner call succeeded. If the response names a model or reports usage, the module
+            // may have called another provider with `fetch`, so this meter counts it. Otherwise, a
+            // response after failed calls is a static fallback and costs nothing.
             return inner.started > 0
                 && state.tracker.reported.model.is_none()
                 && !state.tracker.has_usage();

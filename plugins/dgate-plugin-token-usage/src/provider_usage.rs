@@ -198,7 +198,8 @@ impl ReportedUsage {
             .rfind(|step| step["type"] == "fallback_message")
         {
             primary_type = "fallback_message";
-            // The stream's first event names the model that declined the request, so use the fallback model's name instead.
+            // The stream's first event names the model that declined the request, so use the
+            // fallback model's name instead.
             if let Some(model) = fallback["model"].as_str() {
                 self.model = Some(model.to_owned());
             }

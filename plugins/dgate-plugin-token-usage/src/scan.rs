@@ -260,7 +260,8 @@ impl Scanner {
 
     fn add_to_string(&mut self, part: &[u8]) {
         self.string_size += part.len();
-        // Base64 data and URLs contain no spaces, quotes or non-ASCII characters, so any of these indicates text.
+        // Base64 data and URLs contain no spaces, quotes or non-ASCII characters, so any of these
+        // indicates text.
         self.looks_like_text =
             self.looks_like_text || memchr::memchr2(b' ', b'"', part).is_some() || !part.is_ascii();
         if self.key == Key::Media && self.looks_like_text {

@@ -131,7 +131,10 @@ async fn errors_name_the_proxy_and_not_its_password() {
             "http://ann:hunter2@ADDR".to_owned(),
             "407 Proxy Authentication Required: check the user and the password",
         ),
-        (format!("ann:hunter2@{}", closed.addr()), "(from HTTPS_PROXY): "),
+        (
+            format!("ann:hunter2@{}", closed.addr()),
+            "(from HTTPS_PROXY): ",
+        ),
         (
             "socks5://ann:hunter2@ADDR".to_owned(),
             "HTTPS_PROXY is invalid",

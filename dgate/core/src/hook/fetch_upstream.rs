@@ -1,6 +1,8 @@
 //! `fetch_upstream`: selects the target of a call's attempts.
 //!
-//! A *call* is one pass through the middleware stack, and may make several upstream attempts. The selection is stored in the call, either as a fixed target or as hooks that run before each attempt, so it persists across retries.
+//! A *call* is one pass through the middleware stack, and may make several upstream attempts. The
+//! selection is stored in the call, either as a fixed target or as hooks that run before each
+//! attempt, so it persists across retries.
 //!
 //! ```
 //! use dgate_core::{Exchange, Flow, Target, hook::FetchUpstreamLayer};
@@ -78,7 +80,8 @@ pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
     ctx.report_upstream_selector();
     let mut locals = ctx.locals();
     let recorded = locals.get_or_insert_default::<DeferredHooks>();
-    // Avoid duplicates, because an application's `Answer` may send a request through the same layer twice.
+    // Avoid duplicates, because an application's `Answer` may send a request through the same layer
+    // twice.
     if !recorded
         .hooks
         .iter()
@@ -145,7 +148,8 @@ fn run_hook(
     mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
     let ctx = Exchange::ensure(&mut req);
-    // Notify outer caches even if the hook selects nothing this time. It may select a target for another request, and a cache hit would bypass it.
+    // Notify outer caches even if the hook selects nothing this time. It may select a target for
+    // another request, and a cache hit would bypass it.
     if let Some(outer) = ctx.parent() {
         outer.report_upstream_selector();
     }

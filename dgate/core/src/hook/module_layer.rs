@@ -128,7 +128,8 @@ impl<S: Inner> Layer<S> for ModuleLayer {
 /// futures.
 struct TraceableModule {
     untraced: Module,
-    /// Built on first use and then reused, because the exchange deduplicates handlers by memory address and would treat a new instance as a different handler.
+    /// Built on first use and then reused, because the exchange deduplicates handlers by memory
+    /// address and would treat a new instance as a different handler.
     traced: OnceLock<Box<Module>>,
     kind: &'static str,
 }

@@ -51,7 +51,8 @@ impl RangeRequest {
         Request::from_parts(head, body)
     }
 
-    /// Records that the range request failed, even if a hook later hides the failure. Quotas may not have counted a failed request, so the repeated request must not be exempt from them.
+    /// Records that the range request failed, even if a hook later hides the failure. Quotas may
+    /// not have counted a failed request, so the repeated request must not be exempt from them.
     pub(super) fn mark_failed(&self) {
         self.has_failed.store(true, Relaxed);
     }

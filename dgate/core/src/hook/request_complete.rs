@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The time limit for native hooks. They run after the response, so a client disconnect would never cancel a hook that hangs.
+/// The time limit for native hooks. They run after the response, so a client disconnect would never
+/// cancel a hook that hangs.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Registers the completion hook for each request that enters `inner`.
@@ -56,7 +57,8 @@ impl Answer for RegisterCompletion {
     }
 }
 
-/// Copies a request head without its extensions. They contain the exchange, which will own the copy, so including them would create a reference cycle.
+/// Copies a request head without its extensions. They contain the exchange, which will own the
+/// copy, so including them would create a reference cycle.
 fn copy_head(req: &Request) -> Parts {
     let (mut head, ()) = http::Request::new(()).into_parts();
     head.method = req.method().clone();
@@ -71,7 +73,8 @@ struct PendingHook {
     hooks: Arc<dyn Hooks>,
     head: Parts,
     request_size: RequestSize,
-    /// Saved for spawning the hook, because the response may be dropped on a thread without a runtime.
+    /// Saved for spawning the hook, because the response may be dropped on a thread without a
+    /// runtime.
     runtime: Option<Handle>,
     /// Taken early, because the connection that provides it may close before the request ends.
     _shutdown_token: Option<Arc<()>>,

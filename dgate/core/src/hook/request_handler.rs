@@ -104,7 +104,9 @@ impl Handler for Arc<dyn Hooks> {
         Box::pin(async move {
             let flow = self.request_handler_with_next(&ctx, req, next).await;
             match flow {
-                // Verify that a 206 body still matches its range. Built-in handlers such as `cache` are exempt, because they only relay the upstream's response and must not be blamed if it is inconsistent.
+                // Verify that a 206 body still matches its range. Built-in handlers such as `cache`
+                // are exempt, because they only relay the upstream's response and must not be
+                // blamed if it is inconsistent.
                 Ok(part)
                     if part.status() == StatusCode::PARTIAL_CONTENT && !self.admits_everybody() =>
                 {

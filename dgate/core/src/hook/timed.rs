@@ -20,7 +20,8 @@ pub(super) struct TracedHooks {
 }
 
 impl TracedHooks {
-    /// Starts a hook's span. It is named after the phase, because hooks have different names in Rust and JavaScript.
+    /// Starts a hook's span. It is named after the phase, because hooks have different names in
+    /// Rust and JavaScript.
     fn begin(&self, ctx: &Exchange, phase: Phase) -> HookSpan {
         let name = self.hooks.name();
         let mut timing = ctx
@@ -103,7 +104,8 @@ impl Hooks for TracedHooks {
             span.trace(Step::set_optional);
         }
         match (flow, span) {
-            // Discard the span to avoid a duplicate: `request_modifier` runs next and records one with the same name.
+            // Discard the span to avoid a duplicate: `request_modifier` runs next and records one
+            // with the same name.
             (Ok(Guard::Undecided), HookSpan(Some(timing))) => {
                 timing.discard();
                 Ok(Guard::Undecided)

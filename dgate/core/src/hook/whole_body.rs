@@ -69,7 +69,8 @@ impl<F: Fn(&Response) -> bool + Send + Sync + 'static> Handler for WholeBody<F> 
         let mut unconditional_head = head.clone();
         remove_partial_headers(&mut unconditional_head.headers);
         if !is_empty(&body) {
-            // A request with a body cannot be repeated, so ask for the full response on the first attempt.
+            // A request with a body cannot be repeated, so ask for the full response on the first
+            // attempt.
             return next.forward(Request::from_parts(unconditional_head, body));
         }
         Box::pin(async move {

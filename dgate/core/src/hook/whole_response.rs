@@ -151,7 +151,8 @@ async fn partial_or_full_response(
     partial_response: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
     let partial_response = partial_response.await;
-    // After a 416, fetch the full body too: a module may lengthen it enough to contain the requested range.
+    // After a 416, fetch the full body too: a module may lengthen it enough to contain the
+    // requested range.
     let original_length = partial_response
         .as_ref()
         .ok()
@@ -159,7 +160,8 @@ async fn partial_or_full_response(
     if original_length.is_some() {
         request_full_response(&ctx);
     }
-    // Quotas may not have counted a request that got 416, so its repetition must not be exempt from them.
+    // Quotas may not have counted a request that got 416, so its repetition must not be exempt from
+    // them.
     let was_served = original_length.is_none();
     let Some(full_response) = request.repeat(was_served) else {
         return partial_response;

@@ -111,7 +111,8 @@ pub(crate) struct BodyOverflow(Option<Arc<OnceLock<String>>>);
 
 impl BodyOverflow {
     pub(crate) fn watch(req: &mut Request) -> Self {
-        // A body of known length needs no monitoring, because the limit layer rejects it before the service is called.
+        // A body of known length needs no monitoring, because the limit layer rejects it before the
+        // service is called.
         if req.body().size_hint().exact().is_some() {
             return Self(None);
         }

@@ -1,6 +1,9 @@
 //! A pipeline that forwards the readiness of its innermost service.
 //!
-//! Tower requires `call` to reach the same service instance that `poll_ready` was called on. The plugin's layers cannot be rebuilt around that instance for each request, because they may hold state. Instead, `call` stores the polled instance in the exchange as a *reservation*, and the innermost stage of the pipeline retrieves it.
+//! Tower requires `call` to reach the same service instance that `poll_ready` was called on. The
+//! plugin's layers cannot be rebuilt around that instance for each request, because they may hold
+//! state. Instead, `call` stores the polled instance in the exchange as a *reservation*, and the
+//! innermost stage of the pipeline retrieves it.
 
 use super::compat::ServiceShape;
 use super::foreign::{self, Recipient, take_polled};
@@ -37,7 +40,8 @@ impl HookService {
                 readiness: None,
             };
         }
-        // The shape determines where deferred request handlers run. It matters only if an outer layer, such as a global plugin, has deferred a handler.
+        // The shape determines where deferred request handlers run. It matters only if an outer
+        // layer, such as a global plugin, has deferred a handler.
         let shape = ServiceShape::from_service(&service);
         let innermost = Arc::new(InnerService {
             service: service.clone(),
@@ -127,7 +131,8 @@ impl<S: Inner> Readiness for Instance<S> {
             .push(Arc::downgrade(&reservation));
         let response = stack.answer(req);
         Box::pin(async move {
-            // The future owns the reservation, so that any capacity acquired by `poll_ready` is released even if a hook responds without calling the inner service.
+            // The future owns the reservation, so that any capacity acquired by `poll_ready` is
+            // released even if a hook responds without calling the inner service.
             let _reservation = reservation;
             response.await
         })

@@ -281,7 +281,8 @@ pub(crate) fn defer(ctx: &Exchange, handler: &Arc<dyn Handler>) {
     }
     let mut locals = ctx.locals();
     let PendingHandlers(pending) = locals.get_or_insert_default();
-    // Avoid duplicates, because an application's `Answer` may send a request through the same layer twice.
+    // Avoid duplicates, because an application's `Answer` may send a request through the same layer
+    // twice.
     if !pending
         .iter()
         .any(|existing| Arc::ptr_eq(existing, handler))
@@ -323,7 +324,8 @@ fn has_pending(ctx: &Exchange) -> bool {
     ctx.has_deferred_hook() && ctx.locals().get::<PendingHandlers>().is_some()
 }
 
-/// Returns how many times [`first_deferred`] has returned a handler, or `None` if no handler is pending.
+/// Returns how many times [`first_deferred`] has returned a handler, or `None` if no handler is
+/// pending.
 pub(super) fn handler_run_count(ctx: &Exchange) -> Option<u32> {
     has_pending(ctx).then(|| ctx.handler_runs())
 }
@@ -338,7 +340,10 @@ pub(super) fn awaits_authentication(ctx: &Exchange) -> bool {
 
 /// Calls a handler immediately, with `inner` as its [`Next`].
 ///
-/// Outer layers, such as global plugins, may have deferred their handlers. Any that may authenticate must run first, because `handler` could otherwise respond to an unauthenticated client. A cache stays deferred, because a cache hit would bypass authentication in `handler` or an inner layer.
+/// Outer layers, such as global plugins, may have deferred their handlers. Any that may
+/// authenticate must run first, because `handler` could otherwise respond to an unauthenticated
+/// client. A cache stays deferred, because a cache hit would bypass authentication in `handler` or
+/// an inner layer.
 pub(crate) fn call_in_place(
     handler: Arc<dyn Handler>,
     ctx: Exchange,
@@ -365,7 +370,8 @@ pub(crate) fn call_in_place(
     .forward(req)
 }
 
-/// Defers handlers again, to the end of `inner`. This is needed because `Next` clears the pending handlers when it starts a child call.
+/// Defers handlers again, to the end of `inner`. This is needed because `Next` clears the pending
+/// handlers when it starts a child call.
 struct DeferAgain {
     deferred: Vec<Arc<dyn Handler>>,
     inner: Pipeline,

@@ -1,8 +1,11 @@
 //! Statically typed middleware for the upstream path, which is boxed only once per request.
 //!
-//! A tower service owns its request and its future, so a retry layer would have to copy the request head and clone the inner stack for each attempt. A [`Step`] is like a service, but borrows both the request and the inner stack, so a whole stack of steps compiles to one future.
+//! A tower service owns its request and its future, so a retry layer would have to copy the request
+//! head and clone the inner stack for each attempt. A [`Step`] is like a service, but borrows both
+//! the request and the inner stack, so a whole stack of steps compiles to one future.
 //!
-//! Layers such as retry and timeout are implemented once, as steps. To act as a tower service, a layer wraps [`TowerStep`], which adapts the inner tower service.
+//! Layers such as retry and timeout are implemented once, as steps. To act as a tower service, a
+//! layer wraps [`TowerStep`], which adapts the inner tower service.
 
 use super::{Inner, call_when_ready};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};

@@ -1,6 +1,9 @@
 //! Reveals, hides and redacts the credentials that an authentication module declares.
 //!
-//! To *hide* a credential is to remove it from the request and save it in the exchange, so that the upstream does not receive it. A native plugin does that with [`hide`], and reads saved values with [`shown`]. A module can see only its request, so the gateway *reveals* hidden credentials by putting them back for the duration of the hook.
+//! To *hide* a credential is to remove it from the request and save it in the exchange, so that the
+//! upstream does not receive it. A native plugin does that with [`hide`], and reads saved values
+//! with [`shown`]. A module can see only its request, so the gateway *reveals* hidden credentials
+//! by putting them back for the duration of the hook.
 
 use super::role::{Fact, Login};
 use crate::authenticate::{hide, hide_in_target, record_hidden_cookies, shown, shown_target};

@@ -1,8 +1,14 @@
 //! Converts errors to responses *early*, inside the middleware stack.
 //!
-//! Normally an error propagates as `Err` to the outermost layer, which renders it. Layers such as CORS, compression and metrics must also process error responses, so they render the error themselves. The response carries the typed error in its extensions, where the access log, error handlers and retries can retrieve it. It also carries an `Ending`, which names the component that failed.
+//! Normally an error propagates as `Err` to the outermost layer, which renders it. Layers such as
+//! CORS, compression and metrics must also process error responses, so they render the error
+//! themselves. The response carries the typed error in its extensions, where the access log, error
+//! handlers and retries can retrieve it. It also carries an `Ending`, which names the component
+//! that failed.
 //!
-//! The *handler depth* is the number of request handlers that have forwarded the request with `Next::run`. At depth 0, a response goes to the client. At a greater depth, it goes to a handler, which may return it or discard it.
+//! The *handler depth* is the number of request handlers that have forwarded the request with
+//! `Next::run`. At depth 0, a response goes to the client. At a greater depth, it goes to a
+//! handler, which may return it or discard it.
 
 use super::{Ending, problem, problem_exposed};
 use crate::body::{BoxError, Response};
@@ -31,7 +37,8 @@ pub fn respond_early(ctx: &Exchange, error: BoxError, expose_details: bool) -> R
         .extensions_mut()
         .insert(Ending::from_error(ctx, &error));
     let slot = ErrorSlot::new(error);
-    // Inside a request handler, the response may still be discarded, so the error must not be logged yet. `adopt_response` records it if the handler returns this response.
+    // Inside a request handler, the response may still be discarded, so the error must not be
+    // logged yet. `adopt_response` records it if the handler returns this response.
     if ctx.handler_depth() == 0 {
         ctx.set_last_error(slot.clone());
     }
@@ -83,14 +90,17 @@ pub fn complete_handled(ctx: &Exchange, callback: ResponseCallback) {
     callbacks.push((ctx.handler_depth(), callback));
 }
 
-/// Marks a response as produced by an error handler, and runs the registered callbacks. `ending` describes the original error.
+/// Marks a response as produced by an error handler, and runs the registered callbacks. `ending`
+/// describes the original error.
 pub(crate) fn mark_handled(ctx: &Exchange, response: &mut Response, ending: Ending) {
     response.extensions_mut().insert(FromErrorHandler);
     response.extensions_mut().insert(ending);
     run_callbacks(ctx, response);
 }
 
-/// Runs the callbacks registered at the current handler depth or deeper. Callbacks registered outside the enclosing request handler wait until that handler returns this response, because it may return a different one.
+/// Runs the callbacks registered at the current handler depth or deeper. Callbacks registered
+/// outside the enclosing request handler wait until that handler returns this response, because it
+/// may return a different one.
 fn run_callbacks(ctx: &Exchange, response: &mut Response) {
     let ready_callbacks: Vec<_> = match ctx.request_locals().get_mut() {
         Some(ResponseCallbacks(callbacks)) => callbacks
@@ -103,7 +113,9 @@ fn run_callbacks(ctx: &Exchange, response: &mut Response) {
     }
 }
 
-/// Processes the response that a request handler returned. If it is an error response from `Next::run`, runs the callbacks and records the error, which were both postponed in case the handler discarded it.
+/// Processes the response that a request handler returned. If it is an error response from
+/// `Next::run`, runs the callbacks and records the error, which were both postponed in case the
+/// handler discarded it.
 #[inline]
 pub(crate) fn adopt_response(ctx: &Exchange, response: &mut Response) {
     if response.extensions().is_empty() {
@@ -132,7 +144,9 @@ pub fn is_early(response: &Response) -> bool {
 
 /// Returns whether this is an error response that a module received from `ctx.next` and returned.
 ///
-/// Without the module, outer layers would have seen an `Err` instead of a response. A layer that ignores errors should therefore ignore this response too, so that adding a pass-through module to a route does not change its error responses.
+/// Without the module, outer layers would have seen an `Err` instead of a response. A layer that
+/// ignores errors should therefore ignore this response too, so that adding a pass-through module
+/// to a route does not change its error responses.
 pub fn is_relayed_error(response: &Response) -> bool {
     let marker = response.extensions().get::<EarlyErrorResponse>();
     marker.is_some_and(|marker| marker.is_relayed)

@@ -120,7 +120,8 @@ pub(crate) fn write_responder(ctx: &Exchange, has_upstream_response: bool, out: 
     }
     let source = ctx.response_source();
     match ctx.cache_result() {
-        // A stale response comes from the cache even if an upstream or handler was called, because the cache did not use that result.
+        // A stale response comes from the cache even if an upstream or handler was called, because
+        // the cache did not use that result.
         Some(CacheResult::Stale) => return out.extend_from_slice(b"cache"),
         _ if source.is_replaced() => {}
         Some(CacheResult::Hit) => return out.extend_from_slice(b"cache"),

@@ -64,8 +64,8 @@ impl RequestCopies {
         "busy",
     ];
 
-    /// Creates a request mirror that sends `shadow_header` in `X-DGate-Shadow` and copies bodies of up to
-    /// `max_body` bytes. `report` receives one of [`Self::RESULTS`] for each request.
+    /// Creates a request mirror that sends `shadow_header` in `X-DGate-Shadow` and copies bodies of
+    /// up to `max_body` bytes. `report` receives one of [`Self::RESULTS`] for each request.
     pub fn new(
         shadow_header: HeaderValue,
         max_body: u64,

@@ -97,8 +97,8 @@ pub struct Owner {
 }
 
 impl Copies {
-    /// Creates the state for shadow requests that send `shadow_header` in `X-DGate-Shadow`. They run only
-    /// while an [`Owner`] exists.
+    /// Creates the state for shadow requests that send `shadow_header` in `X-DGate-Shadow`. They
+    /// run only while an [`Owner`] exists.
     pub fn new(shadow_header: HeaderValue) -> Arc<Self> {
         Arc::new(Self {
             shadow_header,

@@ -1,5 +1,6 @@
 //! The concurrency limiter behind `max_inflight` and the `concurrency-limit` plugin. Each request
-//! acquires a slot or waits in a queue. `Places` is the pool of slots, a `Place` is a permit for one slot, and an `Allowance` holds the configured limits.
+//! acquires a slot or waits in a queue. `Places` is the pool of slots, a `Place` is a permit for
+//! one slot, and an `Allowance` holds the configured limits.
 //!
 //! During a rollout, the live and candidate versions share the slots. Each version stays within its
 //! own limit, and their total stays within the higher limit. Some slots are reserved for the live

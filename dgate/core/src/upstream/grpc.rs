@@ -59,7 +59,8 @@ async fn attribute_errors(
     if is_error && response.extensions().get::<Substitute>().is_none() {
         response.extensions_mut().insert(FromService);
     }
-    // The request body holds the only other reference to the slot, and is dropped when the upload ends. If it is gone and left no error, the upload can no longer fail.
+    // The request body holds the only other reference to the slot, and is dropped when the upload
+    // ends. If it is gone and left no error, the upload can no longer fail.
     let is_complete = Arc::strong_count(&failure) == 1 && failure.get().is_none();
     if is_complete || response.body().is_end_stream() {
         return Ok(response);

@@ -57,7 +57,8 @@ pub(super) fn check_source(
     req: Request,
 ) -> Result<Request, ApiError> {
     let policy = shared.policy.load();
-    // Public endpoints (the health probes) skip the allowlist, because load balancers may connect from any address and the probes reveal no configuration.
+    // Public endpoints (the health probes) skip the allowlist, because load balancers may connect
+    // from any address and the probes reveal no configuration.
     if access != Access::Public {
         require_allowed_peer(&policy.config, peer)?;
     }

@@ -279,7 +279,9 @@ async fn write_on_current_state(
     };
     match caught_up {
         Ok(()) => handler(shared.clone(), req, rules).await,
-        // The node is detached from its cluster, so the handler fails immediately. Prefer its server error, which may be more specific (such as `storage_full`), but not a client error, which may be based on outdated state.
+        // The node is detached from its cluster, so the handler fails immediately. Prefer its
+        // server error, which may be more specific (such as `storage_full`), but not a client
+        // error, which may be based on outdated state.
         Err(detached @ Rejection::Detached(_)) => {
             let response = handler(shared.clone(), req, rules).await.into_response();
             if response.status().is_client_error() {

@@ -31,7 +31,9 @@ const WHOLE_NAMESPACE_FLAGS: [&str; 3] = ["bypass_document_validation", "prune",
 /// Resolves the alias for one request.
 pub(super) struct SiteAlias {
     state: Arc<State>,
-    /// Whether a real `app` namespace exists that has not yet been used to refer to the site. The alias then applies only to requests that concern the site, and other resources are stored in `app` itself.
+    /// Whether a real `app` namespace exists that has not yet been used to refer to the site. The
+    /// alias then applies only to requests that concern the site, and other resources are stored in
+    /// `app` itself.
     is_undecided: bool,
     content: BodyKind,
 }

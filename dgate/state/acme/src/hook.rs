@@ -72,7 +72,8 @@ impl Record {
             record_name = target.map_err(Failure::rejected)?;
             dns_locks::acquire(&record_name).await
         } else {
-            // A custom hook may follow CNAME records to a shared record, or rewrite a whole zone, so calls for different names could conflict. Serialize them all.
+            // A custom hook may follow CNAME records to a shared record, or rewrite a whole zone,
+            // so calls for different names could conflict. Serialize them all.
             dns_locks::acquire(CUSTOM_HOOK_LOCK_KEY).await
         };
         Ok(Self(Some(ActiveRecord {

@@ -28,7 +28,8 @@ const PRIVATE_SUFFIXES: [&str; 10] = [
 #[derive(Default)]
 pub(super) struct CertificateNames {
     pub(super) managed_names: BTreeMap<String, ManagedName>,
-    /// Pairs of a managed name and another name whose certificate covers it, such as `a.example.com` and `*.example.com`.
+    /// Pairs of a managed name and another name whose certificate covers it, such as
+    /// `a.example.com` and `*.example.com`.
     pub(super) covered: Vec<(String, String)>,
     /// The names whose domain configures its own `cert`.
     pub(super) manual_certificates: HashMap<String, Served>,
@@ -53,7 +54,8 @@ pub(super) struct ManagedName {
     pub(super) owner: Key,
     /// Whether the gateway signs the certificate itself, because the authority cannot.
     pub(super) local: bool,
-    /// A digest of the relevant configuration. If it changes after a failed order, the operator may have fixed the cause, so the order is retried early.
+    /// A digest of the relevant configuration. If it changes after a failed order, the operator may
+    /// have fixed the cause, so the order is retried early.
     pub(super) settings_digest: String,
 }
 

@@ -441,7 +441,8 @@ async fn finalize(
 ) -> Result<Certificate, Failure> {
     let (key, request) = signing_request(name)
         .map_err(|error| Failure::rejected(format!("cannot generate a key: {error}")))?;
-    // The CA may already have issued the certificate and counted it against its rate limits. Report an outage as a rejection, so that the longer backoff applies before the next order.
+    // The CA may already have issued the certificate and counted it against its rate limits. Report
+    // an outage as a rejection, so that the longer backoff applies before the next order.
     let chain = fetch_chain(&mut order, &request)
         .await
         .map_err(|failure| match failure.kind {

@@ -124,7 +124,8 @@ fn next_try(failed: &FailedOrder, managed_name: &ManagedName, directory: &str) -
     let scheduled = if failed.inputs == managed_name.settings_digest {
         failed.next_try
     } else {
-        // `unproven[0]` is the time of the second most recent failed validation. Wait until it is an hour old.
+        // `unproven[0]` is the time of the second most recent failed validation. Wait until it is
+        // an hour old.
         failed
             .next_try
             .min(time(failed.unproven[0].saturating_add(3600)))

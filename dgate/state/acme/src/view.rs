@@ -171,7 +171,8 @@ impl Acme {
         served
     }
 
-    /// Collects fallbacks: stored wildcard certificates that cover managed hosts, and stored host certificates under wildcards that have not been issued yet.
+    /// Collects fallbacks: stored wildcard certificates that cover managed hosts, and stored host
+    /// certificates under wildcards that have not been issued yet.
     fn predecessors_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut predecessors = HashMap::new();
         let mut waiting_wildcards = HashMap::new();

@@ -58,7 +58,8 @@ impl PeerClock {
         }
     }
 
-    /// Returns how many milliseconds the peer is ahead of `local_time`, the local time at `read_at`.
+    /// Returns how many milliseconds the peer is ahead of `local_time`, the local time at
+    /// `read_at`.
     ///
     /// The peer read its clock at an unknown point during the round trip. The result is the
     /// smallest possible offset, so a slow response never makes an accurate clock appear skewed.

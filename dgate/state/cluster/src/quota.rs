@@ -1,7 +1,9 @@
 //! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory,
 //! bypassing the Raft log.
 //!
-//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take them over. A node without a leader grants its share of the limit from its local copy.
+//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to
+//! all nodes at each heartbeat, so that a new leader can take them over. A node without a leader
+//! grants its share of the limit from its local copy.
 
 use super::peers::Recipient;
 use super::{Cluster, Node, tasks, wire};
@@ -42,7 +44,9 @@ impl Buckets {
         self.started.elapsed().as_nanos() as u64
     }
 
-    /// Grants up to `requested_tokens` tokens. Each removes `cost_per_token` tokens from the bucket, and the last one may overdraw it. `cost_per_token` is 1 on the leader. Without a leader it is the number of nodes, which limits each node to an equal share.
+    /// Grants up to `requested_tokens` tokens. Each removes `cost_per_token` tokens from the
+    /// bucket, and the last one may overdraw it. `cost_per_token` is 1 on the leader. Without a
+    /// leader it is the number of nodes, which limits each node to an equal share.
     fn take(&mut self, claim: &Claim, requested_tokens: u64, cost_per_token: u64) -> Grant {
         let now = self.now();
         let interval = claim.interval.max(1);
@@ -70,7 +74,8 @@ impl Buckets {
             .saturating_sub(claim.capacity.saturating_sub(interval));
         if grant.tokens > 0 {
             self.postpone_full_time(claim.bucket, now.saturating_add(grant.full));
-            // Replicate only the leader's grants. Local grants are multiplied by the number of nodes, so replicating them would consume the other nodes' shares.
+            // Replicate only the leader's grants. Local grants are multiplied by the number of
+            // nodes, so replicating them would consume the other nodes' shares.
             if cost_per_token == 1 {
                 self.changed.insert(claim.bucket);
             }

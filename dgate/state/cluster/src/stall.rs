@@ -26,7 +26,8 @@ impl Cluster {
             .statuses
             .find(|status| status.leads_majority() && status.applied > applied);
         let is_behind = leader_ahead.is_some() && self.has_state();
-        // A full disk does not count as a stall. All nodes store the same data, so their disks tend to fill up together, and marking them as stalled would take them all out of service.
+        // A full disk does not count as a stall. All nodes store the same data, so their disks tend
+        // to fill up together, and marking them as stalled would take them all out of service.
         let lacks_space = self.machine.disk().write_error().is_some()
             || self.machine.snapshot_space().problem().is_some();
         // One failed status request must not make a stalled node ready again.

@@ -1,6 +1,10 @@
-//! Computes an entry's *findings*: facts that the planner needs for ownership, `unchanged_since` and upgrade checks, but that depend on node-local data such as the revision history or plugin schemas.
+//! Computes an entry's *findings*: facts that the planner needs for ownership, `unchanged_since`
+//! and upgrade checks, but that depend on node-local data such as the revision history or plugin
+//! schemas.
 //!
-//! The node that receives a change stores the findings in the log entry, so all nodes reach the same decision regardless of how many revisions they retain. An *owner* is the configuration file or a pipeline (`dgate apply --owner`) that manages a resource.
+//! The node that receives a change stores the findings in the log entry, so all nodes reach the
+//! same decision regardless of how many revisions they retain. An *owner* is the configuration file
+//! or a pipeline (`dgate apply --owner`) that manages a resource.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
@@ -135,7 +139,8 @@ impl Control {
             (Ownership::Pipeline(_), _) | (_, Ownership::Pipeline(_)) => {
                 earlier_owner != current_owner
             }
-            // Older nodes cannot restore ownership. During a cluster upgrade, restore the resource without its owner instead of failing the rollback.
+            // Older nodes cannot restore ownership. During a cluster upgrade, restore the resource
+            // without its owner instead of failing the rollback.
             (Ownership::File(_), _) if stored.is_none() => self
                 .ledger
                 .log()

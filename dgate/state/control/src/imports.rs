@@ -8,7 +8,8 @@ use dgate_model::resource::{Key, Kind, Spec};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the dependencies of `spec` that satisfy `filter`. A module is parsed only if its source contains the path of a module that satisfies `filter`. Blocks the thread.
+/// Returns the dependencies of `spec` that satisfy `filter`. A module is parsed only if its source
+/// contains the path of a module that satisfies `filter`. Blocks the thread.
 pub fn references_among(spec: &Spec, filter: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
     let imports = LazyCell::new(|| imported_names(spec));
     let mut found = references_with(spec, |module| {

@@ -43,7 +43,8 @@ impl<'a> CredentialCheck<'a> {
         {
             return Ok(None);
         }
-        // Older clients send no `identity` with a backup, and only set `bypass_document_validation`.
+        // Older clients send no `identity` with a backup, and only set
+        // `bypass_document_validation`.
         let is_restore =
             entry.options.identity.is_some() || entry.options.bypass_document_validation;
         let must_be_current = is_restore && !entry.options.dry_run;

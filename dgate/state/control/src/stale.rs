@@ -52,7 +52,8 @@ pub(super) fn last_good(
     let reason = Rejection::from_problems(problems, &|_| None);
     let mut older = state.clone();
     let newest = state.revision();
-    // The fallback state is only compiled and never shown to users, so its timestamps do not matter.
+    // The fallback state is only compiled and never shown to users, so its timestamps do not
+    // matter.
     let timestamp = OffsetDateTime::UNIX_EPOCH;
     let mut found = None;
     for id in (newest.saturating_sub(MAX_REVISIONS).max(1)..=newest).rev() {

@@ -302,7 +302,8 @@ fn indirect_cause(planned: &Planned, problem: &Problem) -> Option<Key> {
         if let Some(stored) = next.get(&key)
             && seen.insert(key)
         {
-            // Skip namespaces: every resource depends on its namespace, so that dependency does not identify the cause.
+            // Skip namespaces: every resource depends on its namespace, so that dependency does not
+            // identify the cause.
             let dependencies = references(&stored.spec).into_iter();
             waiting.extend(dependencies.filter(|key| key.kind != Kind::Namespace));
         }

@@ -97,7 +97,8 @@ impl Ledger {
             });
         }
         let mut batch = Batch::new();
-        // A node must apply what its cluster has committed, so replicated entries may use the reserved disk space.
+        // A node must apply what its cluster has committed, so replicated entries may use the
+        // reserved disk space.
         if is_replicated || planned.is_urgent {
             batch.set_urgent();
         }
@@ -108,7 +109,8 @@ impl Ledger {
             meta.digest_key = self.seal_keys(after.keys().clone());
         }
         if let Some(file) = &file {
-            // The stored list of declarations is read only at the next startup, so an in-memory ledger does not need it.
+            // The stored list of declarations is read only at the next startup, so an in-memory
+            // ledger does not need it.
             if !self.is_in_memory {
                 super::file::write(&mut batch, &inner.file, file);
             }
@@ -210,7 +212,8 @@ impl Ledger {
         key: &Key,
         after: &State,
     ) -> Result<(), LedgerError> {
-        // Resource records are read only at the next startup, so an in-memory ledger skips them. Module records are still needed, because they hold references to the stored sources.
+        // Resource records are read only at the next startup, so an in-memory ledger skips them.
+        // Module records are still needed, because they hold references to the stored sources.
         if self.is_in_memory && key.kind != Kind::Module {
             return Ok(());
         }

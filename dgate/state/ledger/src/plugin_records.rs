@@ -54,7 +54,8 @@ impl Ledger {
         let mut has_events = false;
         for Change { key, .. } in changes.iter().filter(|c| is_plugin_record(&c.key)) {
             let (plugin, id) = key.place();
-            // Skip the chunks of a split log entry (see the `pieces` module), which are large and have no watchers.
+            // Skip the chunks of a split log entry (see the `pieces` module), which are large and
+            // have no watchers.
             if plugin == super::pieces::COLLECTION {
                 continue;
             }

@@ -97,9 +97,9 @@ impl Ledger {
         Ok(expired_keys)
     }
 
-    /// Removes one batch of tombstoned documents from `expired_keys`, and returns whether there were any.
-    /// They must not count towards the sweep's limit, because other nodes may have already removed
-    /// them.
+    /// Removes one batch of tombstoned documents from `expired_keys`, and returns whether there
+    /// were any. They must not count towards the sweep's limit, because other nodes may have
+    /// already removed them.
     fn remove_tombstoned(&self, expired_keys: &[Vec<u8>]) -> Result<bool, LedgerError> {
         let tombstones = self.removal.tombstones();
         let mut batch = Batch::new();

@@ -78,7 +78,8 @@ pub(crate) fn parse_inherited(value: &str) -> Option<(u128, f64)> {
 /// The operations on one count, which Redis applies in field order. The default only reads the
 /// count.
 ///
-/// A count is an amount that decays at a constant rate: a budget's spending, or the time until a token bucket is full.
+/// A count is an amount that decays at a constant rate: a budget's spending, or the time until a
+/// token bucket is full.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Update {
     pub(crate) key: u128,

@@ -2,7 +2,9 @@
 //! tokens are granted locally while Redis is unavailable. The next batch sends both kinds of change
 //! to Redis.
 //!
-//! A *count* is an amount that decays at a constant rate. For a budget it is the spending, and for a token bucket it is the time until the bucket is full. Calendar quotas do not decay. A *pinned* count is exempt from eviction, and a *due* count is scheduled for an upcoming batch.
+//! A *count* is an amount that decays at a constant rate. For a budget it is the spending, and for
+//! a token bucket it is the time until the bucket is full. Calendar quotas do not decay. A *pinned*
+//! count is exempt from eviction, and a *due* count is scheduled for an upcoming batch.
 
 use crate::batch::{QuotaCount, Update, UpdateResult};
 use dgate_core::internal::quota::{CalendarPeriod, UsageCharge, UsageRow, key_partition};
@@ -395,7 +397,9 @@ impl Counts {
         update.rate = Some(BUCKET_RATE);
         update.claim = claim;
         if claim.returned.is_some() {
-            // This claim returns tokens, so the amount in Redis can legitimately fall below the cached one. Clear `known`, so that the script does not mistake that for an eviction. After a real eviction, the limit's account is restored separately.
+            // This claim returns tokens, so the amount in Redis can legitimately fall below the
+            // cached one. Clear `known`, so that the script does not mistake that for an eviction.
+            // After a real eviction, the limit's account is restored separately.
             update.known = 0.0;
         }
         update

@@ -81,7 +81,8 @@ impl RemoteAccounts for RedisStore {
                 .iter()
                 .filter_map(|value| parse_report_row(value))
                 .collect();
-            // The caller adds the locally stored rows to the report. Subtract the part of that usage that was already imported into Redis, so that it is not counted twice.
+            // The caller adds the locally stored rows to the report. Subtract the part of that
+            // usage that was already imported into Redis, so that it is not counted twice.
             for row in &mut rows {
                 let mut overlap = stored_usage.get(&row.key).copied().unwrap_or_default();
                 if let Some(amount) = inherited.get(&count_key(period, row.key)) {

@@ -205,7 +205,8 @@ impl ForwardedHeaders<'_> {
             self.headers.insert(FOR, first);
             has_earlier_hops = true;
         }
-        // Keep a trusted proxy's `X-Real-IP` if it sent no `X-Forwarded-For`, because nothing else identifies the client.
+        // Keep a trusted proxy's `X-Real-IP` if it sent no `X-Forwarded-For`, because nothing else
+        // identifies the client.
         if has_earlier_hops || !self.is_set_by_proxy(REAL_IP) {
             let real_ip = match client_ip {
                 Some(ip) if ip != peer_ip => ip_value(ip),

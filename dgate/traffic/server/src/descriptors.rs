@@ -57,12 +57,14 @@ pub(super) fn for_clients(workers: usize) -> Option<usize> {
     limit().map(|limit| client_share(limit, workers))
 }
 
-/// Returns the connection limit for `admin.status_listen`: one sixteenth of the open file limit, but at least 32.
+/// Returns the connection limit for `admin.status_listen`: one sixteenth of the open file limit,
+/// but at least 32.
 pub fn status_connections() -> Option<usize> {
     limit().map(|limit| (limit / 16).max(32))
 }
 
-/// Returns the descriptors available to clients after reserving some for the process, and between a quarter and half of the rest for upstream connections.
+/// Returns the descriptors available to clients after reserving some for the process, and between a
+/// quarter and half of the rest for upstream connections.
 fn client_share(limit: usize, workers: usize) -> usize {
     let reserved = RESERVED_FOR_PROCESS + RESERVED_PER_WORKER * workers;
     let free = limit.saturating_sub(reserved).max(limit / 4);

@@ -82,7 +82,8 @@ fn check(input: &[u8]) {
         return;
     }
     let expected = serve_with_hyper(input);
-    // Skip inputs that hit a known limitation of `TargetEncoder`: in a pipelined request, it can mistake a header value such as `GET /a` for a request line.
+    // Skip inputs that hit a known limitation of `TargetEncoder`: in a pipelined request, it can
+    // mistake a header value such as `GET /a` for a request line.
     let mut values = expected
         .iter()
         .skip(1)

@@ -18,7 +18,8 @@ pub(super) async fn is_silent(stream: &TcpStream) -> bool {
         .is_err()
 }
 
-/// Waits until more than `peeked_len` bytes are available. Returns `false` if the peer closes first.
+/// Waits until more than `peeked_len` bytes are available. Returns `false` if the peer closes
+/// first.
 ///
 /// This is not cancel safe. After cancellation, the runtime no longer reports the socket as
 /// readable, so the connection must be closed.

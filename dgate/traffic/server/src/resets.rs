@@ -69,7 +69,8 @@ impl<S> ResetReporter<S> {
                 return;
             }
             let id = u32::from_be_bytes([a, b, c, d]);
-            // A response on a stream that the handler never saw comes from h2 itself, which generates only 431.
+            // A response on a stream that the handler never saw comes from h2 itself, which
+            // generates only 431.
             if kind == HEADERS && id > self.info.state.last_stream() {
                 self.oversized_stream = id;
                 Reason::StreamHeaders.report_for(self.info.peer);

@@ -15,7 +15,8 @@ use std::mem::take;
 /// The position of the next byte in a request line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinePart {
-    /// The position is uncertain: either a new request starts here, or hyper already buffered the start of a pipelined request along with the previous one.
+    /// The position is uncertain: either a new request starts here, or hyper already buffered the
+    /// start of a pipelined request along with the previous one.
     MaybeStart,
     Method,
     Path,

@@ -108,7 +108,10 @@ pub(super) fn check(
     selected: &Match<'_, '_, Arc<CompiledRoute>>,
 ) -> Result<Option<DotSegments>, Error> {
     let is_selected = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, selected.value());
-    // If the other route also matches the path as sent, the selected route is a deliberate exception to it, like a public `/api/docs/**` within a protected `/api/**`. That is not a bypass. The exemption does not cover dot segments and `;`, which can remove the `docs` part of the path.
+    // If the other route also matches the path as sent, the selected route is a deliberate
+    // exception to it, like a public `/api/docs/**` within a protected `/api/**`. That is not a
+    // bypass. The exemption does not cover dot segments and `;`, which can remove the `docs` part
+    // of the path.
     let matches_original_path = |other: &Arc<CompiledRoute>| table.matches(other, lookup);
     let route_for = |path: &str| {
         table

@@ -57,7 +57,8 @@ impl ConsumerVersion {
             }
         });
         match before.as_deref() {
-            // Another request cached a copy first. Use that one, because each copy can lazily create its own response cache scope, and requests must share a single scope.
+            // Another request cached a copy first. Use that one, because each copy can lazily
+            // create its own response cache scope, and requests must share a single scope.
             Some((number, first)) if *number == self.number => return first.clone(),
             Some(newer) if is_current(newer) => {}
             _ => self.register(latest),
@@ -67,7 +68,8 @@ impl ConsumerVersion {
 
     fn register(&self, latest: &Arc<LatestInfo>) {
         let mut route_caches = self.route_caches.lock();
-        // Prune deleted routes only when the vector is full, and then double the capacity, so that the cost per insertion stays constant on average.
+        // Prune deleted routes only when the vector is full, and then double the capacity, so that
+        // the cost per insertion stays constant on average.
         if route_caches.len() == route_caches.capacity() {
             route_caches.retain(|cache| cache.strong_count() > 0);
             let remaining = route_caches.len();

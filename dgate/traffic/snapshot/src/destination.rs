@@ -11,7 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Endpoints are sorted, so routes to the same service still get the same keys despite this limit.
+/// Maximum number of a service's endpoints that get an [index key](Destination::keys). Endpoints
+/// are sorted, so routes to the same service still get the same keys despite this limit.
 const MAX_KEYS: usize = 8;
 
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -612,8 +612,8 @@ impl CompiledRoute {
         *req.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
     }
 
-    /// Returns the path that hooks see, if it differs from `raw_path`. Dot segments are resolved, and
-    /// the `strip_path` prefix is spelled as configured.
+    /// Returns the path that hooks see, if it differs from `raw_path`. Dot segments are resolved,
+    /// and the `strip_path` prefix is spelled as configured.
     fn path_for_hooks(
         &self,
         ctx: &Exchange,
@@ -638,7 +638,8 @@ impl CompiledRoute {
             _ => self.strip_route_prefix(&raw_path),
         };
         let escapes_root = remainder.is_none_or(interpretation::climbs_above_root);
-        // Forward the unresolved dot segments only if they cannot climb above the prefix that `strip_path` removes. Otherwise the upstream receives the resolved path.
+        // Forward the unresolved dot segments only if they cannot climb above the prefix that
+        // `strip_path` removes. Otherwise the upstream receives the resolved path.
         if dots == DotSegments::Literal && (segments == 0 || !escapes_root) {
             ctx.set_original_path(&hook_path, &raw_path, escapes_root);
         }

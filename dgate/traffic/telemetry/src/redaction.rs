@@ -59,7 +59,8 @@ impl EventRedactor {
         if let Some(namespace) = &self.namespace {
             return Scope::Namespace(namespace);
         }
-        // Namespace secrets do not apply to gateway events. Otherwise, a namespace's owner could censor the audit log by choosing a secret that matches its text.
+        // Namespace secrets do not apply to gateway events. Otherwise, a namespace's owner could
+        // censor the audit log by choosing a secret that matches its text.
         let is_gateway_event =
             self.target.starts_with("dgate::") && !self.target.starts_with("dgate::plugin");
         if is_gateway_event {

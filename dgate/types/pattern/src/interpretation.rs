@@ -105,7 +105,8 @@ pub fn interpret(path: &str, flags: u8) -> Interpretation {
 /// double slash, which removes either the empty segment or the one before it, and `..;`, which is
 /// either a name or `..`.
 pub fn is_ambiguous(path: &str) -> bool {
-    // Look for `;` only within the first six bytes, the length of the longest dot segment (`%2e%2e`).
+    // Look for `;` only within the first six bytes, the length of the longest dot segment
+    // (`%2e%2e`).
     let is_dots_with_semicolon = |segment: &str| {
         let ends = |at: usize| {
             let byte = segment.as_bytes().get(at).copied();

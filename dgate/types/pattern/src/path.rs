@@ -62,7 +62,8 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
     Cow::Owned(rewrite(path))
 }
 
-/// Returns whether a path is *plain*: normalized, and free of percent escapes and `;`. All servers interpret such a path identically, so the router can skip its alternative interpretations.
+/// Returns whether a path is *plain*: normalized, and free of percent escapes and `;`. All servers
+/// interpret such a path identically, so the router can skip its alternative interpretations.
 #[inline]
 pub fn is_plain(path: &str) -> bool {
     let ends_plain =
@@ -85,8 +86,8 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
     }
 }
 
-/// Maps `part`, a slice of the normalized path `normal`, back to the original path `original`, which
-/// must not contain dot segments.
+/// Maps `part`, a slice of the normalized path `normal`, back to the original path `original`,
+/// which must not contain dot segments.
 pub fn as_sent<'s>(original: &'s str, normal: &str, part: &str) -> Option<&'s str> {
     let start = part.as_ptr().addr().checked_sub(normal.as_ptr().addr())?;
     let mut original_offset = 0;

@@ -164,7 +164,8 @@ pub(super) fn source(text: &str, column: usize) -> Result<String, PatternError> 
         match decoded_at(rest, 0) {
             Some(byte) => source += &format!("\\x{byte:02X}"),
             None if first == '%' => source += &rest[..length].to_ascii_uppercase(),
-            // Drop the backslash of `\%`, so that the percent escape is rewritten next. Keep it if it is the second half of an escaped backslash.
+            // Drop the backslash of `\%`, so that the percent escape is rewritten next. Keep it if
+            // it is the second half of an escaped backslash.
             None if rest.starts_with("\\%") && !ends_in_open_escape(&source) => {}
             None => source.push(first),
         }

@@ -69,7 +69,8 @@ impl RecursionGuard {
     }
 }
 
-/// Calls `compile` on a stack that is large enough for `schema`. The compiler also follows the references in nested properties, so a single chain can include every subschema.
+/// Calls `compile` on a stack that is large enough for `schema`. The compiler also follows the
+/// references in nested properties, so a single chain can include every subschema.
 pub(crate) fn with_compiler_stack<T: Send>(schema: &Value, compile: impl Fn() -> T + Sync) -> T {
     if !objects(schema).any(is_reference) {
         return compile();
@@ -89,7 +90,8 @@ fn with_stack<T: Send>(steps: usize, task: impl Fn() -> T + Sync) -> T {
         Ok(thread) => thread
             .join()
             .unwrap_or_else(|error| panic::resume_unwind(error)),
-        // All nodes of a cluster must reach the same result, so a node that cannot start a thread must not reject the value.
+        // All nodes of a cluster must reach the same result, so a node that cannot start a thread
+        // must not reject the value.
         Err(_) => task(),
     })
 }

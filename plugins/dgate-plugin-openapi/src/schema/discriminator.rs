@@ -71,7 +71,8 @@ fn refers_to(document: &Document<'_>, reference: &Value, schema: &Value) -> bool
 
 fn fixed_values<'a>(document: &Document<'a>, branch: &'a Value, property: &str) -> Vec<&'a str> {
     let keywords = ["allOf", "anyOf", "oneOf"];
-    // Follow `oneOf` and `anyOf` only if the branch itself is a union. Otherwise, an inherited base schema's `oneOf` would contribute the values of sibling subtypes.
+    // Follow `oneOf` and `anyOf` only if the branch itself is a union. Otherwise, an inherited base
+    // schema's `oneOf` would contribute the values of sibling subtypes.
     let is_union = branches(document.target(branch).unwrap_or(branch))
         .next()
         .is_some();

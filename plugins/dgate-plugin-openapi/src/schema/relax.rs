@@ -1,6 +1,9 @@
 //! Prevents unsupported schema constraints from causing valid values to be rejected.
 //!
-//! A schema is *inexact* if translation dropped one of its constraints, so it accepts more values than intended. That can make an enclosing keyword stricter: `not` rejects more values, two `oneOf` branches may both match, and `if` may select the wrong branch. Such keywords are removed or weakened, for example by replacing `oneOf` with `anyOf`.
+//! A schema is *inexact* if translation dropped one of its constraints, so it accepts more values
+//! than intended. That can make an enclosing keyword stricter: `not` rejects more values, two
+//! `oneOf` branches may both match, and `if` may select the wrong branch. Such keywords are removed
+//! or weakened, for example by replacing `oneOf` with `anyOf`.
 
 use super::keywords::{holds_list, holds_map, holds_schema};
 use super::{DEFINITIONS, INEXACT, add_constraint};

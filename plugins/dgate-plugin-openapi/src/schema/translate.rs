@@ -1,6 +1,8 @@
 //! Translates OpenAPI request schemas to JSON Schema 2020-12.
 //!
-//! Each referenced schema becomes a numbered definition in `$defs`. Unsupported constraints are dropped, and their schema is marked `INEXACT` so that `relax` can adjust the keywords that depend on it.
+//! Each referenced schema becomes a numbered definition in `$defs`. Unsupported constraints are
+//! dropped, and their schema is marked `INEXACT` so that `relax` can adjust the keywords that
+//! depend on it.
 
 use super::keywords::{has_impossible_enum, holds_list, holds_map, holds_schema, is_supported};
 use super::{DEFINITIONS, INEXACT, SchemaId, Schemas, add_constraint};
@@ -19,7 +21,8 @@ const REPRESENTATIONS: [&str; 5] = ["double", "float", "int32", "int64", "passwo
 struct Context<'a> {
     /// The properties that other schemas of the same object declare as `readOnly`.
     read_only: BTreeSet<&'a str>,
-    /// Whether the schema is inherited by one of its subtypes through `allOf`. Subtype selection is then skipped, because it would lead back to that subtype.
+    /// Whether the schema is inherited by one of its subtypes through `allOf`. Subtype selection is
+    /// then skipped, because it would lead back to that subtype.
     is_base: bool,
 }
 
@@ -353,7 +356,8 @@ impl<'a> SchemaCompiler<'a> {
     }
 }
 
-/// Makes a schema nullable. Uses `if` and `else` because `anyOf` would hide the location of errors inside the value.
+/// Makes a schema nullable. Uses `if` and `else` because `anyOf` would hide the location of errors
+/// inside the value.
 fn or_null(schema: Value) -> Value {
     let mut out = json!({"if": {"type": "null"}});
     out["else"] = schema;

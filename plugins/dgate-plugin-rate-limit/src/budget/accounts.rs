@@ -1,6 +1,10 @@
-//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit changes, and can be fractional or exceed the limit.
+//! In-memory usage accounts for budgets, one per key. An account is a leaky bucket that stores the
+//! amount spent. Unlike a [GCRA](crate::gcra) timestamp, the amount stays meaningful when the limit
+//! changes, and can be fractional or exceed the limit.
 //!
-//! Changed balances are collected for the journal, which persists them and replicates them to other nodes. Accounts are grouped into *pools* with separate capacity limits, so that a busy pool cannot evict another pool's accounts.
+//! Changed balances are collected for the journal, which persists them and replicates them to other
+//! nodes. Accounts are grouped into *pools* with separate capacity limits, so that a busy pool
+//! cannot evict another pool's accounts.
 
 use crate::gcra::{KEYS_PER_SHARD, SHARDS};
 use parking_lot::{Mutex, MutexGuard};

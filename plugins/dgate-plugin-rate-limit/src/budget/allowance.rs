@@ -52,7 +52,8 @@ impl Allowance {
         let mut burst = limit * (config.exact_burst() / config.exact_limit());
         let mut min_remaining = 1.0;
         if config.count == Count::Cost && meter.is_some() {
-            // A calendar quota can be spent completely, so the threshold only absorbs rounding errors.
+            // A calendar quota can be spent completely, so the threshold only absorbs rounding
+            // errors.
             min_remaining = burst * 1e-9;
         } else if config.count == Count::Cost {
             // The budget refills continuously, so a zero threshold would allow requests immediately

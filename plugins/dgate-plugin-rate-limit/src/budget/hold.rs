@@ -1,6 +1,9 @@
-//! Reserves quota for a request that a later plugin may still reject. A [`Hold`] immediately lowers the remaining allowance on this node, and is later either charged or released.
+//! Reserves quota for a request that a later plugin may still reject. A [`Hold`] immediately lowers
+//! the remaining allowance on this node, and is later either charged or released.
 //!
-//! A *quota* is a limit per calendar `period`, and a *window* is a continuously refilling limit. An *entry* is one configured `rate-limit` plugin. A request can reach an entry several times if a module makes several upstream calls.
+//! A *quota* is a limit per calendar `period`, and a *window* is a continuously refilling limit. An
+//! *entry* is one configured `rate-limit` plugin. A request can reach an entry several times if a
+//! module makes several upstream calls.
 
 use super::Budget;
 use super::accounts::AccountRef;
@@ -52,7 +55,9 @@ impl CountedAccount {
 }
 
 impl CountedAccounts {
-    /// Whether the request was already counted in this account. Entries that share an account count a request once. If a module repeats a call through the same entry, a window counts it again, but a quota does not.
+    /// Whether the request was already counted in this account. Entries that share an account count
+    /// a request once. If a module repeats a call through the same entry, a window counts it again,
+    /// but a quota does not.
     fn covers(&self, key: u128, budget: &Arc<Budget>) -> bool {
         let is_quota = budget.config.period.is_some();
         self.0.iter().any(|counted| {

@@ -32,7 +32,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of balance updates per record.
 const MAX_UPDATES: usize = 4096;
 
-/// Maximum number of changes per page. Reserves space for the snapshot of a single-pool shard, so that a [`JournalKind::Budgets`] page always fits in one record.
+/// Maximum number of changes per page. Reserves space for the snapshot of a single-pool shard, so
+/// that a [`JournalKind::Budgets`] page always fits in one record.
 const MAX_CHANGES: usize = MAX_UPDATES - KEYS_PER_SHARD;
 
 /// The range for the lifetime of a page, in seconds.
@@ -54,7 +55,8 @@ impl JournalKind {
     fn ring_size(self) -> u64 {
         match self {
             Self::Budgets => SHARDS as u64,
-            // A multi-part page is not written atomically. The extra slot ensures that it never overwrites the only complete snapshot of its shard.
+            // A multi-part page is not written atomically. The extra slot ensures that it never
+            // overwrites the only complete snapshot of its shard.
             Self::FixedWindows => SHARDS as u64 + 1,
         }
     }

@@ -19,7 +19,8 @@ thread_local! {
     static CACHE: RefCell<Vec<(u128, StoredKeys)>> = RefCell::new(vec![Default::default(); SLOTS]);
 }
 
-/// Returns the cached keys for `id`, computing them on a miss. `id` must hash all inputs of `compute` with a secret seed, so that clients cannot cause collisions.
+/// Returns the cached keys for `id`, computing them on a miss. `id` must hash all inputs of
+/// `compute` with a secret seed, so that clients cannot cause collisions.
 pub(super) fn get_or_compute(id: u128, compute: impl FnOnce() -> StoredKeys) -> StoredKeys {
     CACHE.with_borrow_mut(|slots| {
         let (known_id, keys) = &mut slots[id as usize % SLOTS];

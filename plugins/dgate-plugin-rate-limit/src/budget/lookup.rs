@@ -1,9 +1,13 @@
 //! Locates, reads and charges a budget's per-key usage accounts. Time windows store their accounts
 //! in the [`AccountStore`], and calendar quotas in a [`Meter`].
 //!
-//! Amounts are never subtracted, because nodes and backups merge them by their maximum. A reset instead increments a counter that is part of the consumer's key, which opens a new account and leaves the recorded usage alone.
+//! Amounts are never subtracted, because nodes and backups merge them by their maximum. A reset
+//! instead increments a counter that is part of the consumer's key, which opens a new account and
+//! leaves the recorded usage alone.
 //!
-//! A *fixed window* allows every key the same number of requests. Several such plugin entries can differ only in `limit`, so their account names include their position in the plugin list. When entries are reordered, usage is carried over from the previous position.
+//! A *fixed window* allows every key the same number of requests. Several such plugin entries can
+//! differ only in `limit`, so their account names include their position in the plugin list. When
+//! entries are reordered, usage is carried over from the previous position.
 
 use super::accounts::{AccountRef, is_same_rate};
 use super::allowance::Allowance;
@@ -223,7 +227,9 @@ impl BudgetAccounts {
 
     /// Computes what a window's account carries over after its limit or list position changed.
     ///
-    /// After a limit is lowered, usage above the new burst keeps decaying at the old rate, so a consumer waits about one window at most. The excess cannot simply be subtracted, because merging with another node's higher balance would restore it.
+    /// After a limit is lowered, usage above the new burst keeps decaying at the old rate, so a
+    /// consumer waits about one window at most. The excess cannot simply be subtracted, because
+    /// merging with another node's higher balance would restore it.
     pub(super) fn carryover(
         &self,
         locator: AccountLocator,
@@ -238,7 +244,9 @@ impl BudgetAccounts {
         let rate = self.store.rate(account.key);
         let was_reset = account.key != locator.original.key;
         let is_up_to_date = match rate {
-            // A matching rate is conclusive only for the first entry or after a reset. Another entry may have moved away and back, in which case its account at this position is outdated.
+            // A matching rate is conclusive only for the first entry or after a reset. Another
+            // entry may have moved away and back, in which case its account at this position is
+            // outdated.
             Some(rate) => is_same_rate(rate, account.rate) && (self.ordinal == 0 || was_reset),
             None => was_reset,
         };
@@ -253,7 +261,9 @@ impl BudgetAccounts {
         }
     }
 
-    /// Returns the highest usage among accounts at nearby list positions with the same refill rate. The rate identifies a moved entry without any record of the move, so this also works after a restart. With Redis, the entry's leases preserve its count instead.
+    /// Returns the highest usage among accounts at nearby list positions with the same refill rate.
+    /// The rate identifies a moved entry without any record of the move, so this also works after a
+    /// restart. With Redis, the entry's leases preserve its count instead.
     fn spent_at_other_positions(&self, rate: f64, ctx: &Exchange, headers: &HeaderMap) -> f64 {
         let Some(journal) = self.store.journal() else {
             return 0.0;

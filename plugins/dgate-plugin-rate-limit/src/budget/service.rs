@@ -30,7 +30,8 @@ impl Answer for BudgetService {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> ResponseFuture {
-        // A request that the gateway repeats internally counts only once, but consumes LLM tokens each time.
+        // A request that the gateway repeats internally counts only once, but consumes LLM tokens
+        // each time.
         let is_counted =
             self.budget.config.count == Count::Requests && dgate_core::hook::is_repeated(&req);
         if ctx.is_shadow() || is_counted {
@@ -40,7 +41,8 @@ impl Answer for BudgetService {
         let accounts = &budget.accounts;
         let allowance = budget.allowance(&ctx);
         let locator = accounts.locator(allowance, &ctx, req.headers());
-        // Remember the client for the Admin API, unless it is a consumer that can be listed from the configuration.
+        // Remember the client for the Admin API, unless it is a consumer that can be listed from
+        // the configuration.
         if accounts
             .consumer(&ctx)
             .is_none_or(|consumer| consumer.source != IdentitySource::Declared)
@@ -105,7 +107,8 @@ impl BudgetService {
         let Some(leases) = tiers.and_then(|tiers| tiers.leases(&budget.config, allowance)) else {
             return self.enforce(allowance, verdict, Some(hold), ctx, req);
         };
-        // A reset changes some bits of the account key. Apply the same change to the lease key, so that the consumer also gets a fresh cluster-wide bucket.
+        // A reset changes some bits of the account key. Apply the same change to the lease key, so
+        // that the consumer also gets a fresh cluster-wide bucket.
         let reset_bits = locator.original.key ^ account.key;
         let lease_key = budget
             .accounts
@@ -122,7 +125,8 @@ impl BudgetService {
         })
     }
 
-    /// Checks a token or cost budget, and arranges to charge it when the response reports its usage.
+    /// Checks a token or cost budget, and arranges to charge it when the response reports its
+    /// usage.
     fn count_tokens(
         &self,
         account: AccountRef,

@@ -27,7 +27,8 @@ pub(super) struct TierLeases {
 impl TierLeases {
     pub(super) fn new(config: &RateLimitConfig, setup: &Setup) -> Self {
         let mut setup = setup.clone();
-        // The location is part of the cluster bucket's name, so it must match what earlier releases use during a rolling upgrade.
+        // The location is part of the cluster bucket's name, so it must match what earlier releases
+        // use during a rolling upgrade.
         match &config.zone {
             Some(zone) if config.limit_from.is_some() => setup.place = format!("zone/{zone}"),
             Some(zone) => setup.place = crate::zones::place(zone, config),
@@ -57,7 +58,8 @@ impl TierLeases {
         config.limit = limit;
         let leases = Arc::new(Leases::new(&config, rate, &self.setup, None));
         let before = shard.rcu(|current_tiers| {
-            // Clearing a full shard is safe: the cluster stores the counts, so only unused leased tokens are lost.
+            // Clearing a full shard is safe: the cluster stores the counts, so only unused leased
+            // tokens are lost.
             let mut tiers = if current_tiers.len() < TIERS_PER_SHARD {
                 HashMap::clone(current_tiers)
             } else {

@@ -178,7 +178,10 @@ async fn files_without_its_resources_name_the_rollout_and_prune_aborts_it() {
     let dir = repository(&site).file("new.json", &named_route_bundle("new").to_string());
     apply(&dir, "live.json new.json");
     let output = assert_exit_code(dir.run(&words("apply --rollout -f live.json")), 0);
-    assert!(output.stderr.contains("rollout 1 is still running"), "{output:?}");
+    assert!(
+        output.stderr.contains("rollout 1 is still running"),
+        "{output:?}"
+    );
     assert_eq!(statuses(&site).await, ["running"]);
     apply(&dir, "live.json --prune");
     assert_eq!(statuses(&site).await, ["aborted"]);

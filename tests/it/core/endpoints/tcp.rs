@@ -34,7 +34,10 @@ async fn settings_that_cannot_work_are_refused_with_the_reason() {
             json!({"urls": ["tcp://127.0.0.1:0"]}),
             "between 1 and 65535",
         ),
-        (json!({"urls": ["tcp://127.0.0.1:9/shop"]}), "cannot have a path"),
+        (
+            json!({"urls": ["tcp://127.0.0.1:9/shop"]}),
+            "cannot have a path",
+        ),
         (
             json!({"urls": ["tcp://me:secret@127.0.0.1:9"]}),
             "credentials",

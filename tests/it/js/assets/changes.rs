@@ -110,10 +110,7 @@ async fn put_replaces_the_files_and_patch_refuses_a_folder() {
         "--admin",
         &format!("http://{}", gateway.admin_addr()),
     ]);
-    assert!(
-        patched.stderr.contains("a patch cannot set"),
-        "{patched:?}"
-    );
+    assert!(patched.stderr.contains("a patch cannot set"), "{patched:?}");
     run(&gateway, "put module site -f module.yaml");
     assert_serves(&gateway, "first").await;
     assert_eq!(get(gateway.addr(), "/old.txt").await.status, 404);

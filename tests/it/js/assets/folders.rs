@@ -181,7 +181,10 @@ fn a_deployment_names_each_link_that_leaves_the_folder() {
             assert!(output.stderr.contains(part), "{part}: {output:?}");
         }
         assert_eq!(
-            output.stderr.matches("points outside the assets folder").count(),
+            output
+                .stderr
+                .matches("points outside the assets folder")
+                .count(),
             2,
             "{output:?}"
         );

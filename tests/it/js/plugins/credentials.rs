@@ -169,7 +169,10 @@ async fn an_export_of_another_shape_is_ignored_with_a_warning() {
         ("[{ header: 'a', hidden: true }]", "expected exactly one"),
         ("[{ header: 'a b' }]", "`header` must be a valid name"),
         ("[{ query: 'a', hide: 'yes' }]", "`hide` must be a boolean"),
-        ("[{ header: { config: 'name' } }]", "fields that it references is set"),
+        (
+            "[{ header: { config: 'name' } }]",
+            "fields that it references is set",
+        ),
         (
             "[{ header: { config: 'nmae' } }], configSchema = { properties: {} }",
             "no property `nmae`",

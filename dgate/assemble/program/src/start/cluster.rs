@@ -97,7 +97,8 @@ fn declare(gateway: &Gateway, cluster: &Cluster, pending: &PendingFile) -> Resul
                 json_pointer: "/resources",
             });
             match apply_file_resources(gateway.control(), declared.as_ref(), None) {
-                // A storage error is usually temporary, for example while there is no leader. Release the lock and retry.
+                // A storage error is usually temporary, for example while there is no leader.
+                // Release the lock and retry.
                 Err(StartError::Storage(_)) => drop(pending),
                 result => return result,
             }

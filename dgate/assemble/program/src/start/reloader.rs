@@ -112,7 +112,8 @@ impl Reloader<'_> {
             watch.complete(&loaded, began);
         }
         if loaded.config.reload != Reload::Watch || self.watch.is_some() {
-            // `config.resources` duplicates `loaded.resources` and is only needed to start a file watcher. None will be started, so free the memory.
+            // `config.resources` duplicates `loaded.resources` and is only needed to start a file
+            // watcher. None will be started, so free the memory.
             loaded.config.resources = None;
         }
         let new = &loaded.config;

@@ -136,7 +136,8 @@ impl Builder {
             } else {
                 None
             };
-            // `config.resources` duplicates `loaded.resources` and was only needed to start the file watcher, so free the memory.
+            // `config.resources` duplicates `loaded.resources` and was only needed to start the
+            // file watcher, so free the memory.
             loaded.config.resources = None;
             let runtime = control_runtime()?;
             let running = self.run_until_stopped(loaded, file, watch, site, log_ring, caller);

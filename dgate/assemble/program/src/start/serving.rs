@@ -285,7 +285,8 @@ impl Serving {
             future_dropped,
         )
         .await;
-        // With socket activation, the service manager keeps the listeners open and queues connections for the next process. Waiting for load balancers would only delay its start.
+        // With socket activation, the service manager keeps the listeners open and queues
+        // connections for the next process. Waiting for load balancers would only delay its start.
         if self.is_socket_activated && drain_delay.is_none() {
             drain_delay = Some(Duration::ZERO);
         }

@@ -1,8 +1,14 @@
-//! Implements `dgate serve --domain NAME --upstream URL`, which serves one application over HTTPS without a configuration file.
+//! Implements `dgate serve --domain NAME --upstream URL`, which serves one application over HTTPS
+//! without a configuration file.
 //!
-//! A *site* is the domain, service and route that these flags create, each named `app`. They are stored like resources created through the Admin API, so a plugin added later survives restarts, even if the flags change or are omitted. The flags also override some configuration defaults, such as the listen addresses.
+//! A *site* is the domain, service and route that these flags create, each named `app`. They are
+//! stored like resources created through the Admin API, so a plugin added later survives restarts,
+//! even if the flags change or are omitted. The flags also override some configuration defaults,
+//! such as the listen addresses.
 //!
-//! A new site is created in the `default` namespace, where CLI commands also create routes. A site already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either name.
+//! A new site is created in the `default` namespace, where CLI commands also create routes. A site
+//! already stored in the `app` namespace stays there. [`dgate_model::site`] lets scripts use either
+//! name.
 
 use dgate_acme::is_loopback;
 use dgate_control::{Applied, ChangeSet, Control, Options};
@@ -302,7 +308,8 @@ impl Site {
         let mut route = stored_or(Kind::Route, new_route);
         let mut namespaces = Vec::new();
         if namespace == DEFAULT {
-            // `default` also receives requests for hosts that match no domain, so restrict the route to the site's hosts.
+            // `default` also receives requests for hosts that match no domain, so restrict the
+            // route to the site's hosts.
             route["hosts"] = json!(self.hosts);
         } else {
             namespaces.push(stored_or(Kind::Namespace, json!({})));
@@ -352,7 +359,8 @@ fn site_namespace(state: &State, hosts: &[String]) -> &'static str {
     if is_tagged(Kind::Domain) {
         return DEFAULT;
     }
-    // Unrelated resources that happen to be named `app` must not be overwritten. Recognize the site's resources by their tag or, because applying a file can remove tags, by their hosts.
+    // Unrelated resources that happen to be named `app` must not be overwritten. Recognize the
+    // site's resources by their tag or, because applying a file can remove tags, by their hosts.
     let matches_site_host = |kind: Kind| match stored(kind, DEFAULT).map(|stored| &stored.spec) {
         Some(Spec::Domain(domain)) => domain.patterns.iter().any(|host| hosts.contains(host)),
         Some(Spec::Route(route)) => route.hosts.iter().any(|host| hosts.contains(host)),

@@ -55,7 +55,8 @@ impl Charset {
     }
 }
 
-/// Returns whether a label may select UTF-7. The match is loose, because decoders ignore punctuation and accept aliases such as `unicode-1-1-utf-7`.
+/// Returns whether a label may select UTF-7. The match is loose, because decoders ignore
+/// punctuation and accept aliases such as `unicode-1-1-utf-7`.
 fn is_utf_7(label: &[u8]) -> bool {
     let mut name = label.to_ascii_lowercase();
     name.retain(u8::is_ascii_alphanumeric);

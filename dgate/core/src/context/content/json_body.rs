@@ -191,7 +191,8 @@ fn require_plain_utf_8(headers: &HeaderMap) -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds a JSON value, rejecting duplicate keys. Parsers disagree on which duplicate wins, so the upstream could otherwise use a value that the gateway did not validate.
+/// Builds a JSON value, rejecting duplicate keys. Parsers disagree on which duplicate wins, so the
+/// upstream could otherwise use a value that the gateway did not validate.
 struct StrictValueVisitor;
 
 impl<'de> DeserializeSeed<'de> for StrictValueVisitor {

@@ -79,7 +79,8 @@ fn is_signed_authorization(value: &[u8]) -> bool {
         || is_listed(&MESSAGE_SCHEMES, scheme) && covers_negotiation(value)
 }
 
-/// Returns whether a signature covers any of `NEGOTIATION_HEADERS`. Splitting at quotes and spaces is enough, because every signature format delimits header names with one of them.
+/// Returns whether a signature covers any of `NEGOTIATION_HEADERS`. Splitting at quotes and spaces
+/// is enough, because every signature format delimits header names with one of them.
 fn covers_negotiation(signature: &[u8]) -> bool {
     let mut words = signature.split(|byte| matches!(byte, b'"' | b' '));
     words.any(|word| is_listed(&NEGOTIATION_HEADERS, word))

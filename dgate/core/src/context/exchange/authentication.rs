@@ -1,6 +1,9 @@
-//! Records the authentication checks that a request has passed. `require_auth`, access control, the cache, the identity headers and the access log all read this record.
+//! Records the authentication checks that a request has passed. `require_auth`, access control, the
+//! cache, the identity headers and the access log all read this record.
 //!
-//! Each *call* (one pass through the middleware stack) has its own record. A request handler starts a child call whenever it forwards a request. The child inherits the parent's authentications, and reports new ones to its ancestors so that outer layers can see them.
+//! Each *call* (one pass through the middleware stack) has its own record. A request handler starts
+//! a child call whenever it forwards a request. The child inherits the parent's authentications,
+//! and reports new ones to its ancestors so that outer layers can see them.
 
 use super::append_list::AppendList;
 use super::{Exchange, Identity, MAX_REPORTS};
@@ -21,7 +24,9 @@ pub(crate) struct Authentication {
     pub(crate) supplied: Option<Arc<SuppliedCredential>>,
 }
 
-/// The credential headers that plugins have removed. Each call stores its own list. A second list, shared by the whole client request, collects the headers removed in request handlers' child calls.
+/// The credential headers that plugins have removed. Each call stores its own list. A second list,
+/// shared by the whole client request, collects the headers removed in request handlers' child
+/// calls.
 #[derive(Clone, Default)]
 pub(crate) struct HiddenHeaders(pub(crate) SmallVec<[(HeaderName, HeaderValue); 1]>);
 
@@ -110,7 +115,8 @@ impl AuthenticationRecord {
         entries.map(|entry| &entry.authentication)
     }
 
-    /// Returns the first matching direct authentication, falling back to the most recent match that a descendant reported.
+    /// Returns the first matching direct authentication, falling back to the most recent match that
+    /// a descendant reported.
     fn find(&self, matches: impl Fn(&&Authentication) -> bool) -> Option<&Authentication> {
         let direct_entries = self.with_provenance(Provenance::Direct).find(&matches);
         direct_entries.or_else(|| {
@@ -196,7 +202,9 @@ impl Exchange {
             if record.all().count() < MAX_REPORTS {
                 record.push(authentication.clone(), provenance);
             } else {
-                // The ancestor's record is full, so an outer cache cannot see this authentication. Mark the response as personal to keep the cache from sharing it with other clients.
+                // The ancestor's record is full, so an outer cache cannot see this authentication.
+                // Mark the response as personal to keep the cache from sharing it with other
+                // clients.
                 self.set_personal();
             }
         }

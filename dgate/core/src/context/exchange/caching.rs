@@ -84,7 +84,9 @@ pub enum CredentialSource {
     Request,
 }
 
-/// Tracks which dropped parameters and credential sources in [`Exchange::vars`] were added through the `note_*` methods. These apply only to the call (one pass through the stack) that added them, whereas values that a plugin inserts into `vars` directly apply to all calls.
+/// Tracks which dropped parameters and credential sources in [`Exchange::vars`] were added through
+/// the `note_*` methods. These apply only to the call (one pass through the stack) that added them,
+/// whereas values that a plugin inserts into `vars` directly apply to all calls.
 #[derive(Clone, Default)]
 struct CallScopedValues {
     parameters: BTreeSet<String>,
@@ -105,7 +107,8 @@ impl Exchange {
         {
             return;
         }
-        // The caller may already hold the `vars` lock, so blocking could deadlock. Giving up is safe, because the parameter then merely remains part of the cache key.
+        // The caller may already hold the `vars` lock, so blocking could deadlock. Giving up is
+        // safe, because the parameter then merely remains part of the cache key.
         let Some(mut vars) = self.request().vars.try_lock() else {
             return;
         };

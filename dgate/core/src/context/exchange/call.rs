@@ -1,6 +1,8 @@
 //! Per-call state. A *call* is one pass of a request through a middleware stack.
 //!
-//! The client's request is the root call. A request handler that invokes `Next::run` twice, for example, starts two child calls, so calls form a tree. State moves through the tree in two directions, and never between siblings:
+//! The client's request is the root call. A request handler that invokes `Next::run` twice, for
+//! example, starts two child calls, so calls form a tree. State moves through the tree in two
+//! directions, and never between siblings:
 //!
 //! - A new call **inherits** the state that its parent set, such as the route and the consumer.
 //! - A call **reports** its results to its ancestors, so that outer hooks and the log can read

@@ -48,13 +48,15 @@ impl Exchange {
     }
 }
 
-/// Returns whether the path contains a `..` segment. Backslashes count as separators, because JavaScript's `URL` treats them as slashes.
+/// Returns whether the path contains a `..` segment. Backslashes count as separators, because
+/// JavaScript's `URL` treats them as slashes.
 fn has_parent_segment(path: &str) -> bool {
     path.split(['/', '\\'])
         .any(|segment| percent_decode_str(segment).eq(*b".."))
 }
 
-/// Builds the 400 error and logs a warning. Other 400 responses are logged at debug level, but this one may mean that the operator needs to change a route setting.
+/// Builds the 400 error and logs a warning. Other 400 responses are logged at debug level, but this
+/// one may mean that the operator needs to change a route setting.
 #[cold]
 fn rejection(ctx: &Exchange) -> Error {
     static RATE: NamespaceRateLimit<5> = NamespaceRateLimit::new();

@@ -27,7 +27,8 @@ impl ErrorSlot {
         self.error.lock().take()
     }
 
-    /// Returns whether the request was sent through the stack again after this error, for example by a retry layer. The final response may then be unrelated to the error.
+    /// Returns whether the request was sent through the stack again after this error, for example
+    /// by a retry layer. The final response may then be unrelated to the error.
     pub(crate) fn is_superseded(&self) -> bool {
         self.is_superseded.load(Relaxed)
     }

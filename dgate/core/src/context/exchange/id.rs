@@ -5,7 +5,8 @@ use http::HeaderValue;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// A request ID. If the client supplied the ID, a random substitute is generated on demand for uses that the client must not influence.
+/// A request ID. If the client supplied the ID, a random substitute is generated on demand for uses
+/// that the client must not influence.
 pub(crate) struct ExchangeId {
     initial: HeaderValue,
     is_from_client: bool,

@@ -1,4 +1,6 @@
-//! Adds steps and notes to an exchange's [live trace](crate::timeline::live), which `dgate trace` displays. A *step* is one entry in the trace, such as a plugin hook or an upstream attempt, and a *note* is a message attached to a step.
+//! Adds steps and notes to an exchange's [live trace](crate::timeline::live), which `dgate trace`
+//! displays. A *step* is one entry in the trace, such as a plugin hook or an upstream attempt, and
+//! a *note* is a message attached to a step.
 
 use super::Exchange;
 use crate::timeline::live::{Capture, Phase, Step};

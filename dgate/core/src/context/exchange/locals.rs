@@ -1,6 +1,8 @@
 //! Typed storage for a client request, or for one call (a single pass through the stack).
 //!
-//! It is separate from [`Exchange::vars`] for two reasons: an application may hold the `vars` lock while it calls the gateway, which would deadlock, and a hash table is too expensive for one or two values.
+//! It is separate from [`Exchange::vars`] for two reasons: an application may hold the `vars` lock
+//! while it calls the gateway, which would deadlock, and a hash table is too expensive for one or
+//! two values.
 
 use super::Exchange;
 use parking_lot::MutexGuard;
@@ -63,7 +65,8 @@ impl Exchange {
     ///
     /// Use it to pass a value from a plugin's `guard` or `request_modifier` to its later hooks.
     /// Unlike a value in [`Self::vars`], it cannot be overwritten by a concurrent call of the same
-    /// client request. A request handler may run in a child call, so values that it sets are visible only to inner layers.
+    /// client request. A request handler may run in a child call, so values that it sets are
+    /// visible only to inner layers.
     #[inline]
     pub fn set_call_var<T: Any + Send + Sync>(&self, value: T) {
         self.locals().insert(value);

@@ -76,7 +76,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The maximum number of routes or authentications that a call stores on behalf of its descendants. The limit bounds memory, because the entries live as long as the call and a handler can start any number of child calls.
+/// The maximum number of routes or authentications that a call stores on behalf of its descendants.
+/// The limit bounds memory, because the entries live as long as the call and a handler can start
+/// any number of child calls.
 const MAX_REPORTS: usize = 64;
 
 /// The context of one request and its response, passed to hooks as `ctx`. Cloning only increments a
@@ -372,8 +374,9 @@ impl Exchange {
             .get_or_init(Default::default)
             .subscribe()
     }
-    /// Reports to [`Self::client_left`] that the client has closed its sending side. The request
-    /// is not cancelled yet, because a half-closed client may still read the response, and the listener needs time to distinguish that from a disconnect.
+    /// Reports to [`Self::client_left`] that the client has closed its sending side. The request is
+    /// not cancelled yet, because a half-closed client may still read the response, and the
+    /// listener needs time to distinguish that from a disconnect.
     #[inline]
     pub(crate) fn detect_client_close(&self) {
         let is_watched =

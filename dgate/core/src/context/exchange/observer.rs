@@ -42,7 +42,8 @@ pub trait Observer: Send + Sync + 'static {
     fn id_replaced(&self, _id: &http::HeaderValue) {}
 }
 
-/// An exchange's observers. The rollout's observer is stored separately, because an application that displaced it would hide failures from automatic rollback.
+/// An exchange's observers. The rollout's observer is stored separately, because an application
+/// that displaced it would hide failures from automatic rollback.
 #[derive(Default)]
 pub(super) struct Observers {
     rollout: OnceLock<Box<dyn Observer>>,

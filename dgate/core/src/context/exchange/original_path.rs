@@ -28,9 +28,9 @@ impl OriginalPath {
 }
 
 impl Exchange {
-    /// Records the original path (`raw_path`) and the `normalized_path` form that hooks see. The upstream
-    /// receives `raw_path` unless a hook changes the path. `escapes_root` indicates that the dot
-    /// segments traverse above the root, and would therefore escape any base path.
+    /// Records the original path (`raw_path`) and the `normalized_path` form that hooks see. The
+    /// upstream receives `raw_path` unless a hook changes the path. `escapes_root` indicates that
+    /// the dot segments traverse above the root, and would therefore escape any base path.
     pub(crate) fn set_original_path(
         &self,
         normalized_path: &str,

@@ -1,6 +1,7 @@
 //! Stores the matched route and its path parameters for each call (one pass through the stack).
 //!
-//! A child call inherits its parent's route. If routing happens in the child, the child reports the route to its ancestors, so that outer layers such as the access log can see it.
+//! A child call inherits its parent's route. If routing happens in the child, the child reports the
+//! route to its ancestors, so that outer layers such as the access log can see it.
 
 use super::append_list::AppendList;
 use super::{Exchange, MAX_REPORTS, Params, RouteInfo};

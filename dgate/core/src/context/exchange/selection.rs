@@ -1,4 +1,5 @@
-//! Stores the upstream target or service that a hook selected in place of the route's default. The selection applies to one *call*, which is a single pass through the middleware stack.
+//! Stores the upstream target or service that a hook selected in place of the route's default. The
+//! selection applies to one *call*, which is a single pass through the middleware stack.
 
 use super::Exchange;
 use crate::target::Target;
@@ -19,7 +20,9 @@ impl Exchange {
     /// takes precedence over `fetch_upstream` hooks of modules and plugins, and over the load
     /// balancer.
     ///
-    /// A layer between a cache and the upstream must call this for every request, with `None` for the default upstream. That tells the cache not to store the response, because a later cache hit would bypass the layer's selection.
+    /// A layer between a cache and the upstream must call this for every request, with `None` for
+    /// the default upstream. That tells the cache not to store the response, because a later cache
+    /// hit would bypass the layer's selection.
     pub fn set_target(&self, target: Option<Target>) {
         self.report_upstream_selector();
         self.0.call.target.set(target);

@@ -39,7 +39,8 @@ impl Exchange {
     /// connection-based authentication, or if [`Self::set_personal`] was called.
     pub fn is_personal(&self) -> bool {
         let client = self.client();
-        // Check the root call too: once any of a handler's requests has authenticated, the handler may include that user's data in its other requests.
+        // Check the root call too: once any of a handler's requests has authenticated, the handler
+        // may include that user's data in its other requests.
         self.root().is_authenticated()
             || self.is_authenticated()
             || client.tls.as_ref().is_some_and(|tls| tls.cert.is_some())

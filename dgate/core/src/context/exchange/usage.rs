@@ -1,6 +1,8 @@
 //! Tracks an exchange's LLM token usage.
 //!
-//! The `token-usage` plugin reports usage to the exchange, and budget plugins register with the exchange to be charged. Because they communicate only through the exchange, the plugins can be listed in any order.
+//! The `token-usage` plugin reports usage to the exchange, and budget plugins register with the
+//! exchange to be charged. Because they communicate only through the exchange, the plugins can be
+//! listed in any order.
 
 use super::Exchange;
 use super::log_fields;
@@ -47,7 +49,8 @@ impl Exchange {
     /// Returns whether a request could consume LLM tokens, which is true of `POST` requests and
     /// WebSocket handshakes.
     pub fn may_use_tokens(&self, req: &Request) -> bool {
-        // Java's HTTP client sends `Upgrade: h2c` with ordinary requests, which are not WebSocket handshakes.
+        // Java's HTTP client sends `Upgrade: h2c` with ordinary requests, which are not WebSocket
+        // handshakes.
         let protocol = req.headers().get(header::UPGRADE);
         req.method() == Method::POST
             || self.wants_upgrade() && protocol.is_none_or(|name| name != "h2c")

@@ -180,7 +180,8 @@ impl Keys {
             (kind, namespace).hash(&mut hasher);
             hasher.write(value);
             let high = hasher.finish();
-            // Derive the low 64 bits by hashing one more byte, similar to 128-bit SipHash. The hasher's internal state is wide enough for both halves.
+            // Derive the low 64 bits by hashing one more byte, similar to 128-bit SipHash. The
+            // hasher's internal state is wide enough for both halves.
             hasher.write_u8(0xee);
             u128::from(high) << 64 | u128::from(hasher.finish())
         })
@@ -231,7 +232,8 @@ pub(crate) fn hash_client(
                     let name = [module.as_bytes(), identity.name.as_bytes()].join(&0xff_u8);
                     hash(KIND_MODULE_CONSUMER, route_namespace(ctx), &name)
                 }
-                // The identity's source is omitted, because adding it would change the keys of quota counts that are already stored.
+                // The identity's source is omitted, because adding it would change the keys of
+                // quota counts that are already stored.
                 _ => hash(
                     KIND_CONSUMER,
                     route_namespace(ctx),

@@ -11,7 +11,9 @@ use crate::timeline::{
 use http::header::USER_AGENT;
 use http::uri::Authority;
 
-/// Starts a new exchange's timeline if it is sampled or has a debug token. An unsampled request keeps its `traceparent`, so that the upstream's span does not refer to a gateway span that is never exported.
+/// Starts a new exchange's timeline if it is sampled or has a debug token. An unsampled request
+/// keeps its `traceparent`, so that the upstream's span does not refer to a gateway span that is
+/// never exported.
 pub(super) fn begin(
     ctx: Exchange,
     req: &mut Request,
@@ -36,7 +38,8 @@ pub(super) fn begin(
     } else {
         unsampled_decision(&incoming_trace)
     };
-    // Routes need the incoming context to override the decision. Omit it for a request with a debug token, which must always be traced.
+    // Routes need the incoming context to override the decision. Omit it for a request with a debug
+    // token, which must always be traced.
     let incoming_trace = (!has_token).then_some(incoming_trace);
     ctx.with_recording(Recording::new(decision, incoming_trace))
 }

@@ -1,7 +1,8 @@
 //! Generates and validates the `traceparent` header
 //! (<https://www.w3.org/TR/trace-context/#traceparent-header>).
 //!
-//! The value has 55 bytes in four dash-separated hex fields: version (`0..2`), trace ID (`3..35`), parent span ID (`36..52`) and flags (`53..55`).
+//! The value has 55 bytes in four dash-separated hex fields: version (`0..2`), trace ID (`3..35`),
+//! parent span ID (`36..52`) and flags (`53..55`).
 
 use crate::exchange::write_hex;
 use bytes::Bytes;

@@ -34,7 +34,9 @@ pub(crate) struct CheckpointTrigger<A> {
 impl<A: Answer> Answer for CheckpointTrigger<A> {
     fn answer(&self, mut req: Request) -> ResponseFuture {
         if self.is_armed.load(Relaxed) {
-            // The armed checkpoint recognizes an intact exchange by this flag. Set it on every request, because requests without a deferred handler may share this stack and would otherwise be rejected.
+            // The armed checkpoint recognizes an intact exchange by this flag. Set it on every
+            // request, because requests without a deferred handler may share this stack and would
+            // otherwise be rejected.
             Exchange::ensure(&mut req).note_deferred_hook();
         } else if Exchange::of(&req).is_some_and(awaits_authentication) {
             self.is_armed.store(true, Relaxed);
@@ -49,7 +51,8 @@ pub(crate) struct Checkpoint {
     pub(crate) is_armed: Arc<AtomicBool>,
 }
 
-/// Returns whether the exchange came from outside the layer. An exchange created to replace a lost one has neither a deferred hook nor a route.
+/// Returns whether the exchange came from outside the layer. An exchange created to replace a lost
+/// one has neither a deferred hook nor a route.
 fn is_original(ctx: &Exchange) -> bool {
     ctx.has_deferred_hook() || ctx.route().is_some()
 }
@@ -103,7 +106,9 @@ impl<A: Answer> Answer for Tracked<A> {
     }
 }
 
-/// Returns whether the tracked request was dropped before its handlers ran. While the tracked request still exists, any other request that reaches the end of the stack is a layer's subrequest, which is not expected to run the handlers.
+/// Returns whether the tracked request was dropped before its handlers ran. While the tracked
+/// request still exists, any other request that reaches the end of the stack is a layer's
+/// subrequest, which is not expected to run the handlers.
 pub(crate) fn has_lost_handler() -> bool {
     let is_lost = TRACKED.try_with(|tracked| {
         tracked.token.strong_count() == 0 && handler_run_count(&tracked.ctx) == tracked.calls_before

@@ -1,6 +1,8 @@
 //! Counts the requests in flight at an endpoint, for `dgate status` and `dgate drain`.
 //!
-//! An attempt is *waiting* until its response head arrives. It is then *streaming* while its response body, tunnel or TCP stream remains open. Every attempt updates the waiting count, so that count is sharded by thread to avoid contention.
+//! An attempt is *waiting* until its response head arrives. It is then *streaming* while its
+//! response body, tunnel or TCP stream remains open. Every attempt updates the waiting count, so
+//! that count is sharded by thread to avoid contention.
 
 use super::Names;
 use parking_lot::Mutex;
@@ -11,7 +13,8 @@ use std::time::{Duration, Instant};
 
 const SHARDS: usize = 8;
 
-/// An empty value whose `Arc` reference count serves as the counter. It is aligned to a cache line to avoid false sharing.
+/// An empty value whose `Arc` reference count serves as the counter. It is aligned to a cache line
+/// to avoid false sharing.
 #[derive(Default)]
 #[repr(align(64))]
 struct Shard;
@@ -71,7 +74,8 @@ impl InFlight {
     /// Returns the number of requests in flight.
     pub(crate) fn count(&self) -> u64 {
         let waiting = self.waiting();
-        // Read `waiting` before `streaming`. An attempt increments `streaming` before it stops waiting, so one that is in transition may be counted twice but is never missed.
+        // Read `waiting` before `streaming`. An attempt increments `streaming` before it stops
+        // waiting, so one that is in transition may be counted twice but is never missed.
         fence(Acquire);
         waiting + self.streaming.load(Relaxed)
     }

@@ -106,7 +106,8 @@ impl std::fmt::Debug for Tracer {
 
 /// Maps trace IDs uniformly to `0.0..1.0`, even if they are sequential.
 fn fraction(digits: u128) -> f64 {
-    // The multiplier is 2^64 divided by the golden ratio. The top 32 bits of the result are then divided by 2^32.
+    // The multiplier is 2^64 divided by the golden ratio. The top 32 bits of the result are then
+    // divided by 2^32.
     let mix = |bits: u64| (bits ^ (bits >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = mix(mix(mix(digits as u64) ^ (digits >> 64) as u64));
     f64::from((mixed >> 32) as u32) / 4_294_967_296.0

@@ -49,7 +49,8 @@ impl Meter {
         })
     }
 
-    /// Turns a hash into a consumer's account key. The low bits are replaced with the partition for `name`, so that the usage report needs to search only one partition for that consumer.
+    /// Turns a hash into a consumer's account key. The low bits are replaced with the partition for
+    /// `name`, so that the usage report needs to search only one partition for that consumer.
     pub fn consumer_key(hash: u128, name: &str) -> u128 {
         hash - hash % PARTITIONS as u128 + consumer_partition(name) as u128
     }
@@ -154,7 +155,9 @@ pub trait RemoteAccounts: Accounts {
         key: u128,
         earlier: &dyn Accounts,
     ) -> Option<BoxFuture<()>>;
-    /// Reads one partition of the usage report. `stored` contains this gateway's locally persisted rows. Amounts that Redis imported from them are excluded, so that they are not counted twice.
+    /// Reads one partition of the usage report. `stored` contains this gateway's locally persisted
+    /// rows. Amounts that Redis imported from them are excluded, so that they are not counted
+    /// twice.
     fn report(
         &self,
         period: CalendarPeriod,

@@ -1,8 +1,12 @@
 //! The in-memory table of quota accounts for the current calendar periods.
 //!
-//! An account is a grow-only counter (a G-Counter CRDT) with one total per *writer*. A writer is a gateway together with its storage, so it keeps its identity across restarts. Merging keeps each writer's highest total, so stored rows can arrive twice, late or from a backup without changing the sum.
+//! An account is a grow-only counter (a G-Counter CRDT) with one total per *writer*. A writer is a
+//! gateway together with its storage, so it keeps its identity across restarts. Merging keeps each
+//! writer's highest total, so stored rows can arrive twice, late or from a backup without changing
+//! the sum.
 //!
-//! Accounts keyed by IP address or header can be evicted. All others are *pinned* until their period ends.
+//! Accounts keyed by IP address or header can be evicted. All others are *pinned* until their
+//! period ends.
 
 use super::calendar::CalendarPeriod;
 use super::usage::{AccountOwner, Accounts, PARTITIONS, UsageCharge, UsageRow, key_partition};
@@ -214,7 +218,8 @@ impl AccountTable {
             writer,
             used: row.used,
         });
-        // The cluster may deliver rows from before this writer's restart after the current process has already saved its total. That total was then too low, so save it again.
+        // The cluster may deliver rows from before this writer's restart after the current process
+        // has already saved its total. That total was then too low, so save it again.
         if writer == local_writer && account.local_usage > 0.0 && !account.is_dirty {
             account.is_dirty = true;
             period_accounts.dirty_keys.push(row.key);

@@ -91,8 +91,8 @@ fn report_stalled(namespace: Option<&str>, pause: Duration, unread: bool) {
     }
 }
 
-/// Sends the rest of the upload, dropping `end_guard` at the first stall. `idle` is the service's idle
-/// timeout.
+/// Sends the rest of the upload, dropping `end_guard` at the first stall. `idle` is the service's
+/// idle timeout.
 pub(super) async fn finish(
     upload: &mut impl PendingUpload,
     end_guard: &mut Option<ResponseEndGuard>,

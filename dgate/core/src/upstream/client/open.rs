@@ -32,7 +32,9 @@ pub(super) enum Opened {
 }
 
 impl Client {
-    /// Like [`Self::open`], but uses a pooled HTTP/1.1 connection if one becomes idle first. The unfinished connection attempt then continues in the background as a *spare*, which joins the pool if it completes within `timeouts.connect`.
+    /// Like [`Self::open`], but uses a pooled HTTP/1.1 connection if one becomes idle first. The
+    /// unfinished connection attempt then continues in the background as a *spare*, which joins the
+    /// pool if it completes within `timeouts.connect`.
     pub(super) async fn open_or_wait(
         self: &Arc<Self>,
         peer: &Peer,

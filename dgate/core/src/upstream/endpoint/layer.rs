@@ -35,14 +35,16 @@ pub(crate) struct BalanceLayer {
     endpoints: Arc<Endpoints>,
     /// The outer retry layer's policy.
     retry: Option<Arc<RetryPolicy>>,
-    /// How long a cancelled attempt must have waited, in microseconds, to count as a sign that the endpoint is unresponsive. A `u32` keeps the request future small.
+    /// How long a cancelled attempt must have waited, in microseconds, to count as a sign that the
+    /// endpoint is unresponsive. A `u32` keeps the request future small.
     unanswered_threshold: u32,
     has_sticky_cookie: bool,
     custom_policy: Option<Arc<CustomPolicy>>,
     require_auth: Option<Arc<AuthRequirement>>,
 }
 
-/// The services, identified by memory address, in which this client request has *paused* an endpoint: taken it out of rotation for the duration of its `Retry-After`.
+/// The services, identified by memory address, in which this client request has *paused* an
+/// endpoint: taken it out of rotation for the duration of its `Retry-After`.
 #[derive(Clone, Default)]
 struct PausedServices(Vec<usize>);
 
@@ -578,7 +580,8 @@ fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
     if let Some(timing) = &attempt.timing {
         span::describe_transfer(timing, attempt, attempt.failure().phase);
     }
-    // Leave a finished record unchanged, because it may belong to a concurrent upstream request that produced the client's response.
+    // Leave a finished record unchanged, because it may belong to a concurrent upstream request
+    // that produced the client's response.
     let is_running = ctx
         .last_attempt()
         .as_ref()

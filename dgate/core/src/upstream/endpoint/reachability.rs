@@ -129,8 +129,8 @@ impl Reachability {
     }
 
     /// Records a request that the endpoint accepted but did not respond to. It counts only if the
-    /// endpoint has sent no other response since `sent_at`, because clients often cancel several slow
-    /// requests together.
+    /// endpoint has sent no other response since `sent_at`, because clients often cancel several
+    /// slow requests together.
     #[cold]
     pub(super) fn note_unanswered(&self, sent_at: Instant) {
         if self.last_response_tick.load(Relaxed) > self.tick(sent_at) {

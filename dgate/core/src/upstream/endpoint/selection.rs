@@ -76,7 +76,9 @@ impl EndpointSet {
     ) -> Option<SelectedEndpoint> {
         let endpoint = self.selected_endpoint(policy, call, tried)?;
         if tried.contains(&endpoint.id()) {
-            // Treat a repeated endpoint as a fixed target. Load-balanced attempts are exempt from the retry limit while untried endpoints remain, so a policy that always picks the same endpoint would otherwise be retried forever.
+            // Treat a repeated endpoint as a fixed target. Load-balanced attempts are exempt from
+            // the retry limit while untried endpoints remain, so a policy that always picks the
+            // same endpoint would otherwise be retried forever.
             call.target = Some(Box::new(endpoint.peer.target.clone()));
             return None;
         }

@@ -74,7 +74,8 @@ impl EndpointState {
         if previous_warmup.is_none()
             && let Some(health) = &health
         {
-            // Discard any outage recorded before `slow_start` was configured, so that it does not trigger a slow start now.
+            // Discard any outage recorded before `slow_start` was configured, so that it does not
+            // trigger a slow start now.
             health.take_outage();
         }
         let warmup = config

@@ -61,7 +61,9 @@ impl HoldCookies {
 }
 
 impl StickySessions {
-    /// Computes a digest for each endpoint from its entry in `labels`, which must be the same on all nodes. Without a `key`, the digests are valid only in this process. Returns `None` if the service does not set `sticky`.
+    /// Computes a digest for each endpoint from its entry in `labels`, which must be the same on
+    /// all nodes. Without a `key`, the digests are valid only in this process. Returns `None` if
+    /// the service does not set `sticky`.
     pub(super) fn new(
         balancing: &LoadBalancerConfig,
         key: Option<&[u8]>,

@@ -7,7 +7,8 @@ use crate::target::Target;
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-/// All weights are multiplied by this number, which has many small divisors, so that they can be divided evenly among addresses.
+/// All weights are multiplied by this number, which has many small divisors, so that they can be
+/// divided evenly among addresses.
 const WEIGHT_SCALE: u32 = 720;
 /// The scale used with SRV records, which need more precision because they have weights of their
 /// own.

@@ -84,7 +84,8 @@ fn check_data_loss(node: &Components) -> Option<Condition> {
     )
 }
 
-/// Warns that Redis has no persistence. This is only a notice, because hosted servers often use replicas instead of an append-only file.
+/// Warns that Redis has no persistence. This is only a notice, because hosted servers often use
+/// replicas instead of an append-only file.
 fn check_persistence(node: &Components) -> Option<Condition> {
     let quota = node.gateway.control().quota();
     let durability = quota.metering().remote.get()?.durability();

@@ -55,7 +55,8 @@ fn compute(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHea
     let mut unreached_streams = node.gateway.control().stream_port_warnings();
     unreached_streams.retain(|warning| caller.can_read(&warning.key));
     let found = [
-        // These warnings need no filtering: they occur only without authentication, when every caller can read all routes.
+        // These warnings need no filtering: they occur only without authentication, when every
+        // caller can read all routes.
         resources::check_admin_routes(&node.gateway.control().admin_route_warnings()),
         resources::check_redirects(&unserved_redirects(node, state, caller)),
         resources::check_stream_ports(&unreached_streams),

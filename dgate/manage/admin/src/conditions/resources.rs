@@ -63,7 +63,8 @@ pub(super) fn check_endpoints(down: &[EndpointDown]) -> Option<Condition> {
     )
 }
 
-/// Reports open circuit breakers. Half-open circuits are ignored, because they accept requests and stay half-open while idle.
+/// Reports open circuit breakers. Half-open circuits are ignored, because they accept requests and
+/// stay half-open while idle.
 pub(super) fn check_circuits(circuits: &[OpenCircuit]) -> Option<Condition> {
     let open = circuits.iter().filter(|circuit| circuit.state == "open");
     let summary = format_count(open.count(), "circuit is open", "circuits are open")?;

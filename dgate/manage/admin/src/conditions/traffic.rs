@@ -68,7 +68,8 @@ pub(super) fn check_hanging(node: &Components, caller: &Caller) -> Option<Condit
     )
 }
 
-/// Whether the delay is normal for the service, judging by its explicit request timeout: either the timeout is disabled, or less than a sixth of it has elapsed.
+/// Whether the delay is normal for the service, judging by its explicit request timeout: either the
+/// timeout is disabled, or less than a sixth of it has elapsed.
 fn is_expected_delay(load: &EndpointLoad, state: &State) -> bool {
     let key = Key::new(Kind::Service, &*load.names[0], &*load.names[1]);
     let Some(Spec::Service(service)) = state.get(&key).map(|stored| &stored.spec) else {

@@ -1,7 +1,8 @@
 //! `GET /api/v1/budgets`: lists each client's remaining balance in the `rate-limit` plugin's
 //! budgets.
 //!
-//! A budget is one configured limit. It has an account for each holder that it counts separately, such as a consumer, route or IP address.
+//! A budget is one configured limit. It has an account for each holder that it counts separately,
+//! such as a consumer, route or IP address.
 //!
 //! Accounts are paginated by name, and balances are fetched only for the selected page. Most unused
 //! accounts are then omitted, so a page can contain fewer items than the limit.

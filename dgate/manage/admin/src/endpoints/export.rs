@@ -38,7 +38,8 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
         let mut contents = ExportReader::new(control, namespaces);
         let is_small = contents.fits_in(PAGE_BYTES)?;
         if !is_small {
-            // The export marker stops `${…}` from being expanded when the bundle is applied. Always add it when streaming, because a later document may contain such text.
+            // The export marker stops `${…}` from being expanded when the bundle is applied. Always
+            // add it when streaming, because a later document may contain such text.
             export_mark::add(&mut contents.resources);
         }
         Ok(match (format, is_small) {

@@ -155,7 +155,8 @@ pub(super) fn precondition_options(
         Some(IfMatch::OneOf(tags)) => {
             let item = StoredItem::in_state(shared, key, &shared.gateway.control().committed())?;
             let current = item.map(|item| item.tag());
-            // The commit accepts one expected tag and checks it again atomically, so pick the listed tag that currently matches, if any.
+            // The commit accepts one expected tag and checks it again atomically, so pick the
+            // listed tag that currently matches, if any.
             let expected = current.filter(|current| tags.contains(current));
             let expected = expected.or(tags.first().copied()).ok_or_else(|| {
                 ApiError::precondition(format!(

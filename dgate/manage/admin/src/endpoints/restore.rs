@@ -1,6 +1,8 @@
 //! The additional steps that `POST /api/v1/apply` performs when the bundle is a backup.
 //!
-//! Besides resources, a backup contains the gateway's identity: its secret keys, and each resource's owner and author. It may also contain a site: the domain, route and service that `dgate serve --domain` creates.
+//! Besides resources, a backup contains the gateway's identity: its secret keys, and each
+//! resource's owner and author. It may also contain a site: the domain, route and service that
+//! `dgate serve --domain` creates.
 
 use crate::blocking::run_blocking;
 use crate::call::{ApiResult, Call};

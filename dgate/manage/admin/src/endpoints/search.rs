@@ -116,7 +116,9 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> ApiResult<Referen
         let used_by: Vec<_> = first.map(|(key, stored)| summary(key, stored)).collect();
         let access = visible_item(&snapshot, &caller, &key);
         let mut side_doors = Vec::new();
-        // Skip public routes, which have no authentication to bypass. A finding names the bypassed route or module without its kind, so it could wrongly match a public route named after its module.
+        // Skip public routes, which have no authentication to bypass. A finding names the bypassed
+        // route or module without its kind, so it could wrongly match a public route named after
+        // its module.
         let is_public = |item: &AccessItem| ["everyone", "code"].contains(&item.access.as_str());
         if key.kind == Kind::Route && !access.as_ref().is_some_and(is_public) {
             let bypasses = visible_bypasses(&snapshot, &caller);

@@ -22,7 +22,8 @@ const MAX_DURATION: Duration = Duration::from_secs(60 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a trace outlasts its duration, so that a slow reader can fetch the last records.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// Maximum request size. It is small because the filters are sent to the other nodes several times per second.
+/// Maximum request size. It is small because the filters are sent to the other nodes several times
+/// per second.
 const MAX_BODY_BYTES: usize = 16 << 10;
 
 pub(super) async fn start(call: Call<NoQuery, TraceRequest>) -> ApiResult {

@@ -33,8 +33,8 @@ impl Placement {
 }
 
 impl ModeOptions {
-    /// Determines the placement for the test run. `route_placement` is the module's placement on the
-    /// matching route.
+    /// Determines the placement for the test run. `route_placement` is the module's placement on
+    /// the matching route.
     ///
     /// # Errors
     /// The module cannot run as a plugin, or the configuration does not match its schema.

@@ -129,7 +129,8 @@ impl Esbuild {
             arguments.extend(["", "node:"].map(|prefix| format!("--external:{prefix}{name}")));
         }
         for name in modules {
-            // Use an absolute path, because `--external:./NAME` would also match imports of `./NAME` in other folders and in packages.
+            // Use an absolute path, because `--external:./NAME` would also match imports of
+            // `./NAME` in other folders and in packages.
             let path = root.join(name);
             let external = |end| format!("--external:{}{end}", path.display());
             arguments.extend(["", ".ts", ".js"].map(external));

@@ -250,7 +250,8 @@ fn module_path(path: &str, modules: &BTreeSet<String>) -> Option<String> {
     if path.split('/').next() == Some("dgate") || path.starts_with("cloudflare:") {
         return Some(path.to_owned());
     }
-    // The metafile spells the path relative to the temporary output file, so only its last component is meaningful.
+    // The metafile spells the path relative to the temporary output file, so only its last
+    // component is meaningful.
     if !path.starts_with('.') {
         return None;
     }

@@ -138,7 +138,8 @@ fn is_explicit(setting: Option<&Setting>) -> bool {
 fn missing_plugins(current: &ServerSettings, backup: &ServerSettings) -> Vec<String> {
     let running = value_of(current.get("proxy.plugins"));
     let recorded = value_of(backup.get("proxy.plugins"));
-    // A plugin list loaded from a secret file is masked as a single string, so its entries cannot be compared.
+    // A plugin list loaded from a secret file is masked as a single string, so its entries cannot
+    // be compared.
     if recorded.is_string() && recorded != running {
         return vec![format_value(recorded)];
     }
@@ -219,7 +220,8 @@ fn report_settings(
             );
         }
     }
-    // Adding a configuration file without `storage` would disable persistence, and with it the restored data.
+    // Adding a configuration file without `storage` would disable persistence, and with it the
+    // restored data.
     if current.file.is_none() && current.has_storage() {
         snippet.set(&["storage"], Node::from_json(&json!({})));
     }

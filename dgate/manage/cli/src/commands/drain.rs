@@ -110,8 +110,8 @@ impl Drain {
         ignore_closed_output(print(&(sanitize(line) + "\n")))
     }
 
-    /// Sets the endpoint's weight to 0. The write is conditional on the service's revision, so two concurrent drains cannot undo each other or drain all endpoints.
-    /// endpoints.
+    /// Sets the endpoint's weight to 0. The write is conditional on the service's revision, so two
+    /// concurrent drains cannot undo each other or drain all endpoints. endpoints.
     fn set_weight(
         &self,
         api: &Api,
@@ -163,7 +163,8 @@ impl Drain {
                     response,
                 });
             }
-            // Wait before rereading, because the conflicting change becomes visible only after it is synced to disk.
+            // Wait before rereading, because the conflicting change becomes visible only after it
+            // is synced to disk.
             sleep(Duration::from_millis(10) * attempts);
             attempts += 1;
         }

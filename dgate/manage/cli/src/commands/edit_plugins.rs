@@ -123,7 +123,8 @@ impl Add {
             if list.contains(&new) || list.contains(&with_config) {
                 return Ok(());
             }
-            // The gateway masks sensitive values, so a matching masked entry may or may not differ. Resend it, which is a no-op if the values are equal.
+            // The gateway masks sensitive values, so a matching masked entry may or may not differ.
+            // Resend it, which is a no-op if the values are equal.
             if let Some(entry) = list.iter_mut().find(|entry| **entry == masked_entry) {
                 entry.clone_from(&new);
                 return Ok(());
@@ -316,7 +317,8 @@ impl PluginWriter {
             let line = target.line(&PATCH_RESOURCE, &query(options));
             let response = api.call_text(&line, Some(patch), metadata(&resource).revision)?;
             if response.status == StatusCode::PRECONDITION_FAILED && attempts < MAX_ATTEMPTS {
-                // Wait before rereading, because the conflicting change becomes visible only after it is synced to disk.
+                // Wait before rereading, because the conflicting change becomes visible only after
+                // it is synced to disk.
                 sleep(Duration::from_millis(10) * attempts);
                 attempts += 1;
                 continue;

@@ -422,7 +422,8 @@ impl Problem {
     fn exit_code(&self) -> u8 {
         match self.status {
             StatusCode::UNPROCESSABLE_ENTITY | StatusCode::BAD_REQUEST => INVALID,
-            // A conflict between resources is an input error. Other 409 responses, such as for a concurrent modification, are ordinary failures.
+            // A conflict between resources is an input error. Other 409 responses, such as for a
+            // concurrent modification, are ordinary failures.
             _ if self.is_resource_conflict() => INVALID,
             _ => 1,
         }

@@ -45,7 +45,8 @@ const READ_ONLY_POST_PATHS: [&str; 2] = [BACKUP.path, EXPLAIN.path];
 
 const EVENTS: &str = "text/event-stream";
 
-/// Set when a gateway without storage accepts a write. It is global so that a command warns only once, however many connections it uses.
+/// Set when a gateway without storage accepts a write. It is global so that a command warns only
+/// once, however many connections it uses.
 static HAS_MADE_TEMPORARY_WRITE: AtomicBool = AtomicBool::new(false);
 
 /// Whether this process has changed a gateway that has no storage.
@@ -381,7 +382,8 @@ impl Api {
             HAS_MADE_TEMPORARY_WRITE.store(true, Relaxed);
         }
         let status = response.status();
-        // Disable the size limit, because an export contains the gateway's entire state and the gateway is trusted.
+        // Disable the size limit, because an export contains the gateway's entire state and the
+        // gateway is trusted.
         let mut input = response.body_mut().with_config().limit(u64::MAX).reader();
         let mut body = Vec::new();
         let read = if line.path.starts_with(EXPORT.path) {

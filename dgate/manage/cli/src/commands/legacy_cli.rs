@@ -1,6 +1,8 @@
-//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are translated as in `dgate import`.
+//! Emulates the DGate 1 and 2 command line when the binary is invoked as `dgate-cli`. Fields are
+//! translated as in `dgate import`.
 //!
-//! One legacy route may translate to several routes, called parts. The first keeps the name, and the others are numbered from 2: `api`, `api.part2`, and so on.
+//! One legacy route may translate to several routes, called parts. The first keeps the name, and
+//! the others are numbered from 2: `api`, `api.part2`, and so on.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -118,7 +120,8 @@ impl LegacyCommand {
         if action == Action::List || self.all {
             key.pop();
         }
-        // Reject unknown fields, because a misspelt `namespace` would silently select the resource in `default`.
+        // Reject unknown fields, because a misspelt `namespace` would silently select the resource
+        // in `default`.
         let other = values.keys().find(|name| !key.contains(&name.as_str()));
         if action != Action::Create
             && let Some(name) = other
@@ -283,7 +286,8 @@ fn create(
 ) -> Result<Value, Failure> {
     let operation = format!("create {target}");
     let mut notes = Notes::default();
-    // Reject an empty secret, because the gateway would treat it as omitted and keep the stored value.
+    // Reject an empty secret, because the gateway would treat it as omitted and keep the stored
+    // value.
     if target.kind == Kind::Secret && (values["data"].is_null() || values["data"] == "") {
         return Err(Failure::usage(
             operation,

@@ -9,7 +9,8 @@
 //! 3. The remaining documents.
 //! 4. All resources.
 //!
-//! If the resources came first, the gateway would order new certificates for its domains, and routes would start serving without their data, such as a list of blocked users.
+//! If the resources came first, the gateway would order new certificates for its domains, and
+//! routes would start serving without their data, such as a list of blocked users.
 //!
 //! Documents from files are validated by a dry run before the first write. Documents from a backup
 //! skip this, because a gateway has already accepted them.
@@ -88,7 +89,8 @@ fn body<'a>(
     for (kind, items) in lists {
         body += &format!("{}:{items},", json!(kind));
     }
-    // Reserve up front, because growing the string could double its memory use. The extra 16 bytes cover `"documents":[]}`.
+    // Reserve up front, because growing the string could double its memory use. The extra 16 bytes
+    // cover `"documents":[]}`.
     let size: usize = documents.clone().map(|json| json.len() + 1).sum();
     body.reserve_exact(size + 16);
     body += r#""documents":["#;
@@ -216,7 +218,8 @@ impl<'a> PartSender<'a> {
             if !is_sent_first && known.insert(key_path(document, &["collection"])) {
                 inline_documents.push(at);
             }
-            // Detect duplicates here, because the gateway would miss two copies in different batches.
+            // Detect duplicates here, because the gateway would miss two copies in different
+            // batches.
             let key = key_path(document, &["collection", "id"]);
             if document["id"].is_string()
                 && let Some(before) = first_indices.insert(key.clone(), at)
@@ -253,7 +256,8 @@ impl<'a> PartSender<'a> {
         }
         let documents = self.documents(|_| true);
         let result = documents.and_then(|documents| self.send_in_batches(&mut pass, documents));
-        // Print the resources' warnings despite the failure. The resources are already applied, so a retry would find them unchanged and report nothing.
+        // Print the resources' warnings despite the failure. The resources are already applied, so
+        // a retry would find them unchanged and report nothing.
         if result.is_err() && !dry_run {
             warn(&pass.result);
         }
@@ -264,7 +268,8 @@ impl<'a> PartSender<'a> {
     fn restore(&mut self) -> Result<Value, Failure> {
         let mut pass = Pass::new(false, json!({"changes": []}));
         if self.documents(|_| true)?.next().is_some() {
-            // Dry-run the resources first, so that no documents are written if the resources are invalid.
+            // Dry-run the resources first, so that no documents are written if the resources are
+            // invalid.
             let dry_run_result: Applied = parse(&self.send_resources(true)?)?;
             self.applied_count = Some(0);
             // Send the records before the containers. Afterwards, a new gateway would consider its
@@ -285,7 +290,9 @@ impl<'a> PartSender<'a> {
     /// dry-run result for its resources.
     fn send_containers(&mut self, dry_run_result: &Applied) -> Result<Value, Failure> {
         let mut containers = containers_of_dry_run(self.merged, dry_run_result);
-        // Include unchanged collections too, so that this request makes a new gateway adopt the backup's secret key. Once it stores documents, a gateway counts as in use and keeps its own key.
+        // Include unchanged collections too, so that this request makes a new gateway adopt the
+        // backup's secret key. Once it stores documents, a gateway counts as in use and keeps its
+        // own key.
         containers["collections"] = self.merged.json["collections"].clone();
         let response = self.post(&containers, &[], false, Step::Containers)?;
         let response = response.map_err(|problem| self.failure(*problem, &[]))?;
@@ -571,7 +578,8 @@ impl Pass {
         self.sent_count += items.len();
         let warnings = table::array_items(&response["warnings"]).iter();
         self.add_warnings(warnings.filter(|warning| warning["kind"] == "backup"));
-        // Older gateways omit `after`, and `dgate diff` cannot look a document up in a streamed backup later, so fill it in from this batch.
+        // Older gateways omit `after`, and `dgate diff` cannot look a document up in a streamed
+        // backup later, so fill it in from this batch.
         let mut documents_by_key: Option<HashMap<_, _>> = None;
         for json in table::array_items(&response["changes"]) {
             let change: Change = parse(json)?;
@@ -600,7 +608,8 @@ fn containers_of_dry_run(merged: &MergedBundle, applied: &Applied) -> Map<String
     let mut namespaces = Vec::new();
     let mut changed_collections = HashSet::new();
     for change in &applied.changes {
-        // Send only the name, because a namespace's other fields may refer to resources that do not exist yet.
+        // Send only the name, because a namespace's other fields may refer to resources that do not
+        // exist yet.
         if change.kind == "namespace" && change.op == "create" {
             namespaces.push(json!({"name": change.key}));
         } else if change.kind == "collection" {

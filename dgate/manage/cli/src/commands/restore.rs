@@ -58,7 +58,8 @@ pub(super) fn sends_identity(
 
 /// Extracts the subset of an identity needed by a request with these resources and documents.
 ///
-/// A large backup is restored in stages: namespaces and collections (`Containers`), then batches of documents, and finally all resources (`Resources`). `stage` is `None` for a batch of documents.
+/// A large backup is restored in stages: namespaces and collections (`Containers`), then batches of
+/// documents, and finally all resources (`Resources`). `stage` is `None` for a batch of documents.
 pub(super) fn identity_of_part<'a>(
     identity: &Identity,
     stage: Option<RestoreStage>,
@@ -76,10 +77,13 @@ pub(super) fn identity_of_part<'a>(
             .clone_from(&identity.past.deleted_declarations);
     }
     if stage == Some(RestoreStage::Containers) {
-        // This stage creates namespaces without their plugins, so omit their ownership records. Those contain a digest of the full declaration, which would make a configuration reload consider the namespace up to date and never add the plugins.
+        // This stage creates namespaces without their plugins, so omit their ownership records.
+        // Those contain a digest of the full declaration, which would make a configuration reload
+        // consider the namespace up to date and never add the plugins.
         part.resources
             .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
-        // Send only document deletions, because older releases ignore `stage` and would delete a route before its replacement exists.
+        // Send only document deletions, because older releases ignore `stage` and would delete a
+        // route before its replacement exists.
         part.deleted
             .retain(|key| key.starts_with(Kind::Document.singular()));
     }

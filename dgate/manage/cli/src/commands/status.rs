@@ -165,7 +165,8 @@ fn cluster(cluster: &ClusterSummary) -> String {
 }
 
 fn requests(traffic: &WindowFigures, in_flight: u64) -> String {
-    // The window covers about 5 minutes, so a much shorter one means that the gateway has just started.
+    // The window covers about 5 minutes, so a much shorter one means that the gateway has just
+    // started.
     let time = if traffic.seconds < 270.0 {
         "since the start"
     } else {

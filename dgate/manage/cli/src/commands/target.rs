@@ -194,7 +194,8 @@ impl fmt::Display for Target {
     }
 }
 
-/// Splits a key into exactly `count` segments, inserting the `default` namespace if one is missing. At most `limit` segments are split off, so the last may contain slashes.
+/// Splits a key into exactly `count` segments, inserting the `default` namespace if one is missing.
+/// At most `limit` segments are split off, so the last may contain slashes.
 fn split_key(key: &str, count: usize, limit: usize) -> Option<Vec<String>> {
     let mut segments: Vec<String> = key.splitn(limit, '/').map(str::to_owned).collect();
     if segments.len() + 1 == count {

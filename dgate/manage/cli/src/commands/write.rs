@@ -161,7 +161,9 @@ impl Write {
             )
         });
         let (node, files) = read.transpose()?.unzip();
-        // Asset folders need `put`: a merge patch would keep assets that were deleted from the folder, and would overwrite the stored source with an empty one if the file specifies none.
+        // Asset folders need `put`: a merge patch would keep assets that were deleted from the
+        // folder, and would overwrite the stored source with an empty one if the file specifies
+        // none.
         if endpoint.method != PUT_RESOURCE.method && files.as_ref().is_some_and(config::has_assets)
         {
             let cause = "a patch cannot set `assets.directory`";
@@ -219,7 +221,8 @@ impl Write {
             self.note_removed_items(&live, &body, &body);
             return rollout.patch(&api, &target, live, body.clone(), &explain);
         }
-        // Fetch the current resource, to report removed fields and detect a no-op from its revision. Documents have no revision, so they are skipped.
+        // Fetch the current resource, to report removed fields and detect a no-op from its
+        // revision. Documents have no revision, so they are skipped.
         let before = match target.kind {
             Kind::Document => Value::Null,
             _ => match api.call(&target.get(), None)?.json() {
@@ -309,7 +312,8 @@ impl Write {
         Ok(self.client.output.show_change(value, render_text)?)
     }
 
-    /// Separates `plugins.NAME.FIELD` arguments from other fields. `sets_plugins` is false for a patch, which replaces the whole `plugins` list and would drop the other plugins.
+    /// Separates `plugins.NAME.FIELD` arguments from other fields. `sets_plugins` is false for a
+    /// patch, which replaces the whole `plugins` list and would drop the other plugins.
     fn split_fields(&self, sets_plugins: bool) -> (Vec<PluginField<'_>>, Vec<String>) {
         let mut plugin_arguments = Vec::new();
         let mut others = Vec::new();

@@ -258,7 +258,8 @@ pub fn names(old: &Value) -> Value {
     }
 }
 
-/// Converts a boolean that may be written as a string. `false` becomes null, so the field is omitted.
+/// Converts a boolean that may be written as a string. `false` becomes null, so the field is
+/// omitted.
 pub fn unless_false(old: &Value) -> Value {
     match old.as_str() {
         Some("true") => true.into(),

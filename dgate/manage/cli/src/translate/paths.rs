@@ -17,7 +17,8 @@ pub(super) fn from_version_1(old: &str) -> Vec<String> {
     }
     let prefix = path.trim_end_matches('*');
     let mut new = vec![format!("{}/**", prefix.trim_end_matches('/'))];
-    // `/api*` also matches `/api2/x`, which needs a second pattern. Use a parameter for it, because a regex (`~`) path would take precedence over longer prefixes.
+    // `/api*` also matches `/api2/x`, which needs a second pattern. Use a parameter for it, because
+    // a regex (`~`) path would take precedence over longer prefixes.
     if !prefix.is_empty() && !prefix.ends_with(['/', '}']) {
         new.push(format!("{prefix}{{{REST_GROUP}}}/**"));
     }
@@ -30,7 +31,8 @@ pub(super) fn from_version_2(old: &str, strips_path: bool) -> Vec<String> {
     let mut path = String::new();
     let mut regex = String::new();
     let mut remaining = old;
-    // Track the length of the literal prefix in `regex`, up to its last slash, and whether the pattern is still literal. `strip_path` removes this prefix.
+    // Track the length of the literal prefix in `regex`, up to its last slash, and whether the
+    // pattern is still literal. `strip_path` removes this prefix.
     let mut literal_prefix_len = 0;
     let mut is_literal_so_far = true;
     let mut is_regex = false;

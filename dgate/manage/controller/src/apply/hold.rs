@@ -1,8 +1,13 @@
-//! Keeps the gateway's last good state for objects whose inputs cannot be read, while all other changes are applied.
+//! Keeps the gateway's last good state for objects whose inputs cannot be read, while all other
+//! changes are applied.
 //!
-//! An *input* is an object that a translation reads, such as the Secret with an Ingress's passwords. If the API server temporarily fails to return that Secret, applying the incomplete translation would break a working route. The Ingress is therefore *frozen*: its gateway resources are neither updated nor deleted until the Secret can be read again.
+//! An *input* is an object that a translation reads, such as the Secret with an Ingress's
+//! passwords. If the API server temporarily fails to return that Secret, applying the incomplete
+//! translation would break a working route. The Ingress is therefore *frozen*: its gateway
+//! resources are neither updated nor deleted until the Secret can be read again.
 //!
-//! A restarted controller has no earlier translation, so it relies on the resources' *input tags*, which record the inputs and the object version that each resource was built from.
+//! A restarted controller has no earlier translation, so it relies on the resources' *input tags*,
+//! which record the inputs and the object version that each resource was built from.
 
 use super::change::Change;
 use crate::resource::{ResourceKey, SourceId, is_input_tag};
@@ -35,14 +40,18 @@ impl StoredResource {
 pub(crate) struct Hold {
     /// Objects with an incomplete translation, each with the tags of its unavailable inputs.
     ///
-    /// If the gateway has all these tags, it already serves this version of the object, so the object is frozen. Otherwise the object may have gained a restriction, and freezing it could leave a route public. The incomplete translation is then applied, which makes its routes fail closed.
+    /// If the gateway has all these tags, it already serves this version of the object, so the
+    /// object is frozen. Otherwise the object may have gained a restriction, and freezing it could
+    /// leave a route public. The incomplete translation is then applied, which makes its routes
+    /// fail closed.
     pub(crate) objects: HashMap<SourceId, Vec<String>>,
     /// Inputs, such as TLS Secrets, whose resources can be updated but not deleted.
     pub(crate) inputs: HashSet<SourceId>,
 }
 
 impl Hold {
-    /// Removes the writes and deletions that would affect frozen objects, and the deletions of resources that belong to `inputs`.
+    /// Removes the writes and deletions that would affect frozen objects, and the deletions of
+    /// resources that belong to `inputs`.
     pub(super) fn restrict(
         &self,
         change: &mut Change,
@@ -65,7 +74,8 @@ impl Hold {
             .puts
             .retain(|put| !frozen_sources.contains(&put.desired.resource.source));
         change.deletions.retain(|key| {
-            // The controller does not know which secrets, services and modules a frozen route references, so it deletes none of them while any object is frozen.
+            // The controller does not know which secrets, services and modules a frozen route
+            // references, so it deletes none of them while any object is frozen.
             let may_be_referenced = !frozen_sources.is_empty()
                 && matches!(key.kind, Kind::Secret | Kind::Service | Kind::Module);
             let must_remain = stored.get(key).is_some_and(|resource| {

@@ -111,7 +111,8 @@ impl PathRule {
     }
 }
 
-/// Returns whether `path` can be used literally as a DGate pattern. Paths with special characters, or with 200 or more segments, are matched with a regex instead.
+/// Returns whether `path` can be used literally as a DGate pattern. Paths with special characters,
+/// or with 200 or more segments, are matched with a regex instead.
 fn is_literal_path(path: &str) -> bool {
     let is_safe = |ch: char| ch.is_ascii_alphanumeric() || "/-._~@,=+!$&'()".contains(ch);
     let has_empty_or_dot_segment =
@@ -192,7 +193,8 @@ fn read_path(
         ));
     }
     let is_literal_char = |ch: char| ch.is_ascii_alphanumeric() || ".-_~/%".contains(ch);
-    // Kong 3 marks a regex with `~`. Earlier versions treat any path with special characters as a regex.
+    // Kong 3 marks a regex with `~`. Earlier versions treat any path with special characters as a
+    // regex.
     let regex = match text.strip_prefix('~') {
         None if is_before_v3 && !has_variable(text) && !text.chars().all(is_literal_char) => {
             Some(text)

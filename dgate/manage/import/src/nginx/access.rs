@@ -178,7 +178,9 @@ fn add_rate_limits(
         })?;
         let burst = burst_size(limit);
         let zone_burst = *request.http.largest_bursts.get(name).unwrap_or(&burst);
-        // Routes that share a zone are all configured with its largest burst, plus one for the request that the rate itself permits. A route with a smaller burst must leave the difference unused, which `reserve` expresses.
+        // Routes that share a zone are all configured with its largest burst, plus one for the
+        // request that the rate itself permits. A route with a smaller burst must leave the
+        // difference unused, which `reserve` expresses.
         config["burst"] = json!(u64::from(zone_burst) + 1);
         config["zone"] = json!(name);
         if burst < zone_burst {

@@ -97,7 +97,8 @@ pub(super) fn add(
 }
 
 /// Returns whether the client receives the service's `Set-Cookie`, which nginx drops unless a
-/// directive copies it. `scope` contains the `auth_request`, and `response_scope` produces the response.
+/// directive copies it. `scope` contains the `auth_request`, and `response_scope` produces the
+/// response.
 fn passes_cookies(scope: &Scope<'_>, response_scope: &Scope<'_>) -> bool {
     let headers = [
         response_scope.all("add_header"),

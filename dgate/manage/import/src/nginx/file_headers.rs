@@ -1,6 +1,8 @@
 //! Translates nginx response headers for static files.
 //!
-//! With `try_files $uri @app`, nginx takes the headers from the first location if the file exists, and from `@app` otherwise. DGate handles both cases in one route. Headers common to both locations stay in `response-transform`, and file-specific headers go to the `files` plugin.
+//! With `try_files $uri @app`, nginx takes the headers from the first location if the file exists,
+//! and from `@app` otherwise. DGate handles both cases in one route. Headers common to both
+//! locations stay in `response-transform`, and file-specific headers go to the `files` plugin.
 //!
 //! In this module, `lookup` is the request's state in the location that looks for the file.
 

@@ -266,8 +266,8 @@ fn add_files_before_upstream(
     }
 }
 
-/// Builds an action that serves files, or responds with status `missing_status` if neither `root` nor
-/// `alias` is set.
+/// Builds an action that serves files, or responds with status `missing_status` if neither `root`
+/// nor `alias` is set.
 pub(super) fn files(
     request: &SymbolicRequest<'_>,
     missing_status: u16,

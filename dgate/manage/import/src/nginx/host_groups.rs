@@ -40,8 +40,8 @@ pub(super) fn split(mut request: SymbolicRequest<'_>) -> Vec<SymbolicRequest<'_>
     requests
 }
 
-/// Returns whether a directive or its children use the regex's groups. `numbered_groups_apply` is true
-/// while `$1` still refers to the host regex.
+/// Returns whether a directive or its children use the regex's groups. `numbered_groups_apply` is
+/// true while `$1` still refers to the host regex.
 fn reads_groups(directive: &Directive, regex: &Expression, numbered_groups_apply: bool) -> bool {
     let is_regex_arg = |arg: &String| arg.starts_with('~');
     let has_expression = directive.name == "rewrite" || directive.args.iter().any(is_regex_arg);

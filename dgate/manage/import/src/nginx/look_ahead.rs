@@ -1,6 +1,8 @@
-//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does not support lookahead. For example, `^/(?!ab)` becomes `^/(?:[^a]|a(?:[^b]|$)|$)`.
+//! Rewrites common PCRE negative lookaheads as plain alternations, because the `regex` crate does
+//! not support lookahead. For example, `^/(?!ab)` becomes `^/(?:[^a]|a(?:[^b]|$)|$)`.
 //!
-//! A *word* is one alternative inside the lookahead. It consists of *atoms*, each of which matches one character.
+//! A *word* is one alternative inside the lookahead. It consists of *atoms*, each of which matches
+//! one character.
 
 use super::pcre_scanner::top_level_chars;
 use regex_automata::nfa::thompson::pikevm::PikeVM;

@@ -1,6 +1,7 @@
 //! Resolves nginx `map` and `geo` variables by splitting the requests into one set per entry.
 //!
-//! A *redirect table* is a map keyed by path or host, as used in `if ($target) { return 301 $target; }`.
+//! A *redirect table* is a map keyed by path or host, as used in
+//! `if ($target) { return 301 $target; }`.
 
 use super::case::Case;
 use super::conditions;

@@ -25,7 +25,8 @@ pub(super) fn put_files_first(request: &SymbolicRequest<'_>, action: Action) -> 
     if let Some(with_files) = with_files(lookup, request, action.clone()) {
         return with_files;
     }
-    // `limit_except GET` applies only to methods that cannot read a static file, so skipping the file lookup needs no warning.
+    // `limit_except GET` applies only to methods that cannot read a static file, so skipping the
+    // file lookup needs no warning.
     let is_for_other_methods = request
         .branch
         .is_some_and(|block| block.name == "limit_except" && block.has_arg("GET"));
@@ -73,7 +74,8 @@ pub(super) fn path_before_doubled_slash<'v>(
 
 fn omitted_files_warning(lookup: &SymbolicRequest<'_>) -> ImportWarning {
     let text = "this block's static files are omitted: the route cannot check for a file before sending its fallback response";
-    // A fixed page, such as a maintenance page, blocks all requests while it exists. Ignoring it could expose the site, so the route fails closed.
+    // A fixed page, such as a maintenance page, blocks all requests while it exists. Ignoring it
+    // could expose the site, so the route fails closed.
     if !static_files::looks_for_file(lookup) {
         return ImportWarning::blocking(&lookup.block().source_pos, text);
     }

@@ -126,8 +126,8 @@ fn first_movable<'a>(action: &'a Action, name: &str) -> Option<&'a Value> {
     (plugin_name(first) == name).then_some(first)
 }
 
-/// Returns whether `plugin` can be applied to a fixed-response route in addition to `route_plugin`, the
-/// route's plugin of the same name. Redirects and rejections may gain compression and security
+/// Returns whether `plugin` can be applied to a fixed-response route in addition to `route_plugin`,
+/// the route's plugin of the same name. Redirects and rejections may gain compression and security
 /// headers, but successful responses must not change.
 fn is_safe_for_fixed_response(
     plugin: &Value,

@@ -89,7 +89,8 @@ fn block_noncanonical_bypasses(rules: &mut [Rule], noncanonical: &[Rule]) {
     }
 }
 
-/// Returns whether `rule` may serve a request that one of `others` rejects, ignoring the requests that an `earlier` rule already handles.
+/// Returns whether `rule` may serve a request that one of `others` rejects, ignoring the requests
+/// that an `earlier` rule already handles.
 fn is_more_permissive<'r>(
     rule: &Rule,
     earlier: &[&Rule],

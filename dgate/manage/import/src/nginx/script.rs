@@ -148,7 +148,8 @@ fn split_by_if<'a>(
             .ok_or_else(|| untranslatable_condition(directive));
     }
     let condition = read_condition(request, directive, &words)?;
-    // nginx evaluates `if` before `auth_request`, so a variable assigned by `auth_request_set` is still empty and this condition is false.
+    // nginx evaluates `if` before `auth_request`, so a variable assigned by `auth_request_set` is
+    // still empty and this condition is false.
     if request.awaits_auth_request(&condition.variable)
         && !condition.is_negated
         && !condition.predicate.accepts("")

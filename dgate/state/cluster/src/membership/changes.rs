@@ -307,7 +307,8 @@ impl Cluster {
         let Some(member) = members.get_node(&id) else {
             return Ok(());
         };
-        // Older releases omit `has_asker` from their status. Such a voter could be the leader when the node returns, and would be unable to clear `stopped`.
+        // Older releases omit `has_asker` from their status. Such a voter could be the leader when
+        // the node returns, and would be unable to clear `stopped`.
         let mut voters = members
             .voter_ids()
             .filter_map(|voter| self.statuses.get(voter)?.status);
@@ -466,7 +467,9 @@ impl Cluster {
             address: address.to_owned(),
             ..self.verify_address(id, address).await?.member
         };
-        // `w` is the log entry kind that introduced resource owners. A node that does not support it would drop the owners from its state, and after an upgrade would delete different resources than its peers.
+        // `w` is the log entry kind that introduced resource owners. A node that does not support
+        // it would drop the owners from its state, and after an upgrade would delete different
+        // resources than its peers.
         let has_owners = || self.control.ledger().has_owners().unwrap_or(true);
         if !member.commands.contains('w') && has_owners() {
             return reject(format!(

@@ -195,7 +195,8 @@ impl Cluster {
             batch.delete(JOINING_KEY);
             let _ = self.control.ledger().storage().0.write(batch);
         }
-        // A new node does not notice that it was dropped or removed, so it keeps sending join requests until it is ready.
+        // A new node does not notice that it was dropped or removed, so it keeps sending join
+        // requests until it is ready.
         if self.membership.is_new() {
             return false;
         }

@@ -122,8 +122,8 @@ fn plan_replacement(id: u64, member_states: &[MemberState]) -> Option<Step> {
 }
 
 /// Returns whether stopping voter `id` would break the quorum while a running learner may soon be
-/// able to replace it. Learners temporarily appear `Lagging` to a new leader and `Distant` to a busy
-/// one.
+/// able to replace it. Learners temporarily appear `Lagging` to a new leader and `Distant` to a
+/// busy one.
 fn should_wait_for_successor(id: u64, member_states: &[MemberState]) -> bool {
     let (voters, learners): (Vec<&MemberState>, Vec<_>) =
         member_states.iter().partition(|state| state.is_voter);

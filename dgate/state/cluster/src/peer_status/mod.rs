@@ -46,7 +46,9 @@ impl PeerView {
         if time < POLL_INTERVAL || self.clock.is_none() {
             self.clock = Some(clock);
         }
-        // Adopt a lower round-trip time immediately, because one fast response proves that the peer is nearby. A slow response may be due to load, so increases are smoothed with a weight of 1/8, as in TCP.
+        // Adopt a lower round-trip time immediately, because one fast response proves that the peer
+        // is nearby. A slow response may be due to load, so increases are smoothed with a weight of
+        // 1/8, as in TCP.
         self.round_trip = Some(match self.round_trip {
             Some(smoothed) if smoothed < time => (7 * smoothed + time) / 8,
             _ => time,

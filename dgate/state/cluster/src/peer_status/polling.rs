@@ -163,7 +163,8 @@ impl Cluster {
             }
             view.record_outcome(error);
         });
-        // Correct the clock after each voter's response, because the full polling round may be delayed by an unreachable node.
+        // Correct the clock after each voter's response, because the full polling round may be
+        // delayed by an unreachable node.
         if self.is_voter(id) {
             self.correct_clock();
         }

@@ -48,7 +48,8 @@ impl LogHolds {
         }
     }
 
-    /// Extends a node's hold on the entries starting at `first_index`, so that it expires after `time`.
+    /// Extends a node's hold on the entries starting at `first_index`, so that it expires after
+    /// `time`.
     pub(crate) fn renew(&self, node: u64, first_index: u64, time: Duration) {
         let mut holds = self.0.lock();
         let hold = holds

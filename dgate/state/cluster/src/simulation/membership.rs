@@ -35,8 +35,8 @@ pub(super) fn learner(world: &World) -> u64 {
     world.ids().find(|id| !voters().contains(id)).unwrap()
 }
 
-/// Returns whether all running nodes are ready and agree on three running voters. If `require_all_running` is
-/// set, the cluster must also have no other members.
+/// Returns whether all running nodes are ready and agree on three running voters. If
+/// `require_all_running` is set, the cluster must also have no other members.
 fn is_settled(require_all_running: bool) -> bool {
     let nodes = world::nodes();
     let running: BTreeSet<u64> = nodes.iter().map(|node| node.id).collect();

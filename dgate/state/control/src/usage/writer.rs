@@ -1,7 +1,9 @@
 //! Keeps the in-memory quota accounts and the ledger in sync. One thread writes, so no request
 //! waits for the disk.
 //!
-//! Usage is stored in *segments*: immutable records with one row per changed account. A *series* consists of one writer's segments for one period and partition, and is compacted once most of its rows are superseded.
+//! Usage is stored in *segments*: immutable records with one row per changed account. A *series*
+//! consists of one writer's segments for one period and partition, and is compacted once most of
+//! its rows are superseded.
 
 use super::segment::{self, MAX_ROWS, SegmentId, Series};
 use super::writer_id;
@@ -242,8 +244,8 @@ impl UsageWriter {
         }
     }
 
-    /// Rewrites oversized series. The work is proportional to the `written_entries` entries, so it delays
-    /// new changes only briefly.
+    /// Rewrites oversized series. The work is proportional to the `written_entries` entries, so it
+    /// delays new changes only briefly.
     fn compact(&mut self, ledger: &Ledger, written_entries: usize) -> Result<(), BoxError> {
         let replica = self.replica.clone();
         if written_entries == 0 {

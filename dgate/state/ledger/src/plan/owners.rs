@@ -23,7 +23,8 @@ impl Plan<'_> {
         let Spec::Namespace(namespace) = spec else {
             return false;
         };
-        // Only bundle items can be references. An empty JSON pointer means that the resource is the entire body of a `PUT` request.
+        // Only bundle items can be references. An empty JSON pointer means that the resource is the
+        // entire body of a `PUT` request.
         if pointer.is_empty() {
             return false;
         }
@@ -185,7 +186,8 @@ impl Plan<'_> {
             self.retention_warnings.push(Warning { key, detail });
         }
         for (key, reason) in self.drop_undeclared(&dropped, secrets)? {
-            // Resetting the `default` namespace may already have recorded an update, which must not be listed twice.
+            // Resetting the `default` namespace may already have recorded an update, which must not
+            // be listed twice.
             let has_recorded_change = reason.is_none() && self.changes.iter().any(|c| c.key == key);
             if self.set_ownership(&key, Ownership::Nobody) && !has_recorded_change {
                 let key = key.clone();

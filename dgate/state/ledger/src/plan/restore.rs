@@ -1,6 +1,7 @@
 //! Restores a backup's metadata: secret keys, authorship, ownership, rollouts and deletions.
 //!
-//! The backup stores this metadata in its `Identity`. The secret keys are used to compute digests and to encrypt records.
+//! The backup stores this metadata in its `Identity`. The secret keys are used to compute digests
+//! and to encrypt records.
 //!
 //! A fresh gateway adopts the backup's current key, and so replaces the original gateway. A gateway
 //! that is already in use keeps its own key, and only adds the backup's keys to verify restored

@@ -272,7 +272,8 @@ impl Ledger {
     }
 }
 
-/// Extracts the revision ID from a change's store key, which ends with the 8-byte ID and a 4-byte index.
+/// Extracts the revision ID from a change's store key, which ends with the 8-byte ID and a 4-byte
+/// index.
 fn revision_in_key(key: &[u8]) -> u64 {
     let digits = key.len().checked_sub(12).and_then(|at| key.get(at..at + 8));
     digits

@@ -1,7 +1,9 @@
 //! Plans the commands that start and control rollouts. A candidate's health is evaluated outside
 //! the ledger, so these transitions are deterministic on every replica.
 //!
-//! A rollout moves traffic to a *candidate* configuration in *steps*. A new *round* begins with each step and each resume. Automatic decisions carry their round number, so that outdated decisions are rejected.
+//! A rollout moves traffic to a *candidate* configuration in *steps*. A new *round* begins with
+//! each step and each resume. Automatic decisions carry their round number, so that outdated
+//! decisions are rejected.
 
 mod records;
 mod supersede;

@@ -241,7 +241,8 @@ impl SledStore {
         let log = log.map_err(|error| open::io_error(&self.path, error, &self.space))?;
         let keys = self.pending.read().len() + batch.len();
         let bytes = self.pending.read().bytes() + batch.bytes();
-        // The replaced values cannot be larger than the log. If there is enough space even for that upper bound, skip reading their actual sizes.
+        // The replaced values cannot be larger than the log. If there is enough space even for that
+        // upper bound, skip reading their actual sizes.
         if free >= space::needed(keys, bytes as u64 + log, log) {
             return Ok(());
         }
@@ -371,7 +372,9 @@ impl SledStore {
     ) -> Result<(), StoreError> {
         let prepare =
             || catch_panic(|| inner.db.prepare_batch()).map_err(|error| self.fail(&error));
-        // Flush twice. The first call does the slow disk I/O without blocking readers. sled also writes during reads, so the second call flushes whatever readers wrote before the lock was acquired.
+        // Flush twice. The first call does the slow disk I/O without blocking readers. sled also
+        // writes during reads, so the second call flushes whatever readers wrote before the lock
+        // was acquired.
         prepare()?;
         let open = self.inner.write();
         if open.is_none() {

@@ -73,7 +73,8 @@ impl ReadOnlyStore {
         {
             return Err(error.into());
         }
-        // After a failed sync, the page cache still returns data that never reached the disk. Evict the cached pages, so that only durable data is read.
+        // After a failed sync, the page cache still returns data that never reached the disk. Evict
+        // the cached pages, so that only durable data is read.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fadvise(&log, 0, None, rustix::fs::Advice::DontNeed);
         if let Some(tail) = TailBackup::load(folder)?

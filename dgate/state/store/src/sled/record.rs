@@ -23,7 +23,8 @@ pub(super) const SEGMENT: usize = 1 << 20;
 /// after a merge. All of them together must stay below a quarter of a segment.
 pub(super) const CHUNK: usize = 8 << 10;
 
-// A leaf of 24 maximum-size entries, with 64 bytes of overhead each, must fit into a quarter of a segment.
+// A leaf of 24 maximum-size entries, with 64 bytes of overhead each, must fit into a quarter of a
+// segment.
 const _: () = assert!(24 * (CHUNK + MAX_KEY + 64) < SEGMENT / 4);
 
 pub(super) const FORMAT_KEY: &[u8] = b"\0format";

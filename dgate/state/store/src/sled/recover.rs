@@ -42,7 +42,8 @@ pub(super) fn begin_recovery<'a>(
     // not durable.
     file.sync_data()?;
     sync_folder(state)?;
-    // After a failed sync, the page cache still returns data that never reached the disk. Evict the cached pages, so that only durable data is read.
+    // After a failed sync, the page cache still returns data that never reached the disk. Evict the
+    // cached pages, so that only durable data is read.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
     inspect_files(state, file)
@@ -158,7 +159,9 @@ pub(super) fn inspect_files<'a>(
     }
     let mut pages = stored.clone();
     let skipped = replay(state, &log, &mut pages, from, end)?;
-    // The replay skips invalid messages on the assumption that sled has reused their segment. sled never reuses a segment that still contains live pages, so an invalid message there has another cause.
+    // The replay skips invalid messages on the assumption that sled has reused their segment. sled
+    // never reuses a segment that still contains live pages, so an invalid message there has
+    // another cause.
     let in_use = |position: &u64| {
         let mut parts = pages.all.iter().flat_map(Page::parts);
         parts.any(|part| segment_of(part.location.position) == segment_of(*position))

@@ -34,7 +34,8 @@ impl SyncPoint {
             let found = bytes.get(at..).and_then(<[u8]>::first_chunk);
             found.map_or(0, |found| u64::from_le_bytes(*found))
         };
-        // Each number takes 8 bytes and is followed by a 4-byte CRC, so the fields end at offsets 12 and 24.
+        // Each number takes 8 bytes and is followed by a 4-byte CRC, so the fields end at offsets
+        // 12 and 24.
         let batches = number(0);
         let position = number(12);
         let valid = Self {

@@ -33,7 +33,8 @@ pub(super) async fn count(client: &TcpStream) -> Option<u8> {
     let Some([local, remote]) = local_address_pair(client) else {
         return Some(1);
     };
-    // If another stream opened this connection, its task is woken at the same time as this one. Yield so that it can register its hop count first.
+    // If another stream opened this connection, its task is woken at the same time as this one.
+    // Yield so that it can register its hop count first.
     tokio::task::yield_now().await;
     let before = hops().get(&[remote, local]).copied().unwrap_or(0);
     (before < MAX_HOPS).then_some(before + 1)

@@ -106,7 +106,8 @@ impl StreamConnection {
         });
         let port = self.info.listener_port;
         let name = self.record.server_name.as_deref().unwrap_or_default();
-        // Box the large handshake future. Stored inline, it would enlarge the task for the connection's entire lifetime.
+        // Box the large handshake future. Stored inline, it would enlarge the task for the
+        // connection's entire lifetime.
         let client =
             match Box::pin(dgate_server::terminate(client, port, &tls, gateway, name)).await {
                 Ok(Some(client)) => client,

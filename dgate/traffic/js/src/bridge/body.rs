@@ -30,7 +30,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
-/// Minimum size of a body that is charged to the memory limit. A smaller body is about the size of its JavaScript wrapper object, which is already charged.
+/// Minimum size of a body that is charged to the memory limit. A smaller body is about the size of
+/// its JavaScript wrapper object, which is already charged.
 const MIN_COUNTED_SIZE: usize = 1024;
 
 /// The `Symbol.for` key of the method that returns `[bytes, content type]`. See `blob.ts`.

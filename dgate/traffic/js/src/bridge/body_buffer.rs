@@ -394,7 +394,8 @@ impl BodyCursor {
         let Some(coding) = self.coding() else {
             return body(self);
         };
-        // Limit decoder memory only for client uploads, which are untrusted. Responses come from upstreams that the module itself selected.
+        // Limit decoder memory only for client uploads, which are untrusted. Responses come from
+        // upstreams that the module itself selected.
         let windows = self
             .buffer
             .lock()
@@ -415,7 +416,8 @@ impl BodyCursor {
             && buffer.reservation.is_none()
             && buffer.cursors_at_end == 1
         {
-            // With a single reader, no frames need to be retained. The body still stays in the buffer, because `upload.rs` may have to finish receiving it on that reader's behalf.
+            // With a single reader, no frames need to be retained. The body still stays in the
+            // buffer, because `upload.rs` may have to finish receiving it on that reader's behalf.
             buffer.retains_all = false;
         } else if buffer.reservation.is_none()
             && let Input::Open(body) = &mut buffer.input
@@ -567,7 +569,8 @@ impl BodyReceiver {
 }
 
 impl Drop for BodyReceiver {
-    /// Wakes the readers so that they poll the body again, because it may hold only this handle's waker.
+    /// Wakes the readers so that they poll the body again, because it may hold only this handle's
+    /// waker.
     fn drop(&mut self) {
         self.0.lock().wake();
     }

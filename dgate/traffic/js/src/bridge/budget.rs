@@ -31,7 +31,9 @@ impl BufferBudget {
             .borrow()
             .as_ref()
             .map_or(usize::MAX, |call| call.module.limits.memory);
-        // Unreachable clones and streams hold frames outside the JavaScript heap, so they never cause QuickJS to collect garbage. Trigger a collection when usage has grown by an eighth of the limit, or exceeds the limit.
+        // Unreachable clones and streams hold frames outside the JavaScript heap, so they never
+        // cause QuickJS to collect garbage. Trigger a collection when usage has grown by an eighth
+        // of the limit, or exceeds the limit.
         let total = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
         let used = total();
         let low_water = vm.buffered_low_water.get().min(used);

@@ -59,8 +59,8 @@ impl Format {
         all.find(|format| name.eq_ignore_ascii_case(format.name()))
     }
 
-    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first_byte` is the
-    /// first input byte.
+    /// Returns an upper bound on the decoder's window memory after `output` bytes. `first_byte` is
+    /// the first input byte.
     pub(crate) fn window(self, first_byte: u8, output: usize) -> usize {
         match self {
             // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1
@@ -168,8 +168,8 @@ impl Coding {
         accept_encoding.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
     }
 
-    /// Decompresses a streaming body. Corrupt data causes an error of kind `error_kind`, and decoder
-    /// memory is charged to `windows`.
+    /// Decompresses a streaming body. Corrupt data causes an error of kind `error_kind`, and
+    /// decoder memory is charged to `windows`.
     pub(super) fn decode(
         self,
         body: Body,

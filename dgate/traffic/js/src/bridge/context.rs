@@ -365,7 +365,8 @@ impl<'js> Context<'js> {
             if let Some(reader) = &*vm.current.borrow()
                 && reader.id != self.call().id
             {
-                // Another hook is reading the state through a saved `ctx`. The state may identify the user, so that hook's response must not be cached for other clients.
+                // Another hook is reading the state through a saved `ctx`. The state may identify
+                // the user, so that hook's response must not be cached for other clients.
                 reader.set_depends_on_client();
             }
             state.resume(ctx, &vm, self.call())?;

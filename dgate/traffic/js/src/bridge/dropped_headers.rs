@@ -67,7 +67,8 @@ pub(super) fn check_response(vm: &Vm<'_>, original: &HeaderMap, headers: &Header
     }
 }
 
-/// Warns if a new response sets `Connection` or `Upgrade`. Other framing headers are not checked, because they may have been copied from an upstream response.
+/// Warns if a new response sets `Connection` or `Upgrade`. Other framing headers are not checked,
+/// because they may have been copied from an upstream response.
 pub(super) fn check_new_response(vm: &Vm<'_>, status: StatusCode, headers: &HeaderMap) {
     if status == StatusCode::SWITCHING_PROTOCOLS {
         return;
@@ -92,7 +93,8 @@ pub(crate) fn check_fetch_host(call: &Call, url: &Url, host: &HeaderValue) {
 
 fn is_assigned(original: &HeaderMap, name: &HeaderName, value: &HeaderValue) -> bool {
     let mut lines = original.get_all(name).iter();
-    // Copying joins a repeated header into one value that matches none of the originals, so assume that a repeated header was copied.
+    // Copying joins a repeated header into one value that matches none of the originals, so assume
+    // that a repeated header was copied.
     let is_copied = lines.next() == Some(value) || lines.next().is_some();
     !is_copied && !is_redundant(name, value)
 }

@@ -1,4 +1,5 @@
-//! Implements `ctx.next(request, { service })` for scheduled jobs. A job has no client request, so each call creates a new `Exchange` without an IP address or a consumer.
+//! Implements `ctx.next(request, { service })` for scheduled jobs. A job has no client request, so
+//! each call creates a new `Exchange` without an IP address or a consumer.
 
 use super::framing::set_header;
 use super::next::service_name;
@@ -79,7 +80,8 @@ fn to_native<'js>(
     Ok(request)
 }
 
-/// Sends the request to the service. Gateway errors become error responses, as they do for `ctx.next` in a request handler.
+/// Sends the request to the service. Gateway errors become error responses, as they do for
+/// `ctx.next` in a request handler.
 async fn send(
     call: Arc<Call>,
     service: Pipeline,

@@ -259,7 +259,8 @@ impl<'js> Writer<'_, 'js> {
             }
         }
         self.out.push(b'}');
-        // Update the shape cache, because the next request will probably create an object with the same keys.
+        // Update the shape cache, because the next request will probably create an object with the
+        // same keys.
         self.shapes.count(self.ctx, key_list, object)
     }
 
@@ -305,7 +306,8 @@ impl<'js> Writer<'_, 'js> {
             self.check_lossy_allowed()?;
             self.out.extend_from_slice(b"null");
         } else if float.trunc() == float && float.abs() < 1e15 {
-            // Integers below 1e15 are exact in an `f64`, and JavaScript prints them without an exponent.
+            // Integers below 1e15 are exact in an `f64`, and JavaScript prints them without an
+            // exponent.
             self.int(float as i64);
         } else {
             let value = Value::new_float(self.ctx.clone(), float);

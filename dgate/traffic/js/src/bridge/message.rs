@@ -236,7 +236,9 @@ impl ReceivedResponses {
         if status != StatusCode::PARTIAL_CONTENT {
             return status == StatusCode::OK;
         }
-        // Assume that audio and video are unmodified: modules normally only pipe them, and media players depend on range responses. `dgate-core` still checks that the length matches the range.
+        // Assume that audio and video are unmodified: modules normally only pipe them, and media
+        // players depend on range responses. `dgate-core` still checks that the length matches the
+        // range.
         if matches!(body, OutgoingBody::Native(_)) || is_audio_or_video(headers) {
             return false;
         }

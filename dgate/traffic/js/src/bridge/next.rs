@@ -163,7 +163,8 @@ pub(super) fn service_name<'js>(
 /// Warns about unknown options. They are not errors, for compatibility with modules written for
 /// 3.0.0.
 fn check_option_names<'js>(call: &Call, options: &Object<'js>) -> Result<()> {
-    // Skip a `Request` that is passed as options, because frameworks add custom properties that would cause false warnings.
+    // Skip a `Request` that is passed as options, because frameworks add custom properties that
+    // would cause false warnings.
     if options.instance_of::<Request<'js>>() {
         return Ok(());
     }
@@ -383,7 +384,9 @@ fn warn_if_failed(call: &Call, result: &CallResult) {
 /// Copies the extensions of the originating `ctx.next` call to a handler's response, so that errors
 /// are logged and handled as they would be without the handler.
 ///
-/// Response modifiers skip responses with error extensions. These extensions are therefore kept only if the body is still the error itself. Otherwise data from another call could bypass the modifiers.
+/// Response modifiers skip responses with error extensions. These extensions are therefore kept
+/// only if the body is still the error itself. Otherwise data from another call could bypass the
+/// modifiers.
 pub(crate) fn restore(call: &Call, response: &mut Response) {
     let Some((result, is_same_content)) = take_originating_call(call, response) else {
         return;
@@ -411,7 +414,8 @@ fn take_originating_call(call: &Call, response: &Response) -> Option<(CallResult
     let progress = forwarding.as_mut()?.progress.as_mut()?;
     let mut results = std::mem::take(&mut progress.results);
     progress.has_responded = true;
-    // A 202 suggests that the call was passed to `waitUntil`. If it has already failed, the client will not see the error, so log it here.
+    // A 202 suggests that the call was passed to `waitUntil`. If it has already failed, the client
+    // will not see the error, so log it here.
     if response.status() == http::StatusCode::ACCEPTED
         && let Some(last) = results.last()
     {

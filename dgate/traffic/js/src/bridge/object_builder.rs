@@ -5,7 +5,8 @@ use crate::engine::shapes::KeyList;
 use crate::engine::vm::vm;
 use rquickjs::{Ctx, IntoJs, Result, Value};
 
-/// Builds a plain object and caches its [shape](crate::engine::shapes) (hidden class), which makes creating the same object faster in later requests.
+/// Builds a plain object and caches its [shape](crate::engine::shapes) (hidden class), which makes
+/// creating the same object faster in later requests.
 pub(super) struct ObjectBuilder<'c, 'js> {
     ctx: &'c Ctx<'js>,
     object: LightValue<'c, 'js>,

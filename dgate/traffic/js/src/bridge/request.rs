@@ -234,7 +234,8 @@ impl<'js> Request<'js> {
             has_original_encoding,
             body,
             signal: None,
-            // If the module passes this request to `fetch`, redirects must not be followed, because the client needs to receive them along with their cookies.
+            // If the module passes this request to `fetch`, redirects must not be followed, because
+            // the client needs to receive them along with their cookies.
             redirect: Redirect::Manual,
             client: Some(client),
             is_body_unavailable: incoming.is_body_unavailable,
@@ -324,7 +325,8 @@ impl<'js> Request<'js> {
         let bodiless = matches!(request.method, Method::GET | Method::HEAD);
         let no_body = || Exception::throw_type(ctx, "a GET or HEAD request cannot have a body");
         match body {
-            // Allow the body if it is copied from another request, because some clients, such as those for Elasticsearch, send GET requests with a body.
+            // Allow the body if it is copied from another request, because some clients, such as
+            // those for Elasticsearch, send GET requests with a body.
             Some(_) if bodiless && init_request.is_none() => {
                 return Err(no_body());
             }

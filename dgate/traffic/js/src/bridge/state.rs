@@ -119,7 +119,8 @@ impl<'js> HookState<'js> {
         let exchange = call.exchange();
         let json = shared_json(&exchange);
         if json != EMPTY {
-            // The state may contain a user stored by an authentication plugin, so the response must not be cached for other clients.
+            // The state may contain a user stored by an authentication plugin, so the response must
+            // not be cached for other clients.
             call.set_depends_on_client();
         }
         if let Some(retained) = Self::retained(vm, call) {

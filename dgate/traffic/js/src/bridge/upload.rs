@@ -1,8 +1,12 @@
-//! Delays a successful response until the request body has been fully received, if background work still needs that body.
+//! Delays a successful response until the request body has been fully received, if background work
+//! still needs that body.
 //!
-//! For example, a handler may call `ctx.waitUntil(ctx.next())` and return 202 immediately. Clients stop uploading once they receive a response, so the upstream would get a truncated request even though the client saw a success.
+//! For example, a handler may call `ctx.waitUntil(ctx.next())` and return 202 immediately. Clients
+//! stop uploading once they receive a response, so the upstream would get a truncated request even
+//! though the client saw a success.
 //!
-//! The body is buffered up to the configured limits, after which backpressure applies. Streaming responses are never delayed, because the client may wait for response data before it sends more.
+//! The body is buffered up to the configured limits, after which backpressure applies. Streaming
+//! responses are never delayed, because the client may wait for response data before it sends more.
 
 use super::body_buffer::{BodyReceiver, BodyStart};
 use super::budget::BufferBudget;
@@ -22,7 +26,8 @@ use std::time::Duration;
 /// How often to check whether the background work has ended, or has made room in the buffer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A request body that is still being received. It is passed out of the JavaScript engine as an extension on the hook's response.
+/// A request body that is still being received. It is passed out of the JavaScript engine as an
+/// extension on the hook's response.
 #[derive(Clone)]
 pub(crate) struct PendingUpload {
     body: BodyReceiver,
@@ -31,7 +36,8 @@ pub(crate) struct PendingUpload {
 }
 
 impl PendingUpload {
-    /// Returns the unfinished upload if the hook has pending background work and its result, `value`, is not a streaming response.
+    /// Returns the unfinished upload if the hook has pending background work and its result,
+    /// `value`, is not a streaming response.
     #[inline]
     pub(crate) fn find<'js>(
         ctx: &Ctx<'js>,
@@ -56,7 +62,8 @@ impl PendingUpload {
         })
     }
 
-    /// Attaches the upload to a successful, non-streaming response. gRPC responses are excluded, because their status is 200 even for errors.
+    /// Attaches the upload to a successful, non-streaming response. gRPC responses are excluded,
+    /// because their status is 200 even for errors.
     pub(crate) fn attach(self, response: &mut Response) {
         if response.status().is_success()
             && response.body().size_hint().exact().is_some()

@@ -136,7 +136,8 @@ fn receives_context(
         && usages.any(|usage| usage.context_arguments.contains(parameter))
 }
 
-/// Returns whether the code expects the property to be initially undefined: it tests for the property and then assigns a default, or uses `log` as an optional logger.
+/// Returns whether the code expects the property to be initially undefined: it tests for the
+/// property and then assigns a default, or uses `log` as an optional logger.
 fn is_custom_property(accesses: &[Access<'_>], kind: PropertyKind) -> bool {
     let is_called = accesses
         .iter()

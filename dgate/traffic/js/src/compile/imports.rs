@@ -74,7 +74,9 @@ pub(super) fn check_imports(
         };
         report_missing_names(prepared, import, &exported, faults);
     }
-    // A dynamic import also places both modules in the same engine, so it must not involve a private module. Computed specifiers need no check, because they can only resolve to modules that already share the engine.
+    // A dynamic import also places both modules in the same engine, so it must not involve a
+    // private module. Computed specifiers need no check, because they can only resolve to modules
+    // that already share the engine.
     for import in &prepared.transpiled.dynamic_imports {
         if let Some(specifier) = &import.specifier
             && let Some(detail) = private_import_message(prepared, specifier, modules)

@@ -62,7 +62,8 @@ pub(super) fn detect_usage(
     let group_uses = |name: &'static str, is_match: fn(&Use) -> bool| {
         members.iter().any(|member| member.uses(name).any(is_match))
     };
-    // Passing the whole request to a function may read its body, as `JSON.stringify(ctx.request)` does.
+    // Passing the whole request to a function may read its body, as `JSON.stringify(ctx.request)`
+    // does.
     let passes_request = group_uses("request", |occurrence| {
         is_access(occurrence) && occurrence.action == Action::Pass
     });
@@ -70,7 +71,8 @@ pub(super) fn detect_usage(
     let modifier = functions.find(|function| function.name == Hook::ResponseModifier.name());
     let used_properties = modifier.and_then(|modifier| modifier.second.as_ref());
     LegacyUsage {
-        // Look for the access and the call separately, so that `const { request } = ctx; request()` is detected too.
+        // Look for the access and the call separately, so that `const { request } = ctx; request()`
+        // is detected too.
         has_version_1_calls: V1_CONTEXT_METHODS.into_iter().any(|name| {
             group_accesses(name)
                 && group_uses(name, |occurrence| occurrence.action == Action::Call(0))

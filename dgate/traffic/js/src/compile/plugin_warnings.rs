@@ -1,4 +1,5 @@
-//! Static checks for likely mistakes in a module that runs as a plugin. They produce only warnings, because static analysis can be wrong about what the code does.
+//! Static checks for likely mistakes in a module that runs as a plugin. They produce only warnings,
+//! because static analysis can be wrong about what the code does.
 
 use super::custom_properties::with_imports;
 use super::{Modules, PreparedModule};

@@ -85,7 +85,8 @@ pub fn newest_feature(module: &Module) -> Option<Feature> {
 fn detect_completion_hook(transpiled: &Transpiled) -> Option<Feature> {
     let name = Hook::RequestComplete.name();
     let mut uses = transpiled.usage.uses.iter();
-    // The default export may be computed, as in `export default wrap({ requestComplete() {} })`, so accept a definition in any object.
+    // The default export may be computed, as in `export default wrap({ requestComplete() {} })`, so
+    // accept a definition in any object.
     let is_method = transpiled.default_export.is_some()
         && uses.any(|occurrence| occurrence.name == name && occurrence.action == Action::Define);
     (is_method || transpiled.export(name).is_some()).then(|| Feature {

@@ -50,7 +50,9 @@ pub(super) fn is_access(occurrence: &Use) -> bool {
         && occurrence.action != Action::Define
 }
 
-/// Returns the `ctx` methods that must be bound because the code may call them without `this`, as in `({ next }) => next()`. Other methods stay unbound, because binding allocates a closure on every access.
+/// Returns the `ctx` methods that must be bound because the code may call them without `this`, as
+/// in `({ next }) => next()`. Other methods stay unbound, because binding allocates a closure on
+/// every access.
 pub(super) fn bound_methods(members: &[Arc<PreparedModule>]) -> Vec<&'static str> {
     let mut methods = vec!["next", "passThroughOnException", "setPersonal", "waitUntil"];
     methods.retain(|&name| {

@@ -1,4 +1,5 @@
-//! Implements the internal `DocumentStore` trait on top of a [`StateStore`] supplied by an embedding application. Such a store does not track revisions, so `if_revision` is rejected.
+//! Implements the internal `DocumentStore` trait on top of a [`StateStore`] supplied by an
+//! embedding application. Such a store does not track revisions, so `if_revision` is rejected.
 
 use super::store::{
     DocumentPath, DocumentStore, Page, Precondition, Query, RecordPage, StateFailure, StateRecord,
@@ -26,7 +27,8 @@ fn reject_revision(condition: Precondition) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Converts a write error. After `unavailable`, the outcome is unknown, because the store may have applied the write before it failed.
+/// Converts a write error. After `unavailable`, the outcome is unknown, because the store may have
+/// applied the write before it failed.
 fn write_failure(error: StoreError) -> StateFailure {
     StateFailure {
         is_outcome_unknown: error.code == "unavailable",

@@ -13,7 +13,8 @@ use std::sync::{LazyLock, OnceLock};
 const MAX_VALUES: usize = 10_000;
 const MAX_DEPTH: usize = 32;
 
-/// A module's `configSchema` export. It is compiled lazily, because it is only used if the module runs as a plugin.
+/// A module's `configSchema` export. It is compiled lazily, because it is only used if the module
+/// runs as a plugin.
 pub(crate) struct ExportedSchema {
     /// `null` if the value cannot be serialized.
     json: Json,

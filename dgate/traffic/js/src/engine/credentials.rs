@@ -1,6 +1,8 @@
-//! Parses a module's `credentials` export, which declares the headers, query parameters and cookies that its `authenticate` hook reads, such as `[{ header: "x-api-key", hide: true }]`.
+//! Parses a module's `credentials` export, which declares the headers, query parameters and cookies
+//! that its `authenticate` hook reads, such as `[{ header: "x-api-key", hide: true }]`.
 //!
-//! Error messages never include values, because an unrelated export with the same name may contain secrets.
+//! Error messages never include values, because an unrelated export with the same name may contain
+//! secrets.
 
 use dgate_core::internal::plugin::{CredentialLocation, DeclaredCredential};
 use http::HeaderName;
@@ -40,7 +42,8 @@ pub(crate) fn resolve(
             None => credentials.push(credential),
         }
     }
-    // Every item refers to an unset `config` field, so the module probably falls back to a hard-coded name. Report this, because an empty list would claim that it reads no credentials.
+    // Every item refers to an unset `config` field, so the module probably falls back to a
+    // hard-coded name. Report this, because an empty list would claim that it reads no credentials.
     if credentials.is_empty() && !items.is_empty() {
         return Err(
             "none of the `config` fields that it references is set: set one, or add a `default` to `configSchema`"

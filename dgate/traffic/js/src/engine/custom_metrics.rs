@@ -68,7 +68,8 @@ pub(crate) struct CustomMetrics {
 #[derive(Default)]
 struct Registry {
     handles: HashMap<CustomSeries, Handle>,
-    /// Bucket bounds by histogram name. All series of a histogram share them, because series with different buckets cannot be aggregated.
+    /// Bucket bounds by histogram name. All series of a histogram share them, because series with
+    /// different buckets cannot be aggregated.
     layouts: HashMap<String, BucketLayout>,
 }
 
@@ -89,7 +90,8 @@ enum Handle {
 }
 
 impl CustomMetrics {
-    /// Records a measurement, registering the series on first use. `module_labels` returns `None` if the module's metrics are not exported.
+    /// Records a measurement, registering the series on first use. `module_labels` returns `None`
+    /// if the module's metrics are not exported.
     pub(super) fn record(
         &self,
         series: &CustomSeries,
@@ -176,7 +178,9 @@ impl Registry {
             .retain(|series, _| series.kind != MetricKind::Histogram || series.name != name);
     }
 
-    /// Registers a series under a name that encodes its kind (`_total`, `current_` or `observed_`). Prometheus allows only one type per name, so one tenant's gauge could otherwise conflict with another tenant's histogram.
+    /// Registers a series under a name that encodes its kind (`_total`, `current_` or `observed_`).
+    /// Prometheus allows only one type per name, so one tenant's gauge could otherwise conflict
+    /// with another tenant's histogram.
     fn register(
         &mut self,
         series: &CustomSeries,

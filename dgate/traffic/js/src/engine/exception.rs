@@ -59,7 +59,8 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     if thrown.name.is_empty() {
         thrown.name = "Error".to_owned();
     }
-    // Show a thrown non-error object as JSON. `is_error` is needed because the `AggregateError` from `Promise.any` also has no message or stack.
+    // Show a thrown non-error object as JSON. `is_error` is needed because the `AggregateError`
+    // from `Promise.any` also has no message or stack.
     if thrown.message.is_empty() && thrown.stack.is_empty() && !object.is_error() {
         let json = ctx.json_stringify(value.clone()).ok().flatten();
         let json = json.and_then(|json| text(&json).ok());

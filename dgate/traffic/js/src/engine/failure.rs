@@ -14,7 +14,8 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns the `HttpError` with which `hook` rejected the request, if any. `requestComplete` runs after the response is sent, so it cannot reject the request.
+    /// Returns the `HttpError` with which `hook` rejected the request, if any. `requestComplete`
+    /// runs after the response is sent, so it cannot reject the request.
     pub(crate) fn rejection(&self, hook: Hook) -> Option<&Rejection> {
         match self {
             Self::Thrown(thrown) if hook != Hook::RequestComplete => thrown.rejection.as_ref(),

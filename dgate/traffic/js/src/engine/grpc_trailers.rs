@@ -12,7 +12,8 @@ pub(crate) struct GrpcTrailers {
 }
 
 impl GrpcTrailers {
-    /// Takes the trailers, preferring the service's, so that the status of a successful `fetch` cannot mask a failed service call.
+    /// Takes the trailers, preferring the service's, so that the status of a successful `fetch`
+    /// cannot mask a failed service call.
     pub(crate) fn take(&self) -> Option<HeaderMap> {
         let from_service = self.from_service.lock().take();
         from_service.or_else(|| self.from_fetch.lock().take())

@@ -1,4 +1,5 @@
-//! Reports each module's JavaScript memory usage for metrics. It reads the counters that the engines' allocators already maintain, so it adds no cost to requests.
+//! Reports each module's JavaScript memory usage for metrics. It reads the counters that the
+//! engines' allocators already maintain, so it adds no cost to requests.
 
 use super::raw::Memory;
 use parking_lot::Mutex;

@@ -1,7 +1,9 @@
 //! Adds a hint to errors caused by unimplemented members of built-in modules, which QuickJS reports
 //! only as "not a function".
 //!
-//! Accessing such a member cannot throw, because packages check for `undefined` to select a fallback. Accesses are recorded instead: at run time for default imports (`watchMembers` in `runtime.js`), and at compile time for `import * as`.
+//! Accessing such a member cannot throw, because packages check for `undefined` to select a
+//! fallback. Accesses are recorded instead: at run time for default imports (`watchMembers` in
+//! `runtime.js`), and at compile time for `import * as`.
 
 use super::source_maps::SourceMaps;
 use std::cell::RefCell;

@@ -1,4 +1,5 @@
-//! Detects modules that fail repeatedly, and reports them as health conditions in the gateway's status. Only failures are recorded, so successful hooks have no overhead.
+//! Detects modules that fail repeatedly, and reports them as health conditions in the gateway's
+//! status. Only failures are recorded, so successful hooks have no overhead.
 
 use dgate_core::condition::Condition;
 use parking_lot::Mutex;
@@ -39,7 +40,8 @@ pub(crate) struct Outages {
 }
 
 impl Outages {
-    /// Returns the module's active conditions. They omit the error messages, which may contain request data or secrets.
+    /// Returns the module's active conditions. They omit the error messages, which may contain
+    /// request data or secrets.
     pub(super) fn conditions(&self, namespace: &str, module: &str) -> Vec<Condition> {
         let detail = || format!("module {namespace}/{module}: see `dgate logs` for the cause");
         let mut conditions = Vec::new();

@@ -1,6 +1,9 @@
-//! Per-entry settings for a module that is listed as a `module/NAME` plugin. A module can be listed several times with different configurations, and all its entries share the same engines.
+//! Per-entry settings for a module that is listed as a `module/NAME` plugin. A module can be listed
+//! several times with different configurations, and all its entries share the same engines.
 //!
-//! Each engine creates one `ctx` prototype per entry and stores `config` on it. This avoids copying the configuration for every hook call, and modules that do not run as plugins can still define their own `ctx.config`.
+//! Each engine creates one `ctx` prototype per entry and stores `config` on it. This avoids copying
+//! the configuration for every hook call, and modules that do not run as plugins can still define
+//! their own `ctx.config`.
 
 use super::glue::Glue;
 use dgate_core::internal::plugin::DeclaredCredential;
@@ -29,10 +32,12 @@ pub(crate) struct EntryPrototypes<'js> {
 
 #[derive(JsLifetime)]
 struct EntryPrototype<'js> {
-    /// Detects when the entry is dropped. It also keeps the allocation alive, so no other entry can get the same address.
+    /// Detects when the entry is dropped. It also keeps the allocation alive, so no other entry can
+    /// get the same address.
     entry: Weak<PluginEntry>,
     object: Object<'js>,
-    /// An empty object with this prototype. It keeps the shape (hidden class) cached, which QuickJS would otherwise free and rebuild between requests.
+    /// An empty object with this prototype. It keeps the shape (hidden class) cached, which QuickJS
+    /// would otherwise free and rebuild between requests.
     _shape: Object<'js>,
 }
 
@@ -49,7 +54,8 @@ impl<'js> EntryPrototypes<'js> {
             .call((glue.context.clone(), entry.config.as_str()))?;
         let shape = Object::new_proto(object.ctx().clone(), Some(&object))?;
         let mut prototypes = self.by_address.borrow_mut();
-        // Prune dropped entries only occasionally, because scanning on every insertion would take quadratic time.
+        // Prune dropped entries only occasionally, because scanning on every insertion would take
+        // quadratic time.
         if prototypes.len().is_power_of_two() {
             prototypes.retain(|_, cached| cached.entry.strong_count() > 0);
         }

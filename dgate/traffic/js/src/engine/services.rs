@@ -43,7 +43,8 @@ impl Services {
         timeouts.idle = Some(Limit::None);
         // No retries, because the module decides whether a request may be sent again.
         let builder = Upstream::builder().timeouts(&timeouts);
-        // Do not modify `Via`, because a module may have included it in a request signature. Loops are still detected through `CDN-Loop`.
+        // Do not modify `Via`, because a module may have included it in a request signature. Loops
+        // are still detected through `CDN-Loop`.
         let client = builder.hide_dgate_headers(true).build();
         let client = client.expect("a client without endpoints or TLS settings is always valid");
         Arc::new(Self {

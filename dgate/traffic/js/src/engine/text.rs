@@ -84,7 +84,8 @@ pub(crate) fn replace_lone_escapes(json: &mut [u8]) {
                 json[at..next].copy_from_slice(ESCAPE);
                 next
             }
-            // Skip the escaped character too, so that the second half of `\\` does not start an escape.
+            // Skip the escaped character too, so that the second half of `\\` does not start an
+            // escape.
             _ => at + 2,
         };
     }

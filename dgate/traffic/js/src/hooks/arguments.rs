@@ -142,7 +142,8 @@ impl GatewayError {
         object.set("message", self.message)?;
         object.set("status", self.status)?;
         object.set("attempts", self.attempts)?;
-        // Not enumerable, so that the headers are omitted when a handler serializes the error for the client.
+        // Not enumerable, so that the headers are omitted when a handler serializes the error for
+        // the client.
         let headers = Property::from(headers_object(ctx, self.headers)?);
         object.prop("headers", headers.writable().configurable())?;
         if let Some(upstream) = self.upstream {

@@ -43,7 +43,9 @@ enum AuthOutcome {
 }
 
 impl AuthOutcome {
-    /// Returns whether the hook merely returned the consumer that an earlier plugin assigned without verifying the client: either an `anonymous` consumer, or one whose credential a plugin injected. The request may continue, but must not be marked as verified.
+    /// Returns whether the hook merely returned the consumer that an earlier plugin assigned
+    /// without verifying the client: either an `anonymous` consumer, or one whose credential a
+    /// plugin injected. The request may continue, but must not be marked as verified.
     fn repeats_unverified_consumer(&self, ctx: &Exchange) -> bool {
         let Some(previous_identity) = ctx.identity() else {
             return false;
@@ -176,7 +178,9 @@ impl<'js> FinishedHook<'_, 'js> {
         let Some(name) = value.as_string() else {
             return self.external_identity(value).map(AuthOutcome::External);
         };
-        // Private modules, such as Kubernetes Filters, may belong to different teams in one namespace. Authenticating as a declared consumer would let them use another team's quota and read its metadata.
+        // Private modules, such as Kubernetes Filters, may belong to different teams in one
+        // namespace. Authenticating as a declared consumer would let them use another team's quota
+        // and read its metadata.
         let is_private = !self
             .context
             .borrow()
@@ -195,7 +199,8 @@ impl<'js> FinishedHook<'_, 'js> {
     }
 
     fn external_identity(&self, value: Value<'js>) -> rquickjs::Result<ExternalIdentity> {
-        // Require a plain object, so that an `Error` or function is not mistaken for an identity because of its `name` property.
+        // Require a plain object, so that an `Error` or function is not mistaken for an identity
+        // because of its `name` property.
         if value.is_array() || !value.as_object().is_some_and(is_plain) {
             return Err(self.type_error(INVALID_RESULT_MESSAGE));
         }

@@ -1,6 +1,8 @@
 //! Runs the `requestComplete` hook after a request has finished.
 //!
-//! The hook is enabled only when the module runs as a plugin or tower layer. For backward compatibility it is ignored in a route's `modules`, where existing code may export an unrelated function with this name.
+//! The hook is enabled only when the module runs as a plugin or tower layer. For backward
+//! compatibility it is ignored in a route's `modules`, where existing code may export an unrelated
+//! function with this name.
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};

@@ -66,7 +66,9 @@ impl JsModule {
             || has_schema && self.plugin_schema().is_ok()
     }
 
-    /// Returns whether `dgate dev` and `dgate module run` should run the module as a plugin. If the module exports other hooks, `authenticate` or `requestComplete` could be a helper function, so a `configSchema` or `credentials` export is also required.
+    /// Returns whether `dgate dev` and `dgate module run` should run the module as a plugin. If the
+    /// module exports other hooks, `authenticate` or `requestComplete` could be a helper function,
+    /// so a `configSchema` or `credentials` export is also required.
     pub fn is_unambiguous_plugin(&self) -> bool {
         let group = &self.0.group;
         let index = self.0.meta.index;

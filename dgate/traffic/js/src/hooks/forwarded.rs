@@ -1,6 +1,8 @@
-//! Saves the head of the request that a module forwards, so that its response modifier and error handler can later read it as `ctx.request`.
+//! Saves the head of the request that a module forwards, so that its response modifier and error
+//! handler can later read it as `ctx.request`.
 //!
-//! Each module saves a separate copy each time a request passes through it, so the copy is unaffected by later modules and by concurrent `ctx.next` calls.
+//! Each module saves a separate copy each time a request passes through it, so the copy is
+//! unaffected by later modules and by concurrent `ctx.next` calls.
 
 use super::JsModule;
 use super::arguments::incoming;
@@ -14,7 +16,8 @@ use std::sync::Arc;
 
 #[derive(Clone, Default)]
 pub(super) struct ForwardedHead {
-    /// The request without its body. `None` if the module's later hooks never read it, because copying it would add about a third to the cost of a hook call.
+    /// The request without its body. `None` if the module's later hooks never read it, because
+    /// copying it would add about a third to the cost of a hook call.
     pub(super) request: Option<Incoming>,
     pub(super) negotiation: Negotiation,
 }

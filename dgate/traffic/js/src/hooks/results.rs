@@ -200,7 +200,8 @@ impl<'js> FinishedHook<'_, 'js> {
     /// The target for an item of `ctx.endpoints`, or `None` if that is no longer available. The
     /// service's own endpoints need no permission.
     fn endpoint_target(&self, value: &Value<'js>) -> rquickjs::Result<Option<Target>> {
-        // The `tried` property distinguishes an item of `ctx.endpoints` from other objects with an `id`.
+        // The `tried` property distinguishes an item of `ctx.endpoints` from other objects with an
+        // `id`.
         let item = value
             .as_object()
             .filter(|o| o.contains_key("tried").unwrap_or(false));

@@ -95,7 +95,8 @@ impl Invocation {
             }
             self.stop_awaiting();
             self.run_timers().await?;
-            // Check again, because while the timers ran, the hook may have called `waitUntil`, or new hooks may have started that depend on its operations.
+            // Check again, because while the timers ran, the hook may have called `waitUntil`, or
+            // new hooks may have started that depend on its operations.
             is_needed = self.has_wait_until()
                 || self.has_shareable_operations()
                     && self.engine.occupancy.awaited.load(Relaxed) > 0;

@@ -6,7 +6,9 @@
 //! the active request, `waitUntil`, a stream's receiver, or another hook in the same engine that
 //! awaits a promise stored in a global. Exceeding a limit cancels them immediately.
 //!
-//! Each engine counts its *awaited* invocations: those whose result a request, `waitUntil` or a stream still needs. The gateway cannot tell which promises they depend on, so it keeps other invocations' leftover operations running until that count reaches zero.
+//! Each engine counts its *awaited* invocations: those whose result a request, `waitUntil` or a
+//! stream still needs. The gateway cannot tell which promises they depend on, so it keeps other
+//! invocations' leftover operations running until that count reaches zero.
 //!
 //! Cancelled work never looks complete: streams end with an error, and promises are rejected. If
 //! another invocation is active, it performs the rejections, so that rejection handlers can start

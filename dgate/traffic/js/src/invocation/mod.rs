@@ -274,7 +274,8 @@ impl Invocation {
             self.call.take_inherited(&mut self.started);
             self.operations
                 .poll_all(cx, &mut self.started, &mut self.ended);
-            // Stream activity resets the limits only while the hook is running or sending a stream. Otherwise, background work that reads an endless stream would never time out.
+            // Stream activity resets the limits only while the hook is running or sending a stream.
+            // Otherwise, background work that reads an endless stream would never time out.
             if self.call.take_stream_activity()
                 && self.renews_limits
                 && (self.stage == Stage::Running || self.call.open_streams() > 0)

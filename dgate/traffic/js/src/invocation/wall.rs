@@ -49,7 +49,8 @@ impl Invocation {
             return false;
         }
         let exchange = self.call.exchange();
-        // Suspend the clock only if the request is certain to report its end. A shadow request can be dropped without doing so, which would leave the invocation running forever.
+        // Suspend the clock only if the request is certain to report its end. A shadow request can
+        // be dropped without doing so, which would leave the invocation running forever.
         self.call.module.limits.is_default_wall && exchange.is_tracked() && !exchange.is_shadow()
     }
 

@@ -127,7 +127,8 @@ impl Balancer {
 
     /// Chooses a worker and counts the connection for it.
     fn assign(self: &Arc<Self>, listener: usize, acceptor: usize) -> Assignment {
-        // Workers that accept concurrently may choose the same target. If the target's count rose after it was read, another worker won the race, so drop this assignment and choose again.
+        // Workers that accept concurrently may choose the same target. If the target's count rose
+        // after it was read, another worker won the race, so drop this assignment and choose again.
         for _ in 0..self.workers.len() {
             let chosen = self.choose(listener, acceptor);
             let (mut assignment, previous_count) = self.assign_to(listener, chosen.worker);

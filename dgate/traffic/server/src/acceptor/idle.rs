@@ -1,6 +1,9 @@
 //! Tracks idle connections that can be closed, oldest first, when the connection limit is reached.
 //!
-//! When a connection's timer finds it idle, it adds an *offer* to this queue, which marks the connection as evictable. The acceptor *takes* the oldest offer to free a slot for a new client. A new request *withdraws* the offer with one atomic store, and the timer removes it later, so requests never lock the queue.
+//! When a connection's timer finds it idle, it adds an *offer* to this queue, which marks the
+//! connection as evictable. The acceptor *takes* the oldest offer to free a slot for a new client.
+//! A new request *withdraws* the offer with one atomic store, and the timer removes it later, so
+//! requests never lock the queue.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -242,7 +242,9 @@ async fn accept_loop(
     Ok(())
 }
 
-/// Keeps a dummy timer scheduled ahead of every new connection's timer. tokio makes a wake-up system call whenever a newly registered timer is the earliest one. Without the dummy, a lightly loaded worker would pay for that on each connection.
+/// Keeps a dummy timer scheduled ahead of every new connection's timer. tokio makes a wake-up
+/// system call whenever a newly registered timer is the earliest one. Without the dummy, a lightly
+/// loaded worker would pay for that on each connection.
 fn rearm_early_timer(early_timer: Pin<&mut Sleep>) {
     let now = Instant::now();
     if early_timer.deadline() <= now {

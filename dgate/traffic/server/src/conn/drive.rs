@@ -1,4 +1,6 @@
-//! Drives a client connection through its stages: `Direct` (idle, or the HTTP/1.1 fast path), `Hyper` (all other HTTP/1 requests), `Http2` and `Closing`. `Wire` is the socket wrapper that each stage passes to the next.
+//! Drives a client connection through its stages: `Direct` (idle, or the HTTP/1.1 fast path),
+//! `Hyper` (all other HTTP/1 requests), `Http2` and `Closing`. `Wire` is the socket wrapper that
+//! each stage passes to the next.
 
 use super::linger::LingeringClose;
 use super::timers::{self, DRAIN_GRACE};

@@ -51,7 +51,9 @@ impl HalfCloseMonitor {
         let can_probe = state.phase() != Phase::Call
             || state.is_forwarded()
             || now >= request_seen_at + FORWARD_GRACE;
-        // A probe sends one byte of the response early, and only a few bytes are known in advance. Double the interval each time, so that probes remain if the client disconnects much later.
+        // A probe sends one byte of the response early, and only a few bytes are known in advance.
+        // Double the interval each time, so that probes remain if the client disconnects much
+        // later.
         let due = |probed_at: Instant| {
             now - probed_at >= (probed_at - self.closed_at).max(MAX_CHECK_INTERVAL)
         };

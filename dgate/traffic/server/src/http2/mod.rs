@@ -69,7 +69,8 @@ const MAX_FRAME_SIZE: u32 = 1024 * 1024;
 /// With [`MAX_FRAME_SIZE`], h2 accepts a head in at most 7 frames, and browsers send heads in
 /// frames of 16 KiB. A higher limit for heads therefore needs the default frame size.
 const HEAD_WITH_LARGE_FRAMES: usize = 7 * 16 * 1024;
-/// The maximum amount of data to pass to h2 in one call. The stream must obtain new send capacity after each chunk, which lets it detect a client that has stopped reading.
+/// The maximum amount of data to pass to h2 in one call. The stream must obtain new send capacity
+/// after each chunk, which lets it detect a client that has stopped reading.
 const MAX_WRITE_SIZE: usize = 16 * 1024;
 /// The maximum number of rejected uploads that are drained after their responses. The limit keeps
 /// streams available for a client that abandons such uploads.
@@ -172,7 +173,9 @@ where
     /// Ready when the connection has ended.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         let has_woken_streams = self.scheduler.resume();
-        // Read the client's frames before the scheduler starts its next pass over the streams. If neither h2 nor a stream woke the task, the connection timer did, and it needs the socket polled to detect a disconnect.
+        // Read the client's frames before the scheduler starts its next pass over the streams. If
+        // neither h2 nor a stream woke the task, the connection timer did, and it needs the socket
+        // polled to detect a disconnect.
         if !self.scheduler.is_in_round()
             && (self.scheduler.take_connection_wakeup() || !has_woken_streams)
             && self.poll_frames()?.is_ready()
@@ -257,7 +260,8 @@ where
             length = declared.and_then(|length| length.to_str().ok()?.parse().ok());
             meter = Some(self.windows.get_or_insert_default().meter());
         }
-        // Do not drain a gRPC request body. The response ends the call, and the client expects its stream to be reset.
+        // Do not drain a gRPC request body. The response ends the call, and the client expects its
+        // stream to be reset.
         let (mut discarder, return_sender) = if meter.is_some() && !is_grpc(request.headers()) {
             let (discarder, return_sender) = BodyDiscarder::new();
             (discarder, Some(return_sender))

@@ -111,7 +111,8 @@ where
     /// the client open another connection for new requests. Existing WebSockets stay open.
     fn count_websocket(&mut self) -> Arc<()> {
         let websockets = self.websockets.get_or_insert_default();
-        // `strong_count` includes the connection's reference, so it already equals the number of WebSockets including the new one.
+        // `strong_count` includes the connection's reference, so it already equals the number of
+        // WebSockets including the new one.
         if Arc::strong_count(websockets) >= self.max_long_lived_streams as usize
             && let Stage::Open(open) = &mut self.stage
         {

@@ -35,7 +35,8 @@ const LONG_TICK: Duration = Duration::from_secs(4);
 /// How long a closing connection waits for an unresponsive client to acknowledge the last
 /// responses.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
-/// An upper bound on the head size, because h3 panics if the fields overflow a `HeaderMap`. A map holds 24,576 entries, and each field counts at least 32 bytes towards the size.
+/// An upper bound on the head size, because h3 panics if the fields overflow a `HeaderMap`. A map
+/// holds 24,576 entries, and each field counts at least 32 bytes towards the size.
 const LARGEST_HEAD: usize = 24_576 * 32;
 
 /// Serves a connection until it closes. Graceful shutdown waits for `guard`.
@@ -219,7 +220,8 @@ impl<H: Handler> Connection<H> {
                 }
                 Continue(())
             }
-            // The connection has been idle for a whole tick, so the client has had time to read the responses that it acknowledged.
+            // The connection has been idle for a whole tick, so the client has had time to read the
+            // responses that it acknowledged.
             _ if was_idle && idle.is_some() => Break(()),
             Stage::Draining => self.send_final_goaway().await,
             _ if self.is_client_gone() => {

@@ -227,7 +227,8 @@ impl FrameParser {
         let Some((length, _)) = parse_varint(after_kind) else {
             return Ok(false);
         };
-        // RFC 9114 defines frame types 0x0 to 0x9 and MAX_PUSH_ID (0xd). The range includes the reserved HTTP/2 types, which are errors in HTTP/3 (§7.2.8).
+        // RFC 9114 defines frame types 0x0 to 0x9 and MAX_PUSH_ID (0xd). The range includes the
+        // reserved HTTP/2 types, which are errors in HTTP/3 (§7.2.8).
         let is_known_type = matches!(kind, 0..=9 | 0xd);
         if is_known_type && self.is_request != matches!(kind, DATA | HEADERS) {
             return Err(Violation::Unexpected);

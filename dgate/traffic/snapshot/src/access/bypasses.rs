@@ -11,7 +11,9 @@
 //! | rewrite | `/admin/**` | `/v1/**` with `strip_path` |
 //! | assets | `/report.html` | `/**`, which serves it as `/report` |
 //!
-//! Each `by_*` method of `RoutePair` checks one cause. It generates sample requests (`Probe`) and confirms them with the real router. A *deny route* has no upstream and rejects every request, such as a route that blocks `/.git/**`.
+//! Each `by_*` method of `RoutePair` checks one cause. It generates sample requests (`Probe`) and
+//! confirms them with the real router. A *deny route* has no upstream and rejects every request,
+//! such as a route that blocks `/.git/**`.
 
 #[cfg(feature = "js")]
 use super::assets;
@@ -163,7 +165,9 @@ fn neighbours<'a>(
     let rewrites = destinations.flat_map(|destination| route.rewrites_to(destination));
     let mut forwarded: Vec<_> = rewrites.map(|rewrite| rewrite.forwarded).collect();
     if is_protected {
-        // A rewrite counts as a bypass only if the public route forwards every path under the protected prefix. Drop the catch-all from each pattern, so that the search skips routes that cover only a subpath.
+        // A rewrite counts as a bypass only if the public route forwards every path under the
+        // protected prefix. Drop the catch-all from each pattern, so that the search skips routes
+        // that cover only a subpath.
         forwarded.iter_mut().for_each(|path| path.rest = None);
     }
     if route.route.changes_paths() {
@@ -264,7 +268,9 @@ impl RoutePair<'_, '_> {
         if !self.exposes(probe) || !self.matches_protected(probe) {
             return false;
         }
-        // A deny route has no destination, so it protects whichever destination the request would otherwise reach. Require another matching route to this destination: without one, the public route probably serves an unrelated application.
+        // A deny route has no destination, so it protects whichever destination the request would
+        // otherwise reach. Require another matching route to this destination: without one, the
+        // public route probably serves an unrelated application.
         !self.protected.is_deny_route()
             || probe.matches_route_to(table, self.destination, Some(self.public.route))
     }
@@ -291,7 +297,8 @@ impl RoutePair<'_, '_> {
         }
     }
 
-    /// Finds a request that the public route wins through its priority or host, although its path is no more specific than the protected path.
+    /// Finds a request that the public route wins through its priority or host, although its path
+    /// is no more specific than the protected path.
     fn by_precedence(&self, public_path: &Pattern, protected_path: &Pattern) -> Option<AuthBypass> {
         let priorities = self.public.spec.priority.cmp(&self.protected.spec.priority);
         if priorities.is_lt() || priorities.is_eq() && self.public.spec.hosts.is_empty() {
@@ -348,7 +355,8 @@ impl RoutePair<'_, '_> {
         })
     }
 
-    /// Finds a request that falls through to a wider public route, because the client is not in the protected route's `clients` list.
+    /// Finds a request that falls through to a wider public route, because the client is not in the
+    /// protected route's `clients` list.
     fn by_fallthrough(
         &self,
         public_path: &Pattern,
@@ -373,7 +381,8 @@ impl RoutePair<'_, '_> {
         })
     }
 
-    /// Finds a public subpath of a protected path that was probably meant as a prefix, such as `/api/x` for `/api`.
+    /// Finds a public subpath of a protected path that was probably meant as a prefix, such as
+    /// `/api/x` for `/api`.
     fn by_subpath(&self, public_path: &Pattern, protected_path: &Pattern) -> Option<AuthBypass> {
         let is_shorter_prefix = public_path.rest.is_some()
             && public_path.segments.len() < protected_path.segments.len();
@@ -406,7 +415,8 @@ impl RoutePair<'_, '_> {
         })
     }
 
-    /// Finds a request such as `/login.php/x`, which misses the protected route for `/login.php` but runs the same script.
+    /// Finds a request such as `/login.php/x`, which misses the protected route for `/login.php`
+    /// but runs the same script.
     fn by_path_info(&self) -> Option<AuthBypass> {
         let mut patterns = self.protected.route.info.paths.iter();
         if self.destination.endpoints().is_empty() || !patterns.any(|text| text.contains('.')) {
@@ -481,7 +491,8 @@ impl RoutePair<'_, '_> {
         })
     }
 
-    /// Finds a request that the public route rewrites to the same upstream path as the protected route.
+    /// Finds a request that the public route rewrites to the same upstream path as the protected
+    /// route.
     fn by_rewrite(&self) -> Option<AuthBypass> {
         let routes = [self.public, self.protected];
         // A module receives the whole path, even with `strip_path`.

@@ -22,7 +22,8 @@ use dgate_model::resource::TrailingSlash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The whole table is scanned if a change affects more than `N` routes and more than `1/N` of all routes, where `N` is this value. That is faster than searching around each affected route.
+/// The whole table is scanned if a change affects more than `N` routes and more than `1/N` of all
+/// routes, where `N` is this value. That is faster than searching around each affected route.
 const FULL_SCAN_THRESHOLD: usize = 16;
 
 /// A namespace before and after a change.
@@ -76,7 +77,8 @@ impl Snapshot {
             .filter_map(|host| self.site(&host.example));
         namespaces.extend(sites.map(|site| &**site.namespace()));
         if !changed_hosts.is_empty() {
-            // Removing a namespace's last `mtls` domain can make its routes public without changing its routing table, so include every namespace that uses mTLS.
+            // Removing a namespace's last `mtls` domain can make its routes public without changing
+            // its routing table, so include every namespace that uses mTLS.
             let all = self.artifacts.tables().map(|table| &*table.namespace);
             namespaces.extend(all.filter(|name| old.has_mtls(name) || self.has_mtls(name)));
         }
@@ -580,7 +582,8 @@ impl ChangedHost {
 
     fn new(text: &str, has_ports: bool) -> Option<Self> {
         let pattern = DomainPattern::parse(text).ok()?;
-        // Keep a regular expression even if no sample host can be generated, because changing it can still change the access level of routes.
+        // Keep a regular expression even if no sample host can be generated, because changing it
+        // can still change the access level of routes.
         let example = hosts::example(&pattern).unwrap_or_default();
         Some(Self {
             pattern,

@@ -141,7 +141,8 @@ impl Snapshot {
         })
     }
 
-    /// Returns whether the port-specific domains require a client certificate for every host that matches `pattern`. These domains apply only to the `default` namespace.
+    /// Returns whether the port-specific domains require a client certificate for every host that
+    /// matches `pattern`. These domains apply only to the `default` namespace.
     fn port_requires_certificate(&self, port: u16, pattern: &str) -> bool {
         let Some(domains) = self.domains.by_port.get(&port) else {
             return false;
@@ -196,7 +197,9 @@ impl Snapshot {
 
 /// Returns whether `domain` is guaranteed to match every host that the wildcard `pattern` matches.
 fn covers(domain: &DomainPattern, pattern: &DomainPattern) -> bool {
-    // Match the pattern's source as if it were a host: `*.example.com` matches the string `*.eu.example.com`. The domain's literal part cannot match a `*`, so the match holds whatever replaces the wildcard.
+    // Match the pattern's source as if it were a host: `*.example.com` matches the string
+    // `*.eu.example.com`. The domain's literal part cannot match a `*`, so the match holds whatever
+    // replaces the wildcard.
     matches!(domain.kind, Kind::Wildcard { .. }) && domain.matches(pattern.as_str())
 }
 

@@ -22,7 +22,8 @@ pub(super) fn is_unchanged(old: &Snapshot, new: &Snapshot) -> bool {
         && pairs.all(|((old_key, old), (new_key, new))| old_key == new_key && old.is_same(new))
 }
 
-/// Reports public routes that bypass `require_auth` through an alias: a second service that points to the same host and port.
+/// Reports public routes that bypass `require_auth` through an alias: a second service that points
+/// to the same host and port.
 pub(super) fn find_aliases<'a>(
     snapshot: &Snapshot,
     routes: impl Iterator<Item = RouteVersion<'a>>,

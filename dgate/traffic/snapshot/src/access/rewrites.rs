@@ -67,8 +67,8 @@ impl<'a> Rewrite<'a> {
         })
     }
 
-    /// Reverses the rewrite: returns a request path that is forwarded as `forwarded`, which must match
-    /// [`Self::forwarded`].
+    /// Reverses the rewrite: returns a request path that is forwarded as `forwarded`, which must
+    /// match [`Self::forwarded`].
     pub(super) fn request_for(&self, forwarded: &str) -> Option<String> {
         if let Some(Prefixes { removed, added }) = self.prefixes {
             let rest = forwarded

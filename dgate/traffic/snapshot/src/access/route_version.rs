@@ -1,7 +1,8 @@
 //! The access audit's view of a route: its access level, its neighbours in the router, and the
 //! requests that may match both it and another route.
 //!
-//! A *version* of a namespace is either the live configuration or a rollout's candidate. A `Probe` is a generated sample request.
+//! A *version* of a namespace is either the live configuration or a rollout's candidate. A `Probe`
+//! is a generated sample request.
 
 use super::conditions::{self, ConditionSample};
 use super::findings::Finding;
@@ -501,7 +502,8 @@ pub(super) struct Overlap {
 }
 
 impl Overlap {
-    /// Combines these properties with each of `paths`, and returns the first request that satisfies `predicate`.
+    /// Combines these properties with each of `paths`, and returns the first request that satisfies
+    /// `predicate`.
     pub(super) fn find(
         &self,
         paths: &[String],

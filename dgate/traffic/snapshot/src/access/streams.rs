@@ -34,7 +34,9 @@ impl Snapshot {
             return false;
         }
         let spec = &stream.spec;
-        // Port-specific `mtls` rules apply only to hosts in the `default` namespace. A wildcard or regex may also match a host in another namespace, so it cannot rely on those rules. An empty port list ignores them.
+        // Port-specific `mtls` rules apply only to hosts in the `default` namespace. A wildcard or
+        // regex may also match a host in another namespace, so it cannot rely on those rules. An
+        // empty port list ignores them.
         let may_match_other_namespace = spec.hosts.iter().any(|host| host.contains(['*', '/']))
             && self.domains.hosts.keys().any(|name| &**name != "default");
         let ports: &[u16] = if may_match_other_namespace {
@@ -68,7 +70,8 @@ impl Snapshot {
         if spec.hosts.is_empty() {
             return reaches_stream(None).then(|| format!("tcp://{}:{port}", OTHER_HOSTS[0]));
         }
-        // A stream without `ports` is reachable on other listeners too, so a rule for one port does not protect it. Port 0 matches no port-specific domain.
+        // A stream without `ports` is reachable on other listeners too, so a rule for one port does
+        // not protect it. Port 0 matches no port-specific domain.
         let rules_port = if spec.ports.is_empty() { 0 } else { port };
         let needs_certificate = |host: &str| {
             stream.terminates_tls
@@ -102,7 +105,8 @@ pub(super) fn find_bypasses<'a>(
         }
         let consumers = snapshot.consumers(&stream.namespace).map(Arc::as_ref);
         for check in stream.skipped_checks.iter() {
-            // Pass an empty route name, because a consumer's `routes` allowlist never includes a stream.
+            // Pass an empty route name, because a consumer's `routes` allowlist never includes a
+            // stream.
             if snapshot
                 .check_access_level(check, "", consumers)
                 .is_protected()

@@ -160,7 +160,8 @@ impl Change {
                 }
                 continue;
             }
-            // The header changed again after the plugin ran. A module that appends to a header joins all values into one, so search for the plugin's values as substrings.
+            // The header changed again after the plugin ran. A module that appends to a header
+            // joins all values into one, so search for the plugin's values as substrings.
             let added: Vec<_> = after
                 .iter()
                 .filter(|value| !before.iter().any(|old| old == *value))

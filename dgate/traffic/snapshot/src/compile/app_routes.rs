@@ -274,7 +274,8 @@ impl Compilation<'_> {
     }
 
     fn add_app_notice(&mut self, key: Key, detail: String) {
-        // A rollout candidate for another namespace lacks the services and consumers in `default`, so it would report them as missing.
+        // A rollout candidate for another namespace lacks the services and consumers in `default`,
+        // so it would report them as missing.
         if self.live.is_some() && key.is_globals() {
             return;
         }

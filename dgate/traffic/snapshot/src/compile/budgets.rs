@@ -1,6 +1,9 @@
-//! Warns about two quota mistakes: a per-consumer limit that is not a number, and a configuration change that resets recorded usage.
+//! Warns about two quota mistakes: a per-consumer limit that is not a number, and a configuration
+//! change that resets recorded usage.
 //!
-//! A *budget* is one configured quota. It tracks each client's usage in an *account*. If a change gives the budget a new `accounts_id`, the old accounts are *abandoned*: nothing reads them any more, so every client gets its full allowance again.
+//! A *budget* is one configured quota. It tracks each client's usage in an *account*. If a change
+//! gives the budget a new `accounts_id`, the old accounts are *abandoned*: nothing reads them any
+//! more, so every client gets its full allowance again.
 
 use super::plugins::PluginArtifact;
 use super::{Artifacts, Compilation, Snapshot};
@@ -13,7 +16,8 @@ use std::collections::{BTreeSet, HashSet};
 /// The maximum number of warnings of each kind for one change.
 const MAX_WARNINGS: usize = 20;
 
-/// The maximum number of budgets that are checked for recorded usage, because each check may scan all accounts. Further budgets are assumed to have usage.
+/// The maximum number of budgets that are checked for recorded usage, because each check may scan
+/// all accounts. Further budgets are assumed to have usage.
 const MAX_USAGE_CHECKS: usize = 50;
 
 /// The result of checking the limits in the consumers' metadata.
@@ -121,7 +125,8 @@ impl Snapshot {
     }
 }
 
-/// Returns whether `key` is in the namespace that a rollout changes. Every candidate may contain `default` for its secrets, so `default` counts only if it is the candidate's sole namespace.
+/// Returns whether `key` is in the namespace that a rollout changes. Every candidate may contain
+/// `default` for its secrets, so `default` counts only if it is the candidate's sole namespace.
 fn is_in_rollout_namespace(candidate: &Artifacts, key: &Key) -> bool {
     let state = &candidate.state;
     state.get(&Key::namespace(&key.namespace)).is_some()
@@ -134,7 +139,8 @@ fn abandoned_accounts(
     is_in_scope: impl Fn(&Key) -> bool,
 ) -> Vec<Warning> {
     let mut warnings: Vec<Warning> = Vec::new();
-    // The account IDs that are still in use or were already checked. Built lazily, because most changes affect no budget.
+    // The account IDs that are still in use or were already checked. Built lazily, because most
+    // changes affect no budget.
     let mut skipped_ids: Option<HashSet<u64>> = None;
     let mut checks = 0;
     for (owner, plugin) in old.plugins.changed_in(&new.plugins) {
@@ -175,7 +181,8 @@ fn abandoned_accounts(
     warnings
 }
 
-/// Returns whether the owner still lists the plugin with the same configuration. Moving a plugin within its list preserves its usage.
+/// Returns whether the owner still lists the plugin with the same configuration. Moving a plugin
+/// within its list preserves its usage.
 fn is_still_listed(new: &Artifacts, owner: Option<&Key>, plugin: &PluginArtifact) -> bool {
     new.plugins
         .all_of(owner)

@@ -68,7 +68,8 @@ impl<'a> Changes<'a> {
             for kind in [Kind::Service, Kind::Module, Kind::Route] {
                 keys.extend(all(kind, namespace));
             }
-            // These kinds do not depend on the namespace's settings, so they need rechecking only if it was deleted.
+            // These kinds do not depend on the namespace's settings, so they need rechecking only
+            // if it was deleted.
             if state.get(&Key::namespace(namespace)).is_none() {
                 for kind in [Kind::Secret, Kind::Collection, Kind::Domain] {
                     keys.extend(all(kind, namespace));

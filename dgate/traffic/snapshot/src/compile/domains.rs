@@ -144,7 +144,8 @@ impl PortEntries {
             tls: security.tls.clone(),
         });
         for (_, pattern) in patterns {
-            // `DomainTable` reports duplicate patterns only if their keys differ. Duplicates are allowed here, so every entry gets the same empty key.
+            // `DomainTable` reports duplicate patterns only if their keys differ. Duplicates are
+            // allowed here, so every entry gets the same empty key.
             self.names
                 .push((pattern.clone(), 0, String::new(), pattern.rank()));
             if !spec.certificate_only {

@@ -20,7 +20,8 @@ impl Compilation<'_> {
                 self.invalid(key, join(pointer, name), detail);
                 continue;
             }
-            // A `hyperdrive` binding changes how long a JavaScript engine keeps its sockets open. All routes that use a module share its engines, so the binding cannot vary by route.
+            // A `hyperdrive` binding changes how long a JavaScript engine keeps its sockets open.
+            // All routes that use a module share its engines, so the binding cannot vary by route.
             if key.kind == Kind::Route && matches!(value, EnvValue::Hyperdrive(_)) {
                 let detail = "a route cannot bind `hyperdrive`: move this value to `env` of the module, or use `secret`";
                 self.invalid(key, join(pointer, name), detail);

@@ -87,7 +87,8 @@ fn sets_method(member: &ChainMember<'_>) -> bool {
 
 fn sets_host(member: &ChainMember<'_>) -> bool {
     let host = Fact::header("host");
-    // Both removing a header and setting it from a consumer field are declared as `Overwrites`. Only a plugin that reads the consumer can be setting it.
+    // Both removing a header and setting it from a consumer field are declared as `Overwrites`.
+    // Only a plugin that reads the consumer can be setting it.
     let reads_consumer = member
         .role
         .inputs

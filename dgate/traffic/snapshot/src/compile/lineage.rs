@@ -60,7 +60,8 @@ fn keeps_urls(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) 
     if old_urls == new_urls {
         return true;
     }
-    // Removing an endpoint invalidates the cache, because it may have been removed for serving wrong responses, as in a rollback.
+    // Removing an endpoint invalidates the cache, because it may have been removed for serving
+    // wrong responses, as in a rollback.
     old_urls.is_subset(&new_urls) && base_paths(&old_urls) == base_paths(&new_urls)
 }
 

@@ -145,7 +145,8 @@ impl Compilation<'_> {
             Some(known) => known.to_vec(),
             None => self.parse_list(key, "/paths", &spec.effective_paths(), Pattern::parse),
         };
-        // A route whose hosts failed to parse could match all hosts and cause spurious conflicts, so register none of its paths.
+        // A route whose hosts failed to parse could match all hosts and cause spurious conflicts,
+        // so register none of its paths.
         if hosts.len() < spec.hosts.len() {
             paths.clear();
         }

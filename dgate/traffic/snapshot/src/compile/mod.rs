@@ -167,11 +167,12 @@ pub(super) struct Artifacts {
     /// The compiled streams, or `None` if they need recompiling.
     streams: Option<Arc<super::streams::Streams>>,
     routes: SharedMap<String, Routes>,
-    /// The candidate's routes, if `has_candidate_artifacts` is set. Only their cached responses are reused.
+    /// The candidate's routes, if `has_candidate_artifacts` is set. Only their cached responses are
+    /// reused.
     candidate_routes: SharedMap<String, Routes>,
     plugins: PluginArtifacts,
-    /// The candidate's plugins, if `has_candidate_artifacts` is set. Unchanged resources reuse its `module/NAME`
-    /// instances.
+    /// The candidate's plugins, if `has_candidate_artifacts` is set. Unchanged resources reuse its
+    /// `module/NAME` instances.
     candidate_plugins: PluginArtifacts,
     app: app_routes::AppRouteArtifacts,
     /// Warnings about probably unintended values, by resource.

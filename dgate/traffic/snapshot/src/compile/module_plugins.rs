@@ -9,7 +9,10 @@ use dgate_model::resource::Key;
 use std::sync::Arc;
 
 impl Compilation<'_> {
-    /// Returns the instance to reuse for a plugin whose configuration is unchanged, or `None` if it must be recreated. `existing` is reusable unless its module was recompiled. In that case, a rollout's candidate may already have an instance for the new module, and reusing that instance preserves the candidate's cached responses.
+    /// Returns the instance to reuse for a plugin whose configuration is unchanged, or `None` if it
+    /// must be recreated. `existing` is reusable unless its module was recompiled. In that case, a
+    /// rollout's candidate may already have an instance for the new module, and reusing that
+    /// instance preserves the candidate's cached responses.
     pub(super) fn with_current_module<'p>(
         &'p self,
         slot: &PluginPosition,
@@ -99,7 +102,9 @@ impl Compilation<'_> {
             &secret_fields,
         );
         let sensitive = marked_fields(schema.json(), &usage.config);
-        // The Admin API replaces a submitted redaction mask with the stored value only for fields already known to be sensitive. If the same change marks the field as sensitive, the mask arrives here and must not be used as the value.
+        // The Admin API replaces a submitted redaction mask with the stored value only for fields
+        // already known to be sensitive. If the same change marks the field as sensitive, the mask
+        // arrives here and must not be used as the value.
         let mut pointers = sensitive.iter().map(|field| field.pointer.as_str());
         if let Some(masked) =
             pointers.find(|field| usage.config.pointer(field).is_some_and(is_mask))

@@ -386,7 +386,8 @@ impl Compilation<'_> {
                 }
                 #[cfg(feature = "js")]
                 if modules.compiled.runs_through_import(name, &spec.modules) {
-                    // DGate 1 always ran the first listed module. A migrated route may rely on it for access control, so warn that its hooks are skipped.
+                    // DGate 1 always ran the first listed module. A migrated route may rely on it
+                    // for access control, so warn that its hooks are skipped.
                     if at == 0 && has_hooks {
                         let detail = format!(
                             "the hooks of module `{name}` do not run, because a later module imports it: call them there, and list that module first"

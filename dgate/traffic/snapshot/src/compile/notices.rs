@@ -194,7 +194,8 @@ impl Compilation<'_> {
                 {
                     continue;
                 }
-                // A notice may quote the field's value, so replace its message if the field contains a secret. Notices with `unless_removed` never quote the value.
+                // A notice may quote the field's value, so replace its message if the field
+                // contains a secret. Notices with `unless_removed` never quote the value.
                 let may_quote = declared.unless_removed.is_none();
                 let detail = if may_quote && is_secret {
                     format!(
@@ -248,7 +249,8 @@ fn unreachable(
         let site = sites.find(&host.replace('*', "any-name"));
         let namespace = &key.namespace;
         let actual = site.map_or("default", |site| &*site.namespace);
-        // Do not warn about a wildcard if the namespace has any domain. That domain may cover some of the wildcard's hosts even though it does not match the sample host.
+        // Do not warn about a wildcard if the namespace has any domain. That domain may cover some
+        // of the wildcard's hosts even though it does not match the sample host.
         if actual != namespace && !(host.starts_with('*') && has_domain()) {
             let detail = format!(
                 "requests for `{host}` go to namespace `{actual}`: add the host to a domain of namespace `{namespace}`"

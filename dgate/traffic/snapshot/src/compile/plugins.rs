@@ -188,7 +188,9 @@ fn has_global_secret(declared: &Declarations) -> bool {
 // Public only for `dgate-admin` and `dgate-control`.
 #[doc(hidden)]
 impl Snapshot {
-    /// Returns the secrets to redact from a request explanation for `namespace`. An explanation echoes the caller's input, so a redaction would confirm a guessed secret. The scope therefore includes global secrets only if they can appear in the output.
+    /// Returns the secrets to redact from a request explanation for `namespace`. An explanation
+    /// echoes the caller's input, so a redaction would confirm a guessed secret. The scope
+    /// therefore includes global secrets only if they can appear in the output.
     pub fn secret_scope<'a>(&self, namespace: Option<&'a str>) -> Scope<'a> {
         let scope = Scope::from(namespace);
         if self.artifacts.plugins.may_expose_global_secrets() {
@@ -446,7 +448,8 @@ impl Compilation<'_> {
                 }
             }
         }
-        // On first startup, global plugins are compiled before any secret or route is stored. A missing secret is therefore an error only once a route exists.
+        // On first startup, global plugins are compiled before any secret or route is stored. A
+        // missing secret is therefore an error only once a route exists.
         let can_defer = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
         if can_defer && !resolved.problems.is_empty() {
             return None;

@@ -503,7 +503,8 @@ impl Compilation<'_> {
         }
         let lists = specs.plugin_lists(&self.compiler.globals.plugins);
         let listed_count: usize = lists.iter().map(|list| list.len()).sum();
-        // A plugin failed to build, which is already reported. It might have been the route's handler, so stop before reporting a missing handler too.
+        // A plugin failed to build, which is already reported. It might have been the route's
+        // handler, so stop before reporting a missing handler too.
         if plugins.len() < listed_count {
             return None;
         }
@@ -684,7 +685,8 @@ impl Compilation<'_> {
         let mut detail = format!(
             "{MissingHandler}, or a module or plugin that handles requests (`requestHandler`)"
         );
-        // The handler's name may be misspelled, so include the modules' warnings, which point that out.
+        // The handler's name may be misspelled, so include the modules' warnings, which point that
+        // out.
         if let Some(modules) = self.artifacts.modules.get(&key.namespace) {
             for warning in &modules.warnings {
                 if spec.modules.contains(&warning.key.name) {

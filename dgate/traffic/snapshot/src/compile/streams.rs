@@ -151,7 +151,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// Parses and validates a stream's `hosts`. `domains_by_pattern` maps each domain pattern to its domains.
+    /// Parses and validates a stream's `hosts`. `domains_by_pattern` maps each domain pattern to
+    /// its domains.
     fn stream_patterns(
         &mut self,
         key: &Key,
@@ -218,7 +219,8 @@ impl Compilation<'_> {
         }
     }
 
-    /// Registers a stream without `hosts` as the default for its ports. Each port can have only one.
+    /// Registers a stream without `hosts` as the default for its ports. Each port can have only
+    /// one.
     fn add_default_stream(
         &mut self,
         streams: &mut Streams,

@@ -96,7 +96,8 @@ impl Snapshot {
                 detail: detail.to_owned(),
             }
         } else if chosen != live_result && chosen != candidate_result {
-            // Neither version's route was returned, so this is the combined route for `sticky: consumer`, which selects a version only after authentication.
+            // Neither version's route was returned, so this is the combined route for
+            // `sticky: consumer`, which selects a version only after authentication.
             let detail = format!("the authenticated consumer decides: {share} get the candidate");
             let is_all = share == Percent::ALL;
             Prediction {

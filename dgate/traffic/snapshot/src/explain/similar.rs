@@ -86,7 +86,8 @@ fn correct_path(segments: &[&str], pattern: &str) -> Option<Suggestion> {
 
 /// Returns the edit distance, or `None` if it is too large for a typo.
 fn typo_distance(actual: &str, expected: &str) -> Option<usize> {
-    // Allow one edit in a short word and two in a long word. Any two single characters are one edit apart, so they never count as a typo.
+    // Allow one edit in a short word and two in a long word. Any two single characters are one edit
+    // apart, so they never count as a typo.
     let max_distance = match expected.len().min(actual.len()) {
         0..=1 => return None,
         2..=7 => 1,

@@ -46,7 +46,8 @@ pub(super) fn credential_effect(
     let auth = later.auth?;
     let locations = &auth.credentials;
     let has_effect = |location: &Fact, effect| {
-        // A credential that an earlier authentication plugin has hidden is saved outside the request, where `member` cannot change it.
+        // A credential that an earlier authentication plugin has hidden is saved outside the
+        // request, where `member` cannot change it.
         let is_saved = earlier
             .iter()
             .any(|other| other.requires_credential() && other.hides(location));

@@ -22,7 +22,8 @@ pub(crate) fn note_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
 }
 
 /// Returns layers that mark the headers set by `member` as intended for `service`. The client's
-/// values are removed before the plugin runs. A transform's `add` leaves an existing header unchanged, so the client's value would otherwise be marked and forwarded.
+/// values are removed before the plugin runs. A transform's `add` leaves an existing header
+/// unchanged, so the client's value would otherwise be marked and forwarded.
 pub(crate) fn note_intended(member: &ChainMember<'_>, service: &str) -> Option<LoginWatch> {
     let outputs = member.role.outputs.iter();
     let names: Vec<_> = outputs

@@ -278,7 +278,9 @@ impl<'a> ChainMember<'a> {
             // `Fact::Body` covers the whole body, so it cannot tell which field was overwritten.
             return *fact != Fact::Body && self.role.outputs.iter().any(overwrites);
         };
-        // If the plugin accepts credentials in several locations, a client can authenticate in one and send an arbitrary value in another. The value is certain to be removed only if there is a single location.
+        // If the plugin accepts credentials in several locations, a client can authenticate in one
+        // and send an arbitrary value in another. The value is certain to be removed only if there
+        // is a single location.
         let consumes_value =
             self.requires_credential() && auth.credentials.len() == 1 && self.hides(fact);
         consumes_value || self.effect_on(fact).is_some()

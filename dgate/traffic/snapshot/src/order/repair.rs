@@ -206,7 +206,8 @@ fn missing_input(
     }
     let mut provider = None;
     for (at, member) in members.iter().enumerate().skip(position + 1) {
-        // An optional input justifies a move only if authentication produces it. For any other value, the plugin may be meant to read the client's original.
+        // An optional input justifies a move only if authentication produces it. For any other
+        // value, the plugin may be meant to read the client's original.
         let is_only_source = member.auth.is_some() && !member.has_credential(fact);
         if member.sets(fact) && (is_only_source || input.dependence == Dependence::Needs) {
             provider = Some(at);

@@ -4,7 +4,8 @@
 //! parameter. A transform may therefore move a token from a cookie to `Authorization`, but a
 //! default key for all clients does not count.
 //!
-//! `forward-auth`, and modules that do not export `credentials`, may read a credential from any header or query parameter. For those plugins, every header and parameter is checked.
+//! `forward-auth`, and modules that do not export `credentials`, may read a credential from any
+//! header or query parameter. For those plugins, every header and parameter is checked.
 
 use super::plugin_problems::PluginProblem;
 use super::{ChainMember, PluginOrder};
@@ -216,7 +217,9 @@ fn verification_wrapper(member: &ChainMember<'_>, locations: Vec<Fact>) -> Login
                     field: found.field,
                 })
             });
-        // An earlier authentication plugin may have accepted a supplied credential and removed it from the request. This plugin can read the resulting consumer headers, so its decision may depend on that credential too.
+        // An earlier authentication plugin may have accepted a supplied credential and removed it
+        // from the request. This plugin can read the resulting consumer headers, so its decision
+        // may depend on that credential too.
         if supplied.is_none() && reads_all_headers {
             supplied = ctx.supplied_credential().cloned();
         }

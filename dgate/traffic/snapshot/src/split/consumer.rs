@@ -67,7 +67,9 @@ impl Split {
         if Arc::ptr_eq(&live, &candidate) {
             return Some(Resolved::Route(live, live_params));
         }
-        // Both versions must have identical plugins, in the same order, up to the fork. Running the candidate's authentication after the live one would fail, because the live plugin removes the credential. Skipping it would be unsafe, because it may be stricter.
+        // Both versions must have identical plugins, in the same order, up to the fork. Running the
+        // candidate's authentication after the live one would fail, because the live plugin removes
+        // the credential. Skipping it would be unsafe, because it may be stricter.
         let before_fork = live.order.plugins_through_authentication();
         let candidate_plugins = candidate.order.plugins().get(..before_fork.len());
         if !candidate_plugins

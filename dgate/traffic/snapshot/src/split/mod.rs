@@ -112,7 +112,9 @@ impl Split {
         let assignment = if previewed {
             Assignment {
                 version: Version::Candidate,
-                // Statistics are grouped by client. At 0%, previews are the candidate's only traffic, so treat each request as a separate client. Otherwise, group a tester's requests like any other client's, so that they cannot dominate the results.
+                // Statistics are grouped by client. At 0%, previews are the candidate's only
+                // traffic, so treat each request as a separate client. Otherwise, group a tester's
+                // requests like any other client's, so that they cannot dominate the results.
                 point: match self.rollout.share().0 {
                     0 => ClientPoint::any(),
                     _ => self.choose(ctx, req).point,

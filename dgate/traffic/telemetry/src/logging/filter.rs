@@ -65,7 +65,8 @@ impl TargetFilter {
     /// The filter for stderr.
     pub(super) const STDERR: Self = Self(|target| match level() {
         _ if target == DEBUG_TARGET => LevelFilter::DEBUG,
-        // openraft logs an error for each lost message, and quinn a warning for each invalid packet. The gateway has its own messages for the failures that need attention.
+        // openraft logs an error for each lost message, and quinn a warning for each invalid
+        // packet. The gateway has its own messages for the failures that need attention.
         LevelFilter::TRACE if is_from(target, NOISY_LIBRARIES) => LevelFilter::INFO,
         _ if is_from(target, NOISY_LIBRARIES) => LevelFilter::OFF,
         LevelFilter::DEBUG if is_from(target, LIBRARIES) || target.starts_with(COMPILER_PREFIX) => {

@@ -92,7 +92,9 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
             (false, true) => (b" ", b"=\""),
             (false, false) => (b" ", b"="),
         };
-        // Assemble the separator and name on the stack, in a buffer that fits the longest field name. After inlining, they become one constant, so the vector needs only one capacity check.
+        // Assemble the separator and name on the stack, in a buffer that fits the longest field
+        // name. After inlining, they become one constant, so the vector needs only one capacity
+        // check.
         let mut start = [0; 32];
         let name_start = before.len();
         let name_end = before.len() + name.len();
@@ -112,7 +114,8 @@ impl<const JSON: bool> Visitor for UnescapedWriter<'_, JSON> {
     }
 }
 
-/// Whether the string can be written unescaped in both the text and JSON formats. The loop has no early exit, so that the compiler can vectorize it.
+/// Whether the string can be written unescaped in both the text and JSON formats. The loop has no
+/// early exit, so that the compiler can vectorize it.
 fn needs_no_escaping(text: &[u8]) -> bool {
     let is_safe_byte = |b: u8| (b' '..=b'~').contains(&b) & (b != b'"') & (b != b'\\');
     text.iter().fold(true, |all, b| all & is_safe_byte(*b))

@@ -51,7 +51,8 @@ impl Style {
                 return;
             }
             out.truncate(start);
-            // Lower the per-string limit by the excess plus a 16-byte margin, but by at most a quarter per iteration, because several strings may contribute to the excess.
+            // Lower the per-string limit by the excess plus a 16-byte margin, but by at most a
+            // quarter per iteration, because several strings may contribute to the excess.
             max_bytes = max_bytes
                 .saturating_sub(size - MAX_LINE_BYTES + 16)
                 .max(max_bytes * 3 / 4);

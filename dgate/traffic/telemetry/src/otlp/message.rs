@@ -65,7 +65,8 @@ pub(super) fn append(out: &mut Vec<u8>, message: &impl Message) {
     let _ = message.encode(out);
 }
 
-/// Writes the tag and length of a length-delimited field (wire type 2). `number` must be below 16, so that the tag fits in one byte.
+/// Writes the tag and length of a length-delimited field (wire type 2). `number` must be below 16,
+/// so that the tag fits in one byte.
 #[inline]
 pub(super) fn begin_field(out: &mut Vec<u8>, number: u8, length: usize) {
     out.push(number << 3 | 2);

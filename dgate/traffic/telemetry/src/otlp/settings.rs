@@ -312,7 +312,8 @@ fn signal_endpoint(
         }
         OtlpProtocol::Http if is_base => {
             let base = url.path().trim_end_matches('/');
-            // Users often configure a signal-specific URL such as `/v1/traces` as the base, so remove that suffix first.
+            // Users often configure a signal-specific URL such as `/v1/traces` as the base, so
+            // remove that suffix first.
             let strip_signal_path =
                 |other: &Signal| base.strip_suffix(other.name())?.strip_suffix("/v1/");
             let base = SIGNALS.iter().find_map(strip_signal_path).unwrap_or(base);

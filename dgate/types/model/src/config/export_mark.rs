@@ -1,6 +1,8 @@
 //! Marks a bundle as an Admin API export, so that the CLI does not substitute variables in it.
 //!
-//! A stored value may contain a literal `${NAME}`, which `dgate apply` would normally expand. The export cannot escape it as `$${NAME}`, because clients may also send the export straight to `POST /apply`, which would store the extra `$`.
+//! A stored value may contain a literal `${NAME}`, which `dgate apply` would normally expand. The
+//! export cannot escape it as `$${NAME}`, because clients may also send the export straight to
+//! `POST /apply`, which would store the extra `$`.
 
 use super::environment::{escape_node, escape_variables};
 use crate::input::{Node, Span};
@@ -9,7 +11,8 @@ use serde_json::Value as Json;
 /// The extension field that holds the marker.
 const FIELD: &str = "x-dgate-export";
 
-/// The marker's exact value. It deliberately contains `${`: an older `dgate export` escapes every string, including this one, so the marker no longer matches and the bundle is not escaped twice.
+/// The marker's exact value. It deliberately contains `${`: an older `dgate export` escapes every
+/// string, including this one, so the marker no longer matches and the bundle is not escaped twice.
 const VALUE: &str = "${NAME} is plain text here";
 
 /// Adds the export marker to a bundle.

@@ -84,7 +84,9 @@ fn parse_variable_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>>
         known.then_some(path)
     };
     let full_path = path_of(name);
-    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. A free-form map has a schema for every key, so also look up the empty key: if that succeeds, the name is not a declared field.
+    // A real field such as `cert_file` takes precedence over the `_FILE` suffix. A free-form map
+    // has a schema for every key, so also look up the empty key: if that succeeds, the name is not
+    // a declared field.
     let is_field = full_path.as_ref().is_some_and(|path| {
         let any_key = [&path[..path.len() - 1], &[String::new()]].concat();
         schema_at_with_items(schema, path).is_some()
@@ -136,7 +138,8 @@ pub(super) fn apply<'a>(
     let mut errors = Vec::new();
     let mut is_storage_disabled = false;
     all.retain(|variable| {
-        // `DGATE_STORAGE=none` overrides the other storage variables, because the container image sets `DGATE_STORAGE__PATH` and its users cannot unset it.
+        // `DGATE_STORAGE=none` overrides the other storage variables, because the container image
+        // sets `DGATE_STORAGE__PATH` and its users cannot unset it.
         if is_storage_disabled && variable.path[0] == "storage" {
             return false;
         }
@@ -228,7 +231,8 @@ fn interpret(text: &str, variable: &Override<'_>, schema: &Json) -> Result<Node,
         _ => {}
     }
     if variable.path[0] == "resources" {
-        // Paths up to `resources.KIND.INDEX` set a whole bundle, list or resource, so the value is structured.
+        // Paths up to `resources.KIND.INDEX` set a whole bundle, list or resource, so the value is
+        // structured.
         if variable.path.len() <= 3 {
             return Ok(json.or_else(yaml).unwrap_or_else(|| string(text)));
         }

@@ -35,7 +35,8 @@ pub(super) fn conversion_advice(bytes: &[u8]) -> Option<&'static str> {
             Some([5 | 12, ..]) => Some(PRIVATE_KEY),
             _ => Some(PUBLIC_KEY),
         },
-        // A certificate starts with its version (tag `0xa0`) or, in X.509 v1, with its serial number.
+        // A certificate starts with its version (tag `0xa0`) or, in X.509 v1, with its serial
+        // number.
         [0xa0, 3, INTEGER, ..] | [INTEGER, ..] => Some(CERTIFICATE),
         _ => None,
     }

@@ -16,7 +16,8 @@ const MAX_NAME: usize = 300;
 /// Maximum number of files. A map with more is invalid.
 const MAX_FILES: usize = 50_000;
 
-/// The number of entries per delta-encoded block. A lookup finds its block by binary search and decodes from there.
+/// The number of entries per delta-encoded block. A lookup finds its block by binary search and
+/// decodes from there.
 const ENTRIES_PER_BLOCK: usize = 32;
 
 /// The digits of base 64.
@@ -239,7 +240,8 @@ fn write_differences<const N: usize>(text: &mut Vec<u8>, last: &mut [u32; N], va
 /// Reads a Base64 VLQ number, which has five bits per digit and its sign in the lowest bit.
 fn read_vlq(text: &mut &[u8]) -> Option<i64> {
     let mut bits = 0_i64;
-    // Seven digits (35 bits) are enough for a 32-bit value and its sign. The bit with value 32 marks a continuation.
+    // Seven digits (35 bits) are enough for a 32-bit value and its sign. The bit with value 32
+    // marks a continuation.
     for shift in (0..35).step_by(5) {
         let (&digit, rest) = text.split_first()?;
         *text = rest;

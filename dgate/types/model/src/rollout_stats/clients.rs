@@ -61,7 +61,8 @@ impl Client {
         self.faults[fault as usize]
     }
 
-    /// Returns the latencies recorded since an earlier snapshot. If the maximum has not risen, the period's own maximum is unknown, so its mean is used instead.
+    /// Returns the latencies recorded since an earlier snapshot. If the maximum has not risen, the
+    /// period's own maximum is unknown, so its mean is used instead.
     pub(super) fn latencies_since(&self, earlier: &Self) -> Self {
         let micros = self.micros.saturating_sub(earlier.micros);
         // An in-flight request's latency can grow without adding a sample.

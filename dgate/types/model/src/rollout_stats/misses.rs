@@ -1,4 +1,6 @@
-//! Cache miss statistics for rollouts. The new version (the candidate) starts with an empty cache, so it can look slower than the live version even if it is not. These statistics let the latency comparison correct for that. Nodes on older releases neither send nor read them.
+//! Cache miss statistics for rollouts. The new version (the candidate) starts with an empty cache,
+//! so it can look slower than the live version even if it is not. These statistics let the latency
+//! comparison correct for that. Nodes on older releases neither send nor read them.
 
 use super::Latencies;
 use dgate_core::internal::exchange::Miss;

@@ -1,4 +1,6 @@
-//! Request statistics for one measurement period of a rollout (canary release). They compare the live version with the candidate in total, per route and per client. Clients are grouped by hash into a fixed number of buckets, called *slots*.
+//! Request statistics for one measurement period of a rollout (canary release). They compare the
+//! live version with the candidate in total, per route and per client. Clients are grouped by hash
+//! into a fixed number of buckets, called *slots*.
 
 mod clients;
 mod misses;

@@ -229,7 +229,8 @@ fn bundle(
             }
         }
     }
-    // A file that was bundled into another module does not need a valid module name, so drop that warning.
+    // A file that was bundled into another module does not need a valid module name, so drop that
+    // warning.
     skipped.retain(|path, _| file_name_problem(path).is_none() || !inputs.contains_key(path));
     module_files.retain(|_, (path, _)| {
         let Some(importer) = inputs.get(path) else {
@@ -372,7 +373,8 @@ fn routes(
         let is_handler = module.exports().contains(HookSet::REQUEST_HANDLER);
         let paths = [format!("/{name}/**")];
         let entry = format!("module/{name}");
-        // A module that other modules import is a library. Do not treat it as a plugin, even if it exports a function named `authenticate`.
+        // A module that other modules import is a library. Do not treat it as a plugin, even if it
+        // exports a function named `authenticate`.
         if !module.is_unambiguous_plugin() || is_imported(module_files, name) {
             if is_handler {
                 routes.push(json!({"name": name, "paths": paths, "modules": [name]}));

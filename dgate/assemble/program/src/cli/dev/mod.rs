@@ -302,7 +302,8 @@ struct FolderReloader<'a> {
 }
 
 impl FolderReloader<'_> {
-    /// Makes the gateway respond to every request with 503 and this error, until the folder loads successfully.
+    /// Makes the gateway respond to every request with 503 and this error, until the folder loads
+    /// successfully.
     fn reject_requests(&self, error: &StartError) {
         let mut settings = Arc::unwrap_or_clone(self.gateway.settings());
         settings.not_ready = Some(client_error_message(error).into());
@@ -365,7 +366,8 @@ impl FolderReloader<'_> {
                     self.reject_requests(&error);
                     "nothing is served yet: requests get 503 until you fix the error".to_owned()
                 };
-                // Saving an unrelated file triggers a reload too, so print the error only if it has changed.
+                // Saving an unrelated file triggers a reload too, so print the error only if it has
+                // changed.
                 let text = report(&error);
                 if self.last_error.as_ref() != Some(&text) {
                     eprintln!("{text}");

@@ -57,7 +57,8 @@ impl Watch {
     pub(super) fn renew(&mut self) {
         self.load_started_at = Instant::now();
         if let Some(working_dir) = &self.working_dir {
-            // The working directory may have been replaced too. Enter it again, so that relative paths resolve in the new folder.
+            // The working directory may have been replaced too. Enter it again, so that relative
+            // paths resolve in the new folder.
             let _ = std::env::set_current_dir(working_dir);
         }
         // Keep the old watcher until the new one is set up, so that no event is lost.
@@ -124,7 +125,8 @@ impl Watch {
     /// Waits for a change, with debouncing. An incomplete watch can miss changes, so in that case
     /// this also returns after a polling delay.
     pub(super) async fn changed(&mut self) {
-        // Loads that run esbuild are slow. Wait three times as long as the last load took, up to five seconds, to keep polling cheap.
+        // Loads that run esbuild are slow. Wait three times as long as the last load took, up to
+        // five seconds, to keep polling cheap.
         let poll_delay = MIN_POLL_DELAY
             .max(self.load_started_at.elapsed() * 3)
             .min(MIN_POLL_DELAY * 10);
@@ -141,7 +143,8 @@ impl Watch {
 
 fn watcher(send: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
     notify::recommended_watcher(move |event: notify::Result<Event>| {
-        // Ignore access events. Loading reads the watched files, which would otherwise trigger another load.
+        // Ignore access events. Loading reads the watched files, which would otherwise trigger
+        // another load.
         let is_access = |kind: EventKind| matches!(kind, EventKind::Access(_));
         if !event.is_ok_and(|event| is_access(event.kind)) {
             let _ = send.try_send(());

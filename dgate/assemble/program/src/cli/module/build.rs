@@ -130,7 +130,8 @@ impl Build {
         let lines = code.split('\n').zip(1..).map(entries);
         let name = self.file.file_name().unwrap_or_default().to_string_lossy();
         let map = comment(&name, std::iter::once(Vec::new()).chain(lines));
-        // A shebang is valid only on the first line, which the bundle marker now occupies, so comment it out.
+        // A shebang is valid only on the first line, which the bundle marker now occupies, so
+        // comment it out.
         let shebang_prefix = if code.starts_with("#!") { "//" } else { "" };
         format!("{BUNDLE}\n{shebang_prefix}{}\n{map}", code.trim_end())
     }

@@ -1,4 +1,6 @@
-//! Collects a request's data for `dgate trace`. Each *step*, such as a plugin hook or an upstream attempt, stores the request and response heads that entered and left it. The data is unredacted, and is kept only until the request ends.
+//! Collects a request's data for `dgate trace`. Each *step*, such as a plugin hook or an upstream
+//! attempt, stores the request and response heads that entered and left it. The data is unredacted,
+//! and is kept only until the request ends.
 
 use super::credential_names::CredentialNames;
 use super::record::TraceStep;
@@ -213,7 +215,8 @@ impl Capture {
         self.update(|trace| trace.omitted_steps = trace.omitted_steps.saturating_add(1));
     }
 
-    /// Finds the step for the plugin or module `owner`. Prefers `current` if it belongs to `owner`, and otherwise uses the owner's most recent step.
+    /// Finds the step for the plugin or module `owner`. Prefers `current` if it belongs to `owner`,
+    /// and otherwise uses the owner's most recent step.
     pub(crate) fn step_for_owner(&self, owner: &str, current: Option<Step>) -> Option<Step> {
         let is_owned = |step: &CapturedStep| {
             step.output.name == owner || step.module.as_deref() == Some(owner)

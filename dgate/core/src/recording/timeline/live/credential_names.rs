@@ -41,7 +41,8 @@ pub fn is_credential_header(name: &str) -> bool {
         })
 }
 
-/// Lowercases a name and replaces `_` with `-`. Plugins accept credentials under both spellings, because some servers treat them alike.
+/// Lowercases a name and replaces `_` with `-`. Plugins accept credentials under both spellings,
+/// because some servers treat them alike.
 fn normalize(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }

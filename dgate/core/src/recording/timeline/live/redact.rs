@@ -62,7 +62,8 @@ impl<'a> Redactor<'a> {
             .collect();
         let (cookies, others): (Vec<_>, Vec<_>) =
             fields.into_values().partition(|(name, _)| **name == COOKIE);
-        // Register header credentials first, so that a flood of query parameters or cookies cannot use up `MAX_SEARCHED_VALUES` before them.
+        // Register header credentials first, so that a flood of query parameters or cookies cannot
+        // use up `MAX_SEARCHED_VALUES` before them.
         for (name, value) in others {
             redactor.register_header(name, value);
         }
@@ -99,7 +100,10 @@ impl<'a> Redactor<'a> {
         }
     }
 
-    /// Returns whether a cookie value merely repeats the consumer name or path, as in `user=acme-corp` or `return_to=/orders`. The access log shows these anyway. Treating them as credentials would redact the consumer or path too, and trace filters, which match redacted values, would miss the request.
+    /// Returns whether a cookie value merely repeats the consumer name or path, as in
+    /// `user=acme-corp` or `return_to=/orders`. The access log shows these anyway. Treating them as
+    /// credentials would redact the consumer or path too, and trace filters, which match redacted
+    /// values, would miss the request.
     fn repeats_consumer_or_path(&self, value: &str) -> bool {
         let path = self
             .captured
@@ -146,7 +150,8 @@ impl<'a> Redactor<'a> {
     }
 
     fn is_credential(&self, name: &HeaderName, value: &HeaderValue) -> bool {
-        // The module runtime also uses the sensitive flag to mark UTF-8 values and content codings, which are not credentials.
+        // The module runtime also uses the sensitive flag to mark UTF-8 values and content codings,
+        // which are not credentials.
         let has_sensitive_flag =
             value.is_sensitive() && value.as_bytes().is_ascii() && name != CONTENT_ENCODING;
         has_sensitive_flag || self.is_credential_name(name.as_str())

@@ -13,7 +13,9 @@ pub(super) struct Renderer<'a> {
     pub(super) captured: &'a CapturedRequest,
     pub(super) redactor: &'a Redactor<'a>,
     pub(super) duration: Duration,
-    /// Whether the reader is limited to certain namespaces. Such a reader must not see the destinations of native plugins' subrequests, because they could reveal a global plugin's configuration.
+    /// Whether the reader is limited to certain namespaces. Such a reader must not see the
+    /// destinations of native plugins' subrequests, because they could reveal a global plugin's
+    /// configuration.
     pub(super) is_for_team: bool,
 }
 

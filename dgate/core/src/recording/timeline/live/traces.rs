@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MAX_TRACES: usize = 8;
-/// The limit for traces by namespace-scoped readers (teams). The remaining slots are reserved for operators, who cannot stop a team's traces.
+/// The limit for traces by namespace-scoped readers (teams). The remaining slots are reserved for
+/// operators, who cannot stop a team's traces.
 const MAX_TEAM_TRACES: usize = 6;
 const MAX_BUFFERED_RECORDS: usize = 256;
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
@@ -259,7 +260,9 @@ impl Subscribers {
             if !has_module || !filter.matches_summary(summary) {
                 continue;
             }
-            // Match against redacted values, so that a filter cannot be used to test a guessed credential. Do so before counting a dropped record, because that count would also reveal a match.
+            // Match against redacted values, so that a filter cannot be used to test a guessed
+            // credential. Do so before counting a dropped record, because that count would also
+            // reveal a match.
             let reads_values = !filter.path_prefix.is_empty()
                 || !filter.headers.is_empty()
                 || filter.consumer.is_some();

@@ -84,8 +84,8 @@ fn is_close(error: &Error, upload_rejected: bool) -> bool {
 }
 
 impl StreamedBody {
-    /// Decodes the result of one read into body data, which may be empty. `has_more` is `Ok(false)` at
-    /// EOF.
+    /// Decodes the result of one read into body data, which may be empty. `has_more` is `Ok(false)`
+    /// at EOF.
     fn decode_read(
         &mut self,
         mut h1: Box<Http1Connection>,

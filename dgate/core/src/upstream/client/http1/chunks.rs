@@ -73,7 +73,8 @@ impl ChunkedDecoder {
             };
         }
         if input.is_empty() {
-            // Release the read buffer. Even an empty slice would keep it allocated while a slow client consumes the merged copy.
+            // Release the read buffer. Even an empty slice would keep it allocated while a slow
+            // client consumes the merged copy.
             *input = Bytes::new();
         }
         if joined.is_empty() {

@@ -180,7 +180,9 @@ impl PendingUpload for Http1Connection {
         {
             return true;
         }
-        // No write succeeded, but the upstream may still be reading: a socket becomes writable only when a third of its buffer is free, which can take a slow reader a minute. New TCP acknowledgements therefore count as progress too.
+        // No write succeeded, but the upstream may still be reading: a socket becomes writable only
+        // when a third of its buffer is free, which can take a slow reader a minute. New TCP
+        // acknowledgements therefore count as progress too.
         if !self.is_blocked() {
             return false;
         }

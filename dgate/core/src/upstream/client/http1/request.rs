@@ -62,7 +62,8 @@ pub(super) enum SendError {
 }
 
 impl RequestWriter {
-    /// Serializes the request head. With `title_case`, header names are written like `Content-Type`.
+    /// Serializes the request head. With `title_case`, header names are written like
+    /// `Content-Type`.
     pub(super) fn new(head: &OutgoingRequest, body: Body, title_case: bool) -> Self {
         let remaining = if body.is_end_stream() {
             Some(0)

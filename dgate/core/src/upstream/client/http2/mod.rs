@@ -457,7 +457,8 @@ impl Drop for Slot {
         let usage = &self.connection.usage;
         if self.is_unfinished {
             let unfinished = usage.unfinished.fetch_add(1, Relaxed) + 1;
-            // An exclusive request is one that may make the upstream close the connection. If it failed, retire the connection so that no other request is caught in that close.
+            // An exclusive request is one that may make the upstream close the connection. If it
+            // failed, retire the connection so that no other request is caught in that close.
             if unfinished >= MAX_UNFINISHED_STREAMS || self.sharing == Sharing::Exclusive {
                 usage.is_retired.store(true, Relaxed);
             }

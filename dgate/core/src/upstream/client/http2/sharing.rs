@@ -44,7 +44,8 @@ impl Sharing {
     }
 }
 
-/// Returns the header list size as defined in RFC 9113 §6.5.2: each field's name and value, plus 32 bytes of overhead.
+/// Returns the header list size as defined in RFC 9113 §6.5.2: each field's name and value, plus 32
+/// bytes of overhead.
 pub(super) fn header_list_size(headers: &HeaderMap) -> usize {
     headers
         .iter()

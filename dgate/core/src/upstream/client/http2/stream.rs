@@ -165,7 +165,8 @@ fn classify_stream_error(mut error: h2::Error, mut slot: Slot, upload: Upload) -
         }
     }
     if is_rejection && !error.is_reset() && slot.sharing == Sharing::Exclusive {
-        // This request was alone on the connection, so it must have caused the close. Do not retry it, because it would close the next connection too.
+        // This request was alone on the connection, so it must have caused the close. Do not retry
+        // it, because it would close the next connection too.
         let cause = format!(
             "the upstream closed its HTTP/2 connection, probably because this request has a long URL, long headers or trailers: {error}"
         );

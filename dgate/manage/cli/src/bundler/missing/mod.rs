@@ -48,7 +48,10 @@ impl MissingImports {
 
     /// Builds the import graph, adding stubs for missing modules.
     ///
-    /// esbuild produces no graph while an import is unresolved, so this stubs every missing module and runs esbuild again. The graph then shows which imports must still fail: an `import` statement for an uninstalled package, and a static import of an unsupported Node module outside the stub scope.
+    /// esbuild produces no graph while an import is unresolved, so this stubs every missing module
+    /// and runs esbuild again. The graph then shows which imports must still fail: an `import`
+    /// statement for an uninstalled package, and a static import of an unsupported Node module
+    /// outside the stub scope.
     pub(super) fn resolve_graph(&mut self, esbuild: &Esbuild) -> Result<Graph, Vec<EsbuildError>> {
         let errors = match esbuild.graph() {
             Ok(graph) => return Ok(graph),
@@ -105,7 +108,8 @@ impl MissingImports {
             let code = if allows_stubs {
                 module_stub(name, &reason)
             } else {
-                // Assigning `module.exports` makes this a CommonJS module, whose named imports esbuild does not check.
+                // Assigning `module.exports` makes this a CommonJS module, whose named imports
+                // esbuild does not check.
                 format!("module.exports = {{}}; throw new Error({reason});\n")
             };
             esbuild.add_module(import, &code)?;

@@ -127,7 +127,8 @@ fn agent(is_https: bool, ca_cert: Option<&Path>, insecure: bool) -> Result<ureq:
         .max_redirects(0)
         .proxy(None)
         .allow_non_standard_methods(true)
-        // Omit the default headers. Routes can match on them, so they could select a different route than the one just explained.
+        // Omit the default headers. Routes can match on them, so they could select a different
+        // route than the one just explained.
         .user_agent("")
         .accept("")
         .accept_encoding("")

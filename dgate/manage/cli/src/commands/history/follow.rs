@@ -30,8 +30,8 @@ const HINT: &str = "`dgate healthcheck` checks the gateway";
 
 type Show<'a> = &'a dyn Fn(&WithRawJson<Revision>) -> io::Result<()>;
 
-/// Prints the last `replay_count` matching revisions, oldest first, and then streams new ones. Returns
-/// only on failure.
+/// Prints the last `replay_count` matching revisions, oldest first, and then streams new ones.
+/// Returns only on failure.
 pub(super) fn run(
     api: &Api,
     line: &RequestLine,

@@ -146,7 +146,8 @@ impl Service {
         Ok(service)
     }
 
-    /// Translates retries and timeouts, omitting Kong's defaults (5 retries and 60 seconds). Retries are capped at 100.
+    /// Translates retries and timeouts, omitting Kong's defaults (5 retries and 60 seconds).
+    /// Retries are capped at 100.
     fn read_timeouts(&mut self, entity: &Entity) -> Result<(), String> {
         if let Some(retries) = entity.amount("retries")?.filter(|retries| *retries != 5) {
             let attempts = retries

@@ -1,6 +1,8 @@
 //! Sends log entries and snapshots to one follower.
 //!
-//! These transfers can be slow, so they time out when they stall rather than after a fixed duration. While a transfer makes progress, it renews a *hold*: a time-limited lease that prevents log compaction from deleting the entries that the follower needs next.
+//! These transfers can be slow, so they time out when they stall rather than after a fixed
+//! duration. While a transfer makes progress, it renews a *hold*: a time-limited lease that
+//! prevents log compaction from deleting the entries that the follower needs next.
 
 use crate::peers::{CallError, Peers, Recipient};
 use crate::retention::LogHolds;
@@ -114,8 +116,9 @@ impl Link {
         MIN_TIMEOUT.max(10 * self.peers.timeouts().heartbeat)
     }
 
-    /// Records that the follower has replicated the log up to `matched_index`, and retains the entries
-    /// after it. A lagging follower that only responds to heartbeats does not renew its hold.
+    /// Records that the follower has replicated the log up to `matched_index`, and retains the
+    /// entries after it. A lagging follower that only responds to heartbeats does not renew its
+    /// hold.
     pub(super) fn hold_log_after(&self, matched_index: u64, advanced: bool) {
         let next_index = matched_index + 1;
         self.history.lock().next_index = Some(next_index);

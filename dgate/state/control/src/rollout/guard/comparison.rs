@@ -1,6 +1,8 @@
-//! Pairs a rollout candidate's statistics with the live version's, both per route and *pooled* (summed across routes).
+//! Pairs a rollout candidate's statistics with the live version's, both per route and *pooled*
+//! (summed across routes).
 //!
-//! Per-client statistics are keyed by *slot*, the bucket that a client is hashed to. *Evidence* is the negative natural logarithm of a p-value.
+//! Per-client statistics are keyed by *slot*, the bucket that a client is hashed to. *Evidence* is
+//! the negative natural logarithm of a p-value.
 
 use super::cold_cache::with_equal_misses;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
@@ -54,7 +56,8 @@ pub(in crate::rollout) fn next_baseline(stats: &RolloutStats, baseline: &Baselin
     next
 }
 
-/// Returns whether the live version receives almost none of the traffic: too few requests for a comparison, and less than a tenth of the candidate's.
+/// Returns whether the live version receives almost none of the traffic: too few requests for a
+/// comparison, and less than a tenth of the candidate's.
 pub(super) fn is_idle(live: &Counts, candidate: &Counts) -> bool {
     live.requests < MIN_SAMPLE
         && candidate.requests.max(candidate.latency.total()) >= MIN_SAMPLE + 10 * live.requests
@@ -101,8 +104,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Pools the `includes` routes, which reveals a small regression spread over many routes. Returns
-    /// `None` for fewer than two routes.
+    /// Pools the `includes` routes, which reveals a small regression spread over many routes.
+    /// Returns `None` for fewer than two routes.
     ///
     /// The route with the greatest `weight` represents the pool. Merging per-client statistics is
     /// expensive, so `is_suspect` first filters the pool by its totals.
@@ -120,7 +123,8 @@ impl<'a> Comparison<'a> {
         let mut parts: Vec<_> = comparable_routes
             .filter(|subject| includes(subject))
             .collect();
-        // Merging keeps the example requests of the route added last, so add the representative route last.
+        // Merging keeps the example requests of the route added last, so add the representative
+        // route last.
         parts.sort_by_key(|subject| weight(&subject.candidate));
         if parts.len() < 2 {
             return None;
@@ -181,7 +185,8 @@ impl<'a> Comparison<'a> {
             _ => {
                 is_severe
                     || ranking.worsened && self.interval_elapsed
-                    // A single route needs no correction for multiple comparisons, so about 98 % confidence suffices.
+                    // A single route needs no correction for multiple comparisons, so about 98 %
+                    // confidence suffices.
                     || self.routes.len() == 1 && ranking.evidence > LIKELY + 1.0
             }
         }

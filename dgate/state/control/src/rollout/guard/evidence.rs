@@ -109,7 +109,9 @@ impl Ranking {
                     .max(distribution.evidence(cutoff, candidate_count));
             }
         }
-        // Correct for multiple comparisons, because more clients give more possible cutoffs. Adjacent cutoffs are strongly correlated, so count one additional comparison per 20 clients.
+        // Correct for multiple comparisons, because more clients give more possible cutoffs.
+        // Adjacent cutoffs are strongly correlated, so count one additional comparison per 20
+        // clients.
         ranking.evidence -= (1.0 + all.len() as f64 / 20.0).ln();
         ranking
     }
@@ -136,7 +138,8 @@ impl Hypergeometric {
         }
     }
 
-    /// Returns the evidence from Fisher's exact test, given that `candidate_count` of the `cutoff` highest-scoring clients use the candidate.
+    /// Returns the evidence from Fisher's exact test, given that `candidate_count` of the `cutoff`
+    /// highest-scoring clients use the candidate.
     fn evidence(&self, cutoff: usize, candidate_count: usize) -> f64 {
         let all = self.live + self.candidate;
         if candidate_count * all <= cutoff * self.candidate {
@@ -149,7 +152,8 @@ impl Hypergeometric {
             log_binomial(self.candidate, k) + log_binomial(self.live, cutoff - k)
                 - log_binomial(all, cutoff)
         };
-        // Sum the tail probability relative to its first term to avoid underflow, and stop once the terms are negligible.
+        // Sum the tail probability relative to its first term to avoid underflow, and stop once the
+        // terms are negligible.
         let first = log_probability(candidate_count);
         let relative_terms = (candidate_count..=cutoff.min(self.candidate))
             .map(|k| (log_probability(k) - first).exp());

@@ -1,6 +1,9 @@
-//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module limits and 4xx responses.
+//! Compares the fault rates of a rollout's candidate and live versions: errors, exceeded module
+//! limits and 4xx responses.
 //!
-//! Each route is tested individually and as part of a *pool* (the sum of several routes). A test yields *evidence*, the negative natural logarithm of its p-value. `LIKELY` and `CERTAIN` are the thresholds for 95 % and 99.9 % confidence.
+//! Each route is tested individually and as part of a *pool* (the sum of several routes). A test
+//! yields *evidence*, the negative natural logarithm of its p-value. `LIKELY` and `CERTAIN` are the
+//! thresholds for 95 % and 99.9 % confidence.
 
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE, is_idle};
 use super::evidence::{CERTAIN, LIKELY, Ranking, Rate};
@@ -18,7 +21,8 @@ const MIN_FAILURES: u64 = 3;
 /// The fault ratio from which a route counts as almost always failing.
 const SEVERE_FAULT_RATIO: f64 = 0.75;
 
-/// The number of affected clients that confirms a regression when there is no live version to compare with.
+/// The number of affected clients that confirms a regression when there is no live version to
+/// compare with.
 const MIN_AFFECTED_CLIENTS: usize = 3;
 
 /// The fault ratio assumed for a live version without statistics.
@@ -296,9 +300,11 @@ impl Check {
         }
     }
 
-    /// Returns the fault rate without outlier clients, which could mask a regression by inflating the live version's rate.
+    /// Returns the fault rate without outlier clients, which could mask a regression by inflating
+    /// the live version's rate.
     ///
-    /// An outlier has at least three faults, and fails more often than the other clients with twice the evidence of `CERTAIN`. At most a tenth of the clients (rounded up) are excluded.
+    /// An outlier has at least three faults, and fails more often than the other clients with twice
+    /// the evidence of `CERTAIN`. At most a tenth of the clients (rounded up) are excluded.
     fn rate_without_outliers(self, counts: &Counts) -> Rate {
         let mut rates: Vec<_> = counts
             .clients

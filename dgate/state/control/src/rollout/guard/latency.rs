@@ -89,14 +89,16 @@ impl WarmUps {
             };
             let mut warm_live = live.latencies_since(cold_live);
             let warm = candidate.latencies_since(cold_candidate);
-            // If the live version has had less than a tenth of the candidate's traffic since the warm-up, use its latencies from the whole step.
+            // If the live version has had less than a tenth of the candidate's traffic since the
+            // warm-up, use its latencies from the whole step.
             if warm_live.latency.total() < MIN_SAMPLE
                 && warm.latency.total() > 10 * warm_live.latency.total()
             {
                 warm_live.clone_from(live);
             }
             let warm = subject.with_counts(warm_live, warm);
-            // The candidate counts as hanging if fewer than a quarter of its timed requests have received a response.
+            // The candidate counts as hanging if fewer than a quarter of its timed requests have
+            // received a response.
             let hangs = timed >= EARLY_FAILURES && 4 * candidate.answered() < timed;
             if (hangs || stage.has_enough_requests(started_requests))
                 && stage.elapsed >= recovery.until + stage.warm_up / 2

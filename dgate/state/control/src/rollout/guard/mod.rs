@@ -1,7 +1,8 @@
 //! Automated canary analysis: decides from one step's statistics whether a rollout advances, waits,
 //! pauses or fails. The guard reads no clock and does no I/O, so a simulation can drive it.
 //!
-//! A *step* sends a fixed share of the traffic to the candidate. A *round* is a period of a step during which statistics accumulate without being reset.
+//! A *step* sends a fixed share of the traffic to the candidate. A *round* is a period of a step
+//! during which statistics accumulate without being reset.
 //!
 //! Each route's candidate is compared with its live version. A regression must exceed the
 //! configured limit and be significant across both requests and clients, because a rollout assigns
@@ -26,7 +27,8 @@ use faults::{Confidence, Finding};
 use latency::{LatencyVerdict, WarmUps};
 use std::time::Duration;
 
-/// Steps up to this traffic share (10 %) can end without `min_requests`, because with few clients the candidate may receive no requests.
+/// Steps up to this traffic share (10 %) can end without `min_requests`, because with few clients
+/// the candidate may receive no requests.
 const SMALL_SHARE: Percent = Percent(1000);
 
 /// The warm-up time for JavaScript engines and connections.

@@ -92,7 +92,9 @@ impl Destination {
         Ok(addresses)
     }
 
-    /// Checks that the module may read the host's SRV and TXT records. These lookups yield no IP address that could be checked for being public, so `permissions.net` must list the host explicitly.
+    /// Checks that the module may read the host's SRV and TXT records. These lookups yield no IP
+    /// address that could be checked for being public, so `permissions.net` must list the host
+    /// explicitly.
     pub(super) fn check_listed(&self, call: &Call) -> Result<(), OperationError> {
         self.permitted_target(call)?;
         let mut entries = call.module.permissions.net.iter().flatten();
@@ -125,7 +127,8 @@ impl Destination {
     fn not_permitted(&self, call: &Call, reason: &str) -> OperationError {
         let address = self.address();
         let module = &call.module.name;
-        // Setting `permissions.net` overrides the default, which allows all public hosts, so suggest `*` as well.
+        // Setting `permissions.net` overrides the default, which allows all public hosts, so
+        // suggest `*` as well.
         let keep_public = match call.module.permissions.net {
             Some(_) => "",
             None => "list `*` to keep access to public hosts, and ",

@@ -646,7 +646,9 @@ impl<'js> Vm<'js> {
 
     /// Removes the secrets of the engine's namespace, and the request's credentials, from a string.
     pub(crate) fn without_secrets<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        // Skip redaction while loading a module that has no secrets. Dry runs return load errors to the caller, who could otherwise throw a guessed value and see whether it is redacted as another module's secret.
+        // Skip redaction while loading a module that has no secrets. Dry runs return load errors to
+        // the caller, who could otherwise throw a guessed value and see whether it is redacted as
+        // another module's secret.
         let mut secrets = self
             .top_level
             .iter()

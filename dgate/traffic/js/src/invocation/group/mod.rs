@@ -6,7 +6,9 @@
 //! none is idle, a new engine is created on a helper thread, because evaluating the modules may
 //! take seconds. `sweeper` frees engines that stay idle.
 //!
-//! An engine is *stalled* if one run of JavaScript has occupied it for too long, *retired* if it accepts no new requests, and *broken* if a client created by top-level code, such as a database connection, has failed permanently.
+//! An engine is *stalled* if one run of JavaScript has occupied it for too long, *retired* if it
+//! accepts no new requests, and *broken* if a client created by top-level code, such as a database
+//! connection, has failed permanently.
 
 mod backoff;
 mod sweeper;
@@ -226,7 +228,8 @@ impl EngineChoice {
 
 impl Group {
     /// Creates a group and verifies that its modules can be evaluated. Pools that were in use in
-    /// the `previous_version` version are prewarmed, so requests do not wait after a configuration change.
+    /// the `previous_version` version are prewarmed, so requests do not wait after a configuration
+    /// change.
     pub(crate) fn new(
         code: Arc<Code>,
         services: Arc<Services>,
@@ -453,7 +456,8 @@ impl Group {
     /// Creates an engine without adding it to a pool, as `isolation: request` requires.
     pub(crate) fn new_engine(&self) -> EngineResult {
         let created = EngineInstance::new(&self.code).map(Arc::new);
-        // Always run shadow requests on a blocking thread. Their latency does not matter, and an infinite loop in one must not delay the worker's live requests.
+        // Always run shadow requests on a blocking thread. Their latency does not matter, and an
+        // infinite loop in one must not delay the worker's live requests.
         if self.is_shadow
             && let Ok(engine) = &created
         {

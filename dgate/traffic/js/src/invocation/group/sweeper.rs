@@ -41,7 +41,9 @@ fn run() {
         let groups = sweeper.groups.clone();
         drop(sweeper);
         for group in groups.iter().filter_map(Weak::upgrade) {
-            // Dropping an engine also drops any HTTP bodies that modules stored in global variables. Some body types panic when dropped outside their Tokio runtime, which must not terminate this thread.
+            // Dropping an engine also drops any HTTP bodies that modules stored in global
+            // variables. Some body types panic when dropped outside their Tokio runtime, which must
+            // not terminate this thread.
             let _ = catch_unwind(AssertUnwindSafe(move || group.sweep(PERIOD)));
         }
     }

@@ -87,7 +87,8 @@ impl Mask {
     /// form.
     pub fn text(&self, text: &str) -> String {
         let masked_text = self.hide_long_values(text);
-        // Messages quote values in backticks. Only the part before an ellipsis or an escape sequence is verbatim, so compare that prefix.
+        // Messages quote values in backticks. Only the part before an ellipsis or an escape
+        // sequence is verbatim, so compare that prefix.
         let quoted_variable = |quoted: &'_ str| {
             let start = quoted.split(['…', '\\']).next().unwrap_or_default();
             let is_truncated = start.len() < quoted.len();
@@ -135,7 +136,8 @@ impl Mask {
         })
     }
 
-    /// Hides variable values in one diff entry, which contains the resource's old (`before`) and new (`after`) version.
+    /// Hides variable values in one diff entry, which contains the resource's old (`before`) and
+    /// new (`after`) version.
     pub fn change(&self, change: &mut Json) {
         let Some(kind) = change["kind"].as_str().and_then(Kind::parse) else {
             return;

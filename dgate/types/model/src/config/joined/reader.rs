@@ -197,7 +197,9 @@ impl<'e> BundleReader<'e> {
                 joined_items.extend(items);
                 continue;
             }
-            // Several bundles may declare the same namespace, as long as at most one of them sets more than its name. Keep that declaration. Real duplicates stay in the list, so that validation reports them.
+            // Several bundles may declare the same namespace, as long as at most one of them sets
+            // more than its name. Keep that declaration. Real duplicates stay in the list, so that
+            // validation reports them.
             for item in items {
                 let Some(key) = key_of(Kind::Namespace, &item, Some(self.env)) else {
                     joined_items.push(item);
@@ -269,7 +271,8 @@ impl<'e> BundleReader<'e> {
         let (files, read_errors) = files::inline(&mut joined.bundle, &folder);
         joined.files = files;
         add_new_errors(&mut errors, read_errors);
-        // A file with structural errors is never sent to the gateway for validation, so validate its resources here to report all errors together.
+        // A file with structural errors is never sent to the gateway for validation, so validate
+        // its resources here to report all errors together.
         if errors.is_empty() && !self.structure_errors.is_empty() {
             errors = read_bundle(&joined.bundle).err().unwrap_or_default();
         }

@@ -11,7 +11,8 @@ use std::path::{Component, Path, PathBuf};
 
 const MAX_FILES: usize = 20_000;
 const MAX_REFERENCE_CHAIN: usize = 32;
-/// The number of levels at which a `$ref` is replaced with its target: `paths`, a path item and an operation.
+/// The number of levels at which a `$ref` is replaced with its target: `paths`, a path item and an
+/// operation.
 const INLINED_LEVELS: usize = 3;
 
 /// The result of [`embed_references`].
@@ -129,7 +130,8 @@ struct Bundler<'a> {
 }
 
 impl Bundler<'_> {
-    /// Resolves the references in `node`, which is the value of `key` in `file`. References in the next `inlined_levels` levels are inlined, and deeper ones are redirected to `x-bundled`.
+    /// Resolves the references in `node`, which is the value of `key` in `file`. References in the
+    /// next `inlined_levels` levels are inlined, and deeper ones are redirected to `x-bundled`.
     fn visit(&mut self, node: &mut Node, file: &Path, key: &str, inlined_levels: usize) {
         let inlined = if inlined_levels > 0 {
             self.inline(node, file)
@@ -156,7 +158,8 @@ impl Bundler<'_> {
     }
 
     fn visit_children(&mut self, node: &mut Node, file: &Path, key: &str, inlined_levels: usize) {
-        // `example`, `const` and similar keywords contain literal data, in which `$ref` has no meaning. In the following maps, however, those words are just user-defined names.
+        // `example`, `const` and similar keywords contain literal data, in which `$ref` has no
+        // meaning. In the following maps, however, those words are just user-defined names.
         let has_user_defined_keys =
             matches!(key, "properties" | "schemas" | "parameters" | "examples");
         match &mut node.value {
@@ -226,7 +229,8 @@ impl Bundler<'_> {
             Err(cause) => {
                 self.unresolved
                     .push((span, format!("`$ref` {original_ref:?} {cause}")));
-                // Prefix the file name. Otherwise, after embedding, the bare fragment could resolve to an unrelated part of the main document.
+                // Prefix the file name. Otherwise, after embedding, the bare fragment could resolve
+                // to an unrelated part of the main document.
                 if original_ref.starts_with('#') {
                     reference.value = Value::String(format!("{}{original_ref}", file.display()));
                 }
@@ -269,7 +273,8 @@ impl Bundler<'_> {
         let mut node = found
             .ok_or("points to a fragment that its file does not contain")?
             .clone();
-        // Almost any text file parses as one YAML string. Reject those, so that a `$ref` cannot embed a file such as a private key in a published document.
+        // Almost any text file parses as one YAML string. Reject those, so that a `$ref` cannot
+        // embed a file such as a private key in a published document.
         if pointer.is_empty() && node.as_str().is_some() {
             return Err("names a file that contains no YAML or JSON map".to_owned());
         }

@@ -53,7 +53,9 @@ pub(super) fn flatten(config: &Config, plugins: &Registry) -> Vec<Setting> {
         let variables = source_variables(origins, pointer);
         let is_default = match defaults.pointer(pointer) {
             Some(default) => *default == revealed,
-            // The setting is in an optional section, so `Config::default()` has no value to compare with. Assume a default unless the configuration was built in code, which records no explicit settings.
+            // The setting is in an optional section, so `Config::default()` has no value to compare
+            // with. Assume a default unless the configuration was built in code, which records no
+            // explicit settings.
             None => !origins.explicit.is_null(),
         };
         let source = if !variables.is_empty() {

@@ -114,7 +114,8 @@ impl<'s> Validator<'s> {
         at: Position<'_>,
         errors: &mut Vec<Diagnostic>,
     ) {
-        // An internally tagged enum, as in `{ type: basic, … }`: one field has a fixed value in every branch.
+        // An internally tagged enum, as in `{ type: basic, … }`: one field has a fixed value in
+        // every branch.
         let tag = candidates[0]
             .names()
             .find(|name| candidates.iter().all(|b| b.tag(name).is_some()));
@@ -122,7 +123,8 @@ impl<'s> Validator<'s> {
             self.tagged_choice(node, tag, candidates, at, errors);
             return;
         }
-        // An externally tagged enum, as in `{ basic: … }`: the field's name selects the branch. Fields common to all branches are ignored.
+        // An externally tagged enum, as in `{ basic: … }`: the field's name selects the branch.
+        // Fields common to all branches are ignored.
         let shared = shared_fields(&candidates);
         let fields = candidates.iter().map(|branch| branch.sole_field(&shared));
         let fields: Option<Vec<&str>> = fields.collect();
@@ -205,7 +207,9 @@ impl<'s> Validator<'s> {
         errors.extend(fewest_errors(candidates));
     }
 
-    /// Reports a string that matches no branch. It is treated as a misspelt enum value if it resembles one, or if no branch accepts free text. `others` are the branches for non-string types.
+    /// Reports a string that matches no branch. It is treated as a misspelt enum value if it
+    /// resembles one, or if no branch accepts free text. `others` are the branches for non-string
+    /// types.
     fn string_choice(
         &self,
         node: &Node,

@@ -179,7 +179,8 @@ pub(super) fn mismatch(
     }
     let secret = secret || may_contain_secrets(validator, schema, &mut HashSet::new());
     let mut found = describe(node, secret);
-    // A string that starts like JSON is probably a truncated variable, so report its syntax error instead of its value.
+    // A string that starts like JSON is probably a truncated variable, so report its syntax error
+    // instead of its value.
     if let Value::String(text) = &node.value
         && text.trim_start().starts_with(['{', '['])
         && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text)

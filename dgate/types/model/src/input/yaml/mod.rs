@@ -142,7 +142,8 @@ impl TreeBuilder<'_> {
             return Err(too_deep(span));
         }
         self.reject_as_key(span)?;
-        // Only `documents` and `resources.documents`, at most two levels deep, are streamed. Anchored values are not, because an alias needs the whole value.
+        // Only `documents` and `resources.documents`, at most two levels deep, are streamed.
+        // Anchored values are not, because an alias needs the whole value.
         let is_streamed = self.sink.is_some()
             && self.open.len() <= 2
             && anchor == 0

@@ -11,7 +11,9 @@ type Digest<'a> = &'a dyn Fn(&str) -> String;
 // Internal API, used by `dgate-control`.
 #[doc(hidden)]
 impl Consumer {
-    /// Returns a digest that identifies a revoked credential without revealing it. For an API key, the digest covers the key. For other credentials, it covers only the username or ID, so a rollback cannot restore that user's earlier passwords either.
+    /// Returns a digest that identifies a revoked credential without revealing it. For an API key,
+    /// the digest covers the key. For other credentials, it covers only the username or ID, so a
+    /// rollback cannot restore that user's earlier passwords either.
     pub fn revocation(&self, credential: &Credential, digest: Digest<'_>) -> String {
         let namespace = &self.namespace;
         let consumer = &self.name;
@@ -20,7 +22,8 @@ impl Consumer {
             Credential::Key(key) => key,
             _ => &id.text,
         };
-        // The newline separators are unambiguous, because only the last component can contain a newline.
+        // The newline separators are unambiguous, because only the last component can contain a
+        // newline.
         digest(&format!(
             "revoked\n{namespace}/{consumer}\n{}\n{name}",
             id.kind

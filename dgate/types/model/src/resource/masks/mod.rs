@@ -137,7 +137,8 @@ fn masked_text(text: &str) -> String {
     output + masked_part(rest)
 }
 
-/// Masks the literal text around secret references, except for separators and authentication schemes, as in `Bearer ${secret:token}`.
+/// Masks the literal text around secret references, except for separators and authentication
+/// schemes, as in `Bearer ${secret:token}`.
 fn masked_part(part: &str) -> &str {
     match part.trim() {
         "" | ":" | "Basic" | "Bearer" => part,

@@ -15,7 +15,8 @@ pub(super) fn find_stored_index(
     at: usize,
 ) -> Result<Option<usize>, Ambiguous> {
     let item = new[at];
-    // Items that look identical are paired in order. If one of them was removed, there is no way to tell which.
+    // Items that look identical are paired in order. If one of them was removed, there is no way to
+    // tell which.
     let equal_stored = indices(stored, |other| other == item);
     if !equal_stored.is_empty() {
         let equal_new = indices(new, |other| other == item);
@@ -25,7 +26,8 @@ pub(super) fn find_stored_index(
         let rank = equal_new.partition_point(|index| *index < at);
         return Ok(equal_stored.get(rank).copied());
     }
-    // The item was edited or added. Pair it with an unmatched stored item only if each is the other's closest match.
+    // The item was edited or added. Pair it with an unmatched stored item only if each is the
+    // other's closest match.
     let replaced = indices(stored, |other| !new.contains(&other));
     let edited = indices(new, |other| !stored.contains(&other));
     let Some(best) = most_similar(item, stored, &replaced)? else {

@@ -1,7 +1,9 @@
 //! Rollouts (canary releases), in which a change serves a share of the traffic before it is
 //! committed.
 //!
-//! The *candidate* is the configuration with the change applied, and the *live* version is the one without it. The *guard* compares their request statistics, and pauses or rolls back a candidate that performs worse.
+//! The *candidate* is the configuration with the change applied, and the *live* version is the one
+//! without it. The *guard* compares their request statistics, and pauses or rolls back a candidate
+//! that performs worse.
 //!
 //! Rollouts are part of the [`State`](super::State), but do not affect its hash or revisions.
 
@@ -156,8 +158,8 @@ impl Rollout {
         })
     }
 
-    /// Returns the first resource of this rollout that an `apply` of the `applied_keys` resources would
-    /// affect. With `prune`, an `apply` affects whole namespaces.
+    /// Returns the first resource of this rollout that an `apply` of the `applied_keys` resources
+    /// would affect. With `prune`, an `apply` affects whole namespaces.
     pub fn first_affected_key(&self, applied_keys: &BTreeSet<Key>, prune: bool) -> Option<Key> {
         let namespace = &self.settings.namespace;
         let is_pruned = prune && applied_keys.iter().any(|key| key.namespace == *namespace);

@@ -93,7 +93,8 @@ impl Outbox {
     }
 }
 
-/// The rollout fields included in an event. This is an allowlist, because other fields are secret: anyone who knows the preview header can reach the candidate.
+/// The rollout fields included in an event. This is an allowlist, because other fields are secret:
+/// anyone who knows the preview header can reach the candidate.
 const FIELDS: [&str; 10] = [
     "id",
     "namespace",

@@ -127,7 +127,8 @@ async function planHostRouting(host: string, pattern: string, { namespace, https
   // Match the existing route's priority. Otherwise that route would keep the traffic, bypassing the new authentication.
   const priority = Math.max(current?.route?.priority ?? 0, 0) || undefined;
   if (!https || redirects) return { warnings, priority, isSecure: redirects };
-  // 421 means that the host requires a client certificate. Add no domain, because it would override that `mtls` setting.
+  // 421 means that the host requires a client certificate. Add no domain, because it would override that `mtls`
+  // setting.
   const asksForCertificate = httpResult.response?.status === 421;
   if (asksForCertificate) return { warnings, priority, isSecure: true };
   if (httpResult.domain || !isAllowed) {

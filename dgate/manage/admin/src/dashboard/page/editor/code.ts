@@ -36,7 +36,10 @@ export class Editor {
   readonly #list = h("ul", { class: "marks" });
   readonly #cursor = h("span");
   readonly #frame: HTMLElement;
-  /** The serialized tokens of each rendered line, used to detect changed lines. Entries are empty if highlighting is off. */
+  /**
+   * The serialized tokens of each rendered line, used to detect changed lines. Entries are empty if highlighting is
+   * off.
+   */
   #renderedLines: string[] = [];
   /** Whether Tab indents instead of moving focus. Clicking or typing enables it, and Escape disables it. */
   #tabIndents = false;

@@ -1,6 +1,8 @@
-// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited as YAML.
+// Generates form controls from a JSON Schema: objects, unions, and a read-only fallback for values that must be edited
+// as YAML.
 //
-// A `Slot` reads and writes one value in the resource. A `Shape` is one form that the schema allows for that value, such as a string or an object.
+// A `Slot` reads and writes one value in the resource. A `Shape` is one form that the schema allows for that value,
+// such as a string or an object.
 
 import { type Child, fill, h } from "../dom.ts";
 import { summarize } from "../editor/openapi.ts";

@@ -1,6 +1,7 @@
 // Form controls for lists and maps. Rows keep their DOM elements, so editing one row never resets input in another.
 //
-// A list without rows is normally unset, so its default applies. The "Empty" checkbox stores an explicit empty list instead.
+// A list without rows is normally unset, so its default applies. The "Empty" checkbox stores an explicit empty list
+// instead.
 
 import { type Child, h } from "../dom.ts";
 import { type Fields, isEmpty, type Schema } from "./schema.ts";

@@ -1,6 +1,7 @@
 //! Translates Gateway and ListenerSet listeners into certificates, domains and status conditions.
 //!
-//! A `Condition` such as `accepted` holds the reason for a failure, so `None` means that the condition is true.
+//! A `Condition` such as `accepted` holds the reason for a failure, so `None` means that the
+//! condition is true.
 
 use super::certificates::{BackendIdentity, key_pair};
 use super::layout::{Layout, Parent, PlacedListener, names_kind, route_kinds};

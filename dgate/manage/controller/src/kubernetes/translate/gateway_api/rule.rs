@@ -185,7 +185,8 @@ impl RuleReader<'_, '_> {
         Ok(())
     }
 
-    /// Adds a request mirror. An invalid mirror backend only causes a warning, because mirroring does not affect responses.
+    /// Adds a request mirror. An invalid mirror backend only causes a warning, because mirroring
+    /// does not affect responses.
     fn add_mirror(&mut self, mirror: &Mirror, handler: &mut RouteHandler) {
         let backend = match http_backend(
             self.builder,

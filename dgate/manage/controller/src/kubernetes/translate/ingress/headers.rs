@@ -139,7 +139,9 @@ fn from_server_snippet(
         "server-snippet",
     );
     if let Err(cause) = &inherited {
-        // Fail closed only if the unsupported snippet is in the same namespace or is at least as old as this Ingress. Otherwise, another team could take this site down by creating an Ingress for the same host.
+        // Fail closed only if the unsupported snippet is in the same namespace or is at least as
+        // old as this Ingress. Otherwise, another team could take this site down by creating an
+        // Ingress for the same host.
         if oldest.key.namespace == rule.key.namespace || oldest.created <= builder.object.created {
             return Err(format!("in {}, {cause}", oldest.key));
         }

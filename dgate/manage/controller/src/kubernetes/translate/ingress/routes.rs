@@ -30,7 +30,8 @@ impl IngressTranslator<'_, '_> {
         let handlers = self.handlers(rule, Some(&location));
         let restricts_access = self.class == Class::Nginx
             && (handlers.is_err() || annotations::restricts_access(self.ingress));
-        // On a host with regular expressions, ingress-nginx tries longer paths first. Rank a public exact path by its length too, so that it cannot bypass a longer, protected pattern.
+        // On a host with regular expressions, ingress-nginx tries longer paths first. Rank a public
+        // exact path by its length too, so that it cannot bypass a longer, protected pattern.
         if host_has_regex
             && self.class == Class::Nginx
             && path.path_type == PathType::Exact

@@ -34,7 +34,8 @@ pub(super) fn exclude_conflicting(family: &mut [Parent]) {
             listener.exclusion = conflict.or(listener.exclusion.take());
         }
     }
-    // Check conflicts within each object last. If a Gateway's conflicting listeners were excluded first, a ListenerSet could claim their hosts.
+    // Check conflicts within each object last. If a Gateway's conflicting listeners were excluded
+    // first, a ListenerSet could claim their hosts.
     for parent in family {
         let same_object = std::slice::from_ref(&*parent);
         let conflicts: Vec<_> = parent

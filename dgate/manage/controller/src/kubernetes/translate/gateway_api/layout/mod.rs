@@ -1,8 +1,10 @@
 //! Assigns the listeners of all Gateways and ListenerSets to DGate's listener ports.
 //!
-//! Listeners compete for ports and hosts, so the layout is computed for all of them together. A route is translated again only if the result for one of its parents changes.
+//! Listeners compete for ports and hosts, so the layout is computed for all of them together. A
+//! route is translated again only if the result for one of its parents changes.
 //!
-//! A *family* is a Gateway followed by its ListenerSets. Status conditions such as `accepted` hold the reason for a failure, so `None` means that the condition is true.
+//! A *family* is a Gateway followed by its ListenerSets. Status conditions such as `accepted` hold
+//! the reason for a failure, so `None` means that the condition is true.
 
 mod address;
 mod conflicts;
