@@ -56,10 +56,7 @@ impl CacheState {
         let policy = Policy::new(config)?;
         let size = setup.gauge(
             "dgate_cache_size_bytes",
-            &[
-                ("namespace", &setup.namespace),
-                ("place", &setup.handler_key),
-            ],
+            &[("namespace", &setup.namespace), ("place", &setup.place)],
         );
         Ok(Self {
             store: Arc::new(Store::new(max_size.bytes(), policy.max_body as u64, size)?),

@@ -50,7 +50,7 @@ impl Cluster {
     async fn give_up_roles(&self) {
         let time_limit = self.leader_timeout() + REPORT_TIMEOUT;
         if timeout(time_limit, self.report_stop()).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "no leader has confirmed this node's shutdown, so it may count as unreachable");
+            tracing::warn!(target: LOG_TARGET, "no leader has confirmed that this node stops, so it may count as unreachable");
         }
         let handover = async {
             // Replicating a membership change would act as a heartbeat and prevent the election.

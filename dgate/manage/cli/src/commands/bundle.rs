@@ -383,7 +383,7 @@ impl MergedBundle {
             let bytes = read_input(path)?;
             reject_module_file(path)?;
             let tree = config::parse_file(&source(path), &bytes)?;
-            mask.learn_from(hide_variables.then(|| tree.clone()), &environment);
+            mask.add_variables_from(hide_variables.then(|| tree.clone()), &environment);
             let global_plugins = tree.at("/proxy/plugins").cloned();
             let loaded = config::check(path, tree, &environment)?;
             if loaded.resources.is_some() {
@@ -404,7 +404,7 @@ impl MergedBundle {
         merged.json[ServerSettings::FIELD] = settings.to_json();
         // The gateway's errors and warnings can quote the configuration of a global plugin.
         if let Some(mask) = &mut merged.mask {
-            mask.learn_from(global_plugins, &environment);
+            mask.add_variables_from(global_plugins, &environment);
         }
         Ok(merged)
     }

@@ -211,7 +211,7 @@ impl Application<'_> {
             .and_then(find_network)
             .or_else(|| find_network(self.settings.network.as_deref()?))
             .or_else(shared_network);
-        match (chosen, &addresses[..]) {
+        match (selected_network, &addresses[..]) {
             (Some((_, address)), _) | (None, [(_, address)]) => Ok(*address),
             (None, []) => {
                 Err("it has no IP address: connect it to one of the gateway's networks".to_owned())
