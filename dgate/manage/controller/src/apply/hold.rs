@@ -35,9 +35,9 @@ impl StoredResource {
     }
 }
 
-/// The sources whose resources must stay in the gateway.
+/// The objects whose gateway resources are protected from changes. Each is identified by the `SourceId` that its resources carry.
 #[derive(Default, PartialEq)]
-pub(crate) struct Hold {
+pub(crate) struct FrozenSources {
     /// Objects with an incomplete translation, each with the tags of its unavailable inputs.
     ///
     /// If the gateway has all these tags, it already serves this version of the object, so the
@@ -49,10 +49,10 @@ pub(crate) struct Hold {
     pub(crate) inputs: HashSet<SourceId>,
 }
 
-impl Hold {
+impl FrozenSources {
     /// Removes the writes and deletions that would affect frozen objects, and the deletions of
     /// resources that belong to `inputs`.
-    pub(super) fn restrict(
+    pub(super) fn filter_change(
         &self,
         change: &mut Change,
         stored: &HashMap<ResourceKey, StoredResource>,

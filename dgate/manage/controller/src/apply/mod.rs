@@ -11,7 +11,7 @@ mod hold;
 mod plan;
 
 pub(crate) use admin::Admin;
-pub(crate) use hold::Hold;
+pub(crate) use hold::FrozenSources;
 
 use crate::resource::{DesiredResource, ResourceKey};
 use admin::ApplyOutcome;
@@ -98,14 +98,14 @@ impl Applier {
     }
 
     /// Sets the sources whose resources stay as they are in the gateway.
-    pub(crate) fn hold(&mut self, hold: Hold) {
-        self.plan.hold(hold);
+    pub(crate) fn set_frozen_sources(&mut self, frozen: FrozenSources) {
+        self.plan.set_frozen_sources(frozen);
     }
 
     /// Forces the next apply to perform a full resync.
     pub(crate) fn request_resync(&mut self) {
         self.observed = None;
-        self.plan.compare_all_next();
+        self.plan.schedule_full_diff();
     }
 
     /// Whether the gateway already has routes from another controller in the cluster, or no routes

@@ -7,7 +7,7 @@
 //! to a broader route that may lack authentication.
 
 use super::change::{Change, Form, Item, Put};
-use super::hold::{Hold, StoredResource};
+use super::hold::{FrozenSources, StoredResource};
 use crate::resource::{DesiredResource, ResourceKey, fingerprint};
 use ahash::HashMap;
 use dgate_api::messages::{ChangeWarning, InputError};
@@ -15,6 +15,7 @@ use dgate_model::problem::AccessFinding;
 use dgate_model::resource::Kind;
 use std::collections::HashSet;
 
+/// Why the gateway rejected a resource, remembered until the resource changes.
 struct Rejection {
     /// The result of [`Plan::version`] when the resource was rejected.
     version: u64,
@@ -23,16 +24,19 @@ struct Rejection {
     form: Form,
 }
 
+/// The desired and stored resources, and the gateway's feedback about them.
 #[derive(Default)]
 pub(super) struct Plan {
     desired: HashMap<ResourceKey, DesiredResource>,
+    /// The resources that the gateway is known to contain.
     stored: HashMap<ResourceKey, StoredResource>,
-    hold: Hold,
+    /// The objects whose resources must not change, because their inputs cannot be read.
+    frozen: FrozenSources,
     rejections: HashMap<ResourceKey, Rejection>,
     warnings: HashMap<ResourceKey, Vec<String>>,
-    /// The only resources that can differ, unless `compares_all` is set.
+    /// The only resources that can differ, unless `needs_full_diff` is set.
     dirty: HashSet<ResourceKey>,
-    compares_all: bool,
+    needs_full_diff: bool,
     /// The resources whose rejection reason or warnings have changed.
     status_changes: HashSet<ResourceKey>,
 }
@@ -62,9 +66,9 @@ impl Plan {
         self.clear_stale_rejections();
     }
 
-    pub(super) fn hold(&mut self, hold: Hold) {
-        self.compares_all |= hold != self.hold;
-        self.hold = hold;
+    pub(super) fn set_frozen_sources(&mut self, frozen: FrozenSources) {
+        self.needs_full_diff |= frozen != self.frozen;
+        self.frozen = frozen;
     }
 
     pub(super) fn len(&self) -> usize {
@@ -77,9 +81,9 @@ impl Plan {
 
     /// Schedules a full comparison and discards the tracked edits, which would otherwise accumulate
     /// while nothing is applied.
-    pub(super) fn compare_all_next(&mut self) {
+    pub(super) fn schedule_full_diff(&mut self) {
         self.dirty.clear();
-        self.compares_all = true;
+        self.needs_full_diff = true;
     }
 
     /// Resets the cached gateway state to the listed resources, with unknown contents.
@@ -91,12 +95,13 @@ impl Plan {
             .rejections
             .extract_if(|key, _| key.kind != Kind::Module);
         self.status_changes.extend(cleared.map(|(key, _)| key));
-        self.compares_all = true;
+        self.needs_full_diff = true;
     }
 
+    /// Returns the writes and deletions that would bring the gateway up to date.
     pub(super) fn next_change(&self) -> Change {
         let mut change = Change::default();
-        if self.compares_all {
+        if self.needs_full_diff {
             let obsolete = self
                 .stored
                 .keys()
@@ -115,7 +120,7 @@ impl Plan {
                 }
             }
         }
-        self.hold.restrict(&mut change, &self.stored);
+        self.frozen.filter_change(&mut change, &self.stored);
         change.puts.sort_unstable_by(|a, b| a.key().cmp(b.key()));
         change.deletions.sort_unstable_by(|a, b| b.cmp(a));
         change
@@ -126,7 +131,7 @@ impl Plan {
         let mut puts: Vec<_> = self
             .desired
             .values()
-            .filter_map(|desired| self.put_for(desired))
+            .filter_map(|desired| self.build_put(desired))
             .collect();
         puts.sort_unstable_by(|a, b| a.key().cmp(b.key()));
         Change {
@@ -138,7 +143,7 @@ impl Plan {
     fn add_difference(&self, desired: &DesiredResource, change: &mut Change) {
         let key = &desired.resource.key;
         let stored = self.stored.get(key);
-        let Some(put) = self.put_for(desired) else {
+        let Some(put) = self.build_put(desired) else {
             change.deletions.extend(stored.map(|_| key.clone()));
             return;
         };
@@ -147,7 +152,8 @@ impl Plan {
         }
     }
 
-    fn put_for(&self, desired: &DesiredResource) -> Option<Put> {
+    /// Returns the write for a resource, or `None` if it must be omitted. Each rejection of a route selects a simpler fallback form.
+    fn build_put(&self, desired: &DesiredResource) -> Option<Put> {
         let key = &desired.resource.key;
         let form = match self.rejections.get(key).map(|rejection| rejection.form) {
             _ if self.problem(key).is_none() => Form::Full,
@@ -181,7 +187,7 @@ impl Plan {
             self.record_warning(warning);
         }
         self.dirty.clear();
-        self.compares_all = false;
+        self.needs_full_diff = false;
     }
 
     fn record_warning(&mut self, warning: ChangeWarning) {
@@ -241,7 +247,7 @@ impl Plan {
         };
         self.rejections.insert(put.key().clone(), rejection);
         self.status_changes.insert(put.key().clone());
-        self.compares_all = true;
+        self.needs_full_diff = true;
     }
 
     pub(super) fn has_rejections(&self) -> bool {
@@ -253,7 +259,7 @@ impl Plan {
     pub(super) fn clear_rejections(&mut self) {
         self.status_changes
             .extend(self.rejections.drain().map(|(key, _)| key));
-        self.compares_all = true;
+        self.needs_full_diff = true;
     }
 
     /// Returns why the gateway rejected a resource or one of its dependencies.
@@ -306,6 +312,7 @@ impl Plan {
         ))
     }
 
+    /// Clears the rejections of resources that have since changed or are no longer desired.
     fn clear_stale_rejections(&mut self) {
         let mut outdated = Vec::new();
         for (key, rejection) in &self.rejections {
@@ -317,7 +324,7 @@ impl Plan {
         for key in outdated {
             self.rejections.remove(&key);
             self.status_changes.insert(key);
-            self.compares_all = true;
+            self.needs_full_diff = true;
         }
     }
 }

@@ -149,7 +149,7 @@ impl Controller {
             kubernetes: Some(KubernetesStats {
                 holds_lease: self.holds_lease(),
                 closed_objects: translations
-                    .filter(|(_, translation)| translation.has_closed_route)
+                    .filter(|(_, translation)| translation.has_fail_closed_route)
                     .count(),
             }),
         }

@@ -47,7 +47,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::task::JoinSet;
-use translate::verdict::Verdict;
+use translate::verdict::ObjectStatus;
 use watch::{Update, Watch};
 
 /// The owner name recorded on this controller's gateway resources.
@@ -143,11 +143,12 @@ fn summarize(state: &State) -> Vec<String> {
             .for_each(|message| warnings::log(key, message));
         served += usize::from(translation.keys().next().is_some());
         warned += usize::from(!messages.is_empty());
-        closed += usize::from(translation.has_closed_route);
-        if translation.has_closed_route || translation.has_dropped_rule {
+        closed += usize::from(translation.has_fail_closed_route);
+        if translation.has_fail_closed_route || translation.has_dropped_rule {
             failing.push(key.to_string());
         }
-        if key.kind == ObjectKind::Ingress && matches!(translation.verdict, Verdict::Unmanaged) {
+        if key.kind == ObjectKind::Ingress && matches!(translation.status, ObjectStatus::Unmanaged)
+        {
             tracing::info!(
                 "{key} is not served, because its class does not belong to this controller"
             );

@@ -5,8 +5,8 @@
 use super::client::{FIELD_MANAGER, RequestError, api_resource, named_resource, now, request};
 use super::objects::ObjectKey;
 use super::state::State;
-use super::status::{StatusWriter, shortened};
-use super::translate::verdict::Verdict;
+use super::status::{StatusWriter, truncate_message};
+use super::translate::verdict::ObjectStatus;
 use super::warnings;
 use crate::resource::unique_name;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
@@ -90,11 +90,12 @@ impl Reporter {
                 continue;
             };
             let mut messages = warnings::for_object(&state.translator, &state.applier, &key);
-            let verdict = state
+            let status = state
                 .translator
                 .translation(&key)
-                .map(|translation| &translation.verdict);
-            if self.published.contains_key(&key) && matches!(verdict, Some(Verdict::Unmanaged)) {
+                .map(|translation| &translation.status);
+            if self.published.contains_key(&key) && matches!(status, Some(ObjectStatus::Unmanaged))
+            {
                 messages.insert(NO_LONGER_SERVED.to_owned());
             }
             self.update_warnings(&key, &object.uid, messages);
@@ -182,14 +183,14 @@ impl Reporter {
             key: &key,
             generation: received.object.generation,
             addresses: &self.addresses,
-            rejection: warnings::rejection(&state.translator, &state.applier, &key),
+            apply_error: warnings::rejection(&state.translator, &state.applier, &key),
             published: self.published.get(&key).map_or(&[], Arc::as_ref),
             now: &now,
         };
         let changes = writer.changes(&serde_json::from_str(&received.status).unwrap_or_default());
         if matches!(
-            state.translator.translation(&key)?.verdict,
-            Verdict::Ingress
+            state.translator.translation(&key)?.status,
+            ObjectStatus::Ingress
         ) && !self.addresses.is_empty()
         {
             self.published.insert(key.clone(), self.addresses.clone());
@@ -200,8 +201,11 @@ impl Reporter {
         // added.
         let metadata = json!({"resourceVersion": received.resource_version});
         // The gateway still serves the last good state, so the last status still applies.
-        let is_held = state.translator.translation(&key)?.is_held(&state.store);
-        let status = (!changes.is_empty() && !is_held)
+        let has_unavailable_input = state
+            .translator
+            .translation(&key)?
+            .has_unavailable_input(&state.store);
+        let status = (!changes.is_empty() && !has_unavailable_input)
             .then(|| json!({"metadata": metadata, "status": changes}));
         let events = self.take_events(&key, &resource, &now);
         (status.is_some() || !events.is_empty()).then_some(PendingWrite {
@@ -238,7 +242,7 @@ impl Reporter {
                 "involvedObject": object,
                 "type": "Warning",
                 "reason": "NotAsDeclared",
-                "message": shortened(message),
+                "message": truncate_message(message),
                 "source": {"component": FIELD_MANAGER},
                 "firstTimestamp": now,
                 "lastTimestamp": now,

@@ -129,7 +129,8 @@ impl State {
         match self.translator.take_output(&self.store) {
             Output::All(desired) => {
                 self.applier.set_desired(desired);
-                self.applier.hold(self.translator.hold(&self.store));
+                self.applier
+                    .set_frozen_sources(self.translator.frozen_sources(&self.store));
             }
             Output::Services(services) => {
                 count += services.len();

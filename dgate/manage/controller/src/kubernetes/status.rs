@@ -8,7 +8,7 @@ use super::objects::gateway::Reference;
 use super::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind};
 use super::settings::CONTROLLER_NAME;
 use super::translate::verdict::{
-    Condition, Fault, GatewayVerdict, ListenerVerdict, PolicyVerdict, RouteVerdict, Verdict,
+    ConditionError, GatewayStatus, ListenerStatus, ObjectStatus, PolicyStatus, RouteStatus,
 };
 use super::translate::{Relation, Translator};
 use serde::Deserialize;
@@ -19,6 +19,7 @@ use std::net::IpAddr;
 const MAX_ANCESTORS: usize = 16;
 const MAX_MESSAGE: usize = 1000;
 
+/// Converts one object's translation result into Kubernetes status JSON.
 pub(super) struct StatusWriter<'w> {
     pub(super) translator: &'w Translator,
     pub(super) key: &'w ObjectKey,
@@ -26,7 +27,7 @@ pub(super) struct StatusWriter<'w> {
     /// The published addresses of the gateway.
     pub(super) addresses: &'w [String],
     /// Why the gateway rejected one of the object's resources.
-    pub(super) rejection: Option<&'w str>,
+    pub(super) apply_error: Option<&'w str>,
     /// The addresses that this controller last published on the Ingress. No other addresses are
     /// ever removed.
     pub(super) published: &'w [String],
@@ -39,28 +40,28 @@ impl StatusWriter<'_> {
         let Some(translation) = self.translator.translation(self.key) else {
             return Map::new();
         };
-        let desired = match &translation.verdict {
-            Verdict::Ingress if !self.addresses.is_empty() => {
+        let desired = match &translation.status {
+            ObjectStatus::Ingress if !self.addresses.is_empty() => {
                 json!({"loadBalancer": load_balancer(self.addresses)})
             }
-            Verdict::Unmanaged | Verdict::Ingress
+            ObjectStatus::Unmanaged | ObjectStatus::Ingress
                 if current["loadBalancer"] == load_balancer(self.published) =>
             {
                 json!({"loadBalancer": {"ingress": null}})
             }
-            Verdict::Unmanaged | Verdict::Ingress => Value::Null,
-            Verdict::Class(accepted) => {
+            ObjectStatus::Unmanaged | ObjectStatus::Ingress => Value::Null,
+            ObjectStatus::Class(rejection) => {
                 json!({
-                    "conditions": [self.condition("Accepted", accepted, current)],
+                    "conditions": [self.condition("Accepted", rejection, current)],
                     "supportedFeatures": supported_features(self.translator.settings()),
                 })
             }
-            Verdict::Gateway(verdict) if self.key.kind == ObjectKind::ListenerSet => {
-                self.listener_set(verdict, current)
+            ObjectStatus::Gateway(status) if self.key.kind == ObjectKind::ListenerSet => {
+                self.listener_set(status, current)
             }
-            Verdict::Gateway(verdict) => self.gateway(verdict, current),
-            Verdict::Route(verdict) => json!({"parents": self.parents(verdict, current)}),
-            Verdict::Policy(verdict) => json!({"ancestors": self.ancestors(verdict, current)}),
+            ObjectStatus::Gateway(status) => self.gateway(status, current),
+            ObjectStatus::Route(status) => json!({"parents": self.parents(status, current)}),
+            ObjectStatus::Policy(status) => json!({"ancestors": self.ancestors(status, current)}),
         };
         let Value::Object(mut fields) = desired else {
             return Map::new();
@@ -72,12 +73,11 @@ impl StatusWriter<'_> {
         fields
     }
 
-    /// Builds a condition that is true unless there is a fault. `parent` is the status entry
-    /// containing the previous `conditions`.
-    fn condition(&self, kind: &str, condition: &Condition, parent: &Value) -> Value {
-        match condition {
-            Some(fault) => self.explicit_condition(kind, false, fault, parent),
-            None => self.explicit_condition(kind, true, &Fault::new("", ""), parent),
+    /// Builds a condition that is true unless there is an error. `parent` is the status entry containing the previous `conditions`.
+    fn condition(&self, kind: &str, error: &Option<ConditionError>, parent: &Value) -> Value {
+        match error {
+            Some(error) => self.explicit_condition(kind, false, error, parent),
+            None => self.explicit_condition(kind, true, &ConditionError::new("", ""), parent),
         }
     }
 
@@ -85,7 +85,7 @@ impl StatusWriter<'_> {
         &self,
         kind: &str,
         is_true: bool,
-        cause: &Fault,
+        cause: &ConditionError,
         parent: &Value,
     ) -> Value {
         let status = if is_true { "True" } else { "False" };
@@ -96,41 +96,44 @@ impl StatusWriter<'_> {
             "type": kind,
             "status": status,
             "reason": if cause.reason.is_empty() { kind } else { cause.reason },
-            "message": shortened(&cause.message),
+            "message": truncate_message(&cause.message),
             "observedGeneration": self.generation,
             "lastTransitionTime": transition_time.unwrap_or(self.now),
         })
     }
 
-    fn gateway_addresses<'v>(&'v self, verdict: &'v GatewayVerdict) -> &'v [String] {
-        verdict
+    fn gateway_addresses<'v>(&'v self, status: &'v GatewayStatus) -> &'v [String] {
+        status
             .dedicated_addresses
             .as_deref()
             .unwrap_or(self.addresses)
     }
 
     /// `Accepted` and `Programmed` of a Gateway or a ListenerSet.
-    fn main_conditions(&self, verdict: &GatewayVerdict, current: &Value) -> Vec<Value> {
-        let accepted = match (&verdict.accepted, &verdict.invalid_listeners) {
-            (None, Some(fault)) => self.explicit_condition("Accepted", true, fault, current),
-            (accepted, _) => self.condition("Accepted", accepted, current),
+    fn main_conditions(&self, status: &GatewayStatus, current: &Value) -> Vec<Value> {
+        let accepted_condition = match (&status.rejection, &status.invalid_listeners) {
+            (None, Some(error)) => self.explicit_condition("Accepted", true, error, current),
+            (rejection, _) => self.condition("Accepted", rejection, current),
         };
-        let mut programmed = verdict.programmed.clone();
+        let mut programming_error = status.programming_error.clone();
         if let Some(failure) = self.translator.service_failure(self.key) {
-            programmed = Some(Fault::new("Invalid", failure));
+            programming_error = Some(ConditionError::new("Invalid", failure));
         }
-        if programmed.is_none() && self.gateway_addresses(verdict).is_empty() {
+        if programming_error.is_none() && self.gateway_addresses(status).is_empty() {
             let message = "no address has been assigned yet: check the Service's load balancer and the controller's `--publish-service`";
-            programmed = Some(Fault::new(Fault::NO_ADDRESS, message));
+            programming_error = Some(ConditionError::new(ConditionError::NO_ADDRESS, message));
         }
-        vec![accepted, self.condition("Programmed", &programmed, current)]
+        vec![
+            accepted_condition,
+            self.condition("Programmed", &programming_error, current),
+        ]
     }
 
-    fn gateway(&self, verdict: &GatewayVerdict, current: &Value) -> Value {
-        let mut conditions = self.main_conditions(verdict, current);
-        conditions.push(self.condition("ResolvedRefs", &verdict.resolved, current));
-        if verdict.allows_invalid_clients {
-            let cause = Fault::new(
+    fn gateway(&self, status: &GatewayStatus, current: &Value) -> Value {
+        let mut conditions = self.main_conditions(status, current);
+        conditions.push(self.condition("ResolvedRefs", &status.reference_error, current));
+        if status.allows_invalid_clients {
+            let cause = ConditionError::new(
                 "ConfigurationChanged",
                 "`AllowInsecureFallback` admits clients without a valid certificate",
             );
@@ -141,7 +144,7 @@ impl StatusWriter<'_> {
                 current,
             ));
         }
-        let addresses = self.gateway_addresses(verdict).iter().map(|value| json!({"type": if is_ip(value) { "IPAddress" } else { "Hostname" }, "value": value}));
+        let addresses = self.gateway_addresses(status).iter().map(|value| json!({"type": if is_ip(value) { "IPAddress" } else { "Hostname" }, "value": value}));
         let extended = Relation::Extends {
             gateway: self.key.clone(),
         };
@@ -149,23 +152,23 @@ impl StatusWriter<'_> {
             "addresses": addresses.collect::<Value>(),
             "attachedListenerSets": self.translator.relations().get(&extended),
             "conditions": conditions,
-            "listeners": self.listeners(verdict, current),
+            "listeners": self.listeners(status, current),
         })
     }
 
-    fn listener_set(&self, verdict: &GatewayVerdict, current: &Value) -> Value {
-        json!({"conditions": self.main_conditions(verdict, current), "listeners": self.listeners(verdict, current)})
+    fn listener_set(&self, status: &GatewayStatus, current: &Value) -> Value {
+        json!({"conditions": self.main_conditions(status, current), "listeners": self.listeners(status, current)})
     }
 
-    fn listeners(&self, verdict: &GatewayVerdict, current: &Value) -> Value {
-        verdict
+    fn listeners(&self, status: &GatewayStatus, current: &Value) -> Value {
+        status
             .listeners
             .iter()
             .map(|listener| self.listener(listener, current))
             .collect()
     }
 
-    fn listener(&self, listener: &ListenerVerdict, gateway: &Value) -> Value {
+    fn listener(&self, listener: &ListenerStatus, gateway: &Value) -> Value {
         let previous =
             items(&gateway["listeners"]).find(|previous| previous["name"] == *listener.name);
         let previous = previous.unwrap_or(&Value::Null);
@@ -174,19 +177,19 @@ impl StatusWriter<'_> {
             listener: listener.name.clone(),
         };
         let mut conditions = vec![
-            self.condition("Accepted", &listener.accepted, previous),
-            self.condition("Programmed", &listener.programmed, previous),
-            self.condition("ResolvedRefs", &listener.resolved, previous),
+            self.condition("Accepted", &listener.rejection, previous),
+            self.condition("Programmed", &listener.programming_error, previous),
+            self.condition("ResolvedRefs", &listener.reference_error, previous),
         ];
         if let Some(conflict) = listener
-            .accepted
+            .rejection
             .as_ref()
-            .filter(|fault| fault.is_conflict())
+            .filter(|error| error.is_conflict())
         {
             conditions.push(self.explicit_condition("Conflicted", true, conflict, previous));
         }
         if listener.overlaps {
-            let cause = Fault::new(
+            let cause = ConditionError::new(
                 "OverlappingHostnames",
                 "another listener on this port has overlapping hosts: a client that uses one connection for both gets 421",
             );
@@ -209,35 +212,46 @@ impl StatusWriter<'_> {
         })
     }
 
-    fn parents(&self, verdict: &RouteVerdict, current: &Value) -> Vec<Value> {
-        let mut resolved = verdict.resolved.clone();
-        let mut supported = verdict.supported.clone();
-        match self.rejection {
-            Some(cause) if verdict.has_filter => {
-                resolved = resolved.or(Some(Fault::new(Fault::INVALID_FILTER, cause)))
+    /// Builds a route's `status.parents`, with one entry per Gateway or ListenerSet.
+    fn parents(&self, status: &RouteStatus, current: &Value) -> Vec<Value> {
+        let mut reference_error = status.reference_error.clone();
+        let mut unsupported_feature = status.unsupported_feature.clone();
+        match self.apply_error {
+            Some(cause) if status.has_filter => {
+                reference_error = reference_error.or(Some(ConditionError::new(
+                    ConditionError::INVALID_FILTER,
+                    cause,
+                )))
             }
-            Some(cause) => supported = supported.or(Some(Fault::unsupported(cause))),
+            Some(cause) => {
+                unsupported_feature =
+                    unsupported_feature.or(Some(ConditionError::unsupported(cause)))
+            }
             None => {}
         }
         let mut entries = ParentStatuses::new(&current["parents"], "parentRef");
-        for parent in &verdict.parents {
+        for parent in &status.parents {
             let previous = entries.previous(&parent.reference);
-            let unusable = supported.clone().filter(|_| !verdict.has_supported_rule);
-            let accepted = parent.accepted.clone().or(unusable);
+            // An unsupported feature causes a rejection only if no rule of the route is usable.
+            let unusable = unsupported_feature
+                .clone()
+                .filter(|_| !status.has_supported_rule);
+            let rejection = parent.rejection.clone().or(unusable);
             let mut conditions = vec![
-                self.condition("Accepted", &accepted, previous),
-                self.condition("ResolvedRefs", &resolved, previous),
+                self.condition("Accepted", &rejection, previous),
+                self.condition("ResolvedRefs", &reference_error, previous),
             ];
-            if let (None, Some(fault)) = (&accepted, &supported) {
-                conditions.push(self.explicit_condition("PartiallyInvalid", true, fault, previous));
+            if let (None, Some(error)) = (&rejection, &unsupported_feature) {
+                conditions.push(self.explicit_condition("PartiallyInvalid", true, error, previous));
             }
             entries.add(&parent.reference, conditions);
         }
-        let others: Vec<_> = verdict.other_parents.iter().map(reference_json).collect();
+        let others: Vec<_> = status.other_parents.iter().map(reference_json).collect();
         entries.merge(|reference| others.contains(&reference_json(reference)))
     }
 
-    fn ancestors(&self, verdict: &PolicyVerdict, current: &Value) -> Vec<Value> {
+    /// Builds a policy's `status.ancestors`, with one entry per Gateway that uses it.
+    fn ancestors(&self, status: &PolicyStatus, current: &Value) -> Vec<Value> {
         let mut entries = ParentStatuses::new(&current["ancestors"], "ancestorRef");
         for relation in self.translator.relations().keys() {
             let Relation::Uses { policy, gateway } = relation else {
@@ -252,9 +266,10 @@ impl StatusWriter<'_> {
                 ..Reference::default()
             };
             let previous = entries.previous(&reference);
-            let accepted = self.condition("Accepted", &verdict.accepted, previous);
-            let resolved = self.condition("ResolvedRefs", &verdict.resolved, previous);
-            entries.add(&reference, vec![accepted, resolved]);
+            let accepted_condition = self.condition("Accepted", &status.rejection, previous);
+            let resolved_condition =
+                self.condition("ResolvedRefs", &status.reference_error, previous);
+            entries.add(&reference, vec![accepted_condition, resolved_condition]);
         }
         let mut ancestors = entries.merge(|reference| self.may_be_served_elsewhere(reference));
         ancestors.truncate(MAX_ANCESTORS);
@@ -270,7 +285,7 @@ impl StatusWriter<'_> {
         let is_foreign = self
             .translator
             .translation(&key)
-            .is_some_and(|translation| matches!(translation.verdict, Verdict::Unmanaged));
+            .is_some_and(|translation| matches!(translation.status, ObjectStatus::Unmanaged));
         is_foreign || !self.translator.settings().watches(&key.namespace)
     }
 }
@@ -373,6 +388,6 @@ fn is_ip(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok()
 }
 
-pub(super) fn shortened(message: &str) -> &str {
+pub(super) fn truncate_message(message: &str) -> &str {
     &message[..message.floor_char_boundary(MAX_MESSAGE)]
 }

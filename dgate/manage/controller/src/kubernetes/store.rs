@@ -18,7 +18,7 @@ pub(super) enum Topic<'t> {
     /// Where the listeners of a Gateway or a ListenerSet are served.
     Listeners(&'t ObjectKey),
     /// The hosts on which a Gateway validates client certificates.
-    ValidatedHosts,
+    MtlsHosts,
     /// The endpoints of a Service.
     Endpoints(&'t ObjectKey),
     /// The Ingresses with a role for a host.
@@ -202,7 +202,7 @@ impl Store {
         self.objects.keys().filter(|key| key.kind.is_translated())
     }
 
-    pub(super) fn slices_of(&self, service: &ObjectKey) -> Vec<&EndpointSlice> {
+    pub(super) fn endpoint_slices(&self, service: &ObjectKey) -> Vec<&EndpointSlice> {
         let mut found = Vec::new();
         let entries = self.slices.range((service.clone(), String::new())..);
         for (_, name) in entries.take_while(|(owner, _)| owner == service) {

@@ -1,6 +1,8 @@
 //! Maps Traefik entry points to gateway listeners, and determines the ports and schemes that each
 //! router matches.
 //!
+//! An entry point is Traefik's name for a listener. By convention, `web` serves HTTP and `websecure` serves HTTPS.
+//!
 //! As in Traefik, the listener selects the router. A trusted proxy can also report HTTPS on a
 //! plaintext listener. TLS routers receive such a request if no plaintext router matches it, or if
 //! the gateway has no TLS listener.
@@ -87,6 +89,7 @@ pub(super) struct Selection {
     other_ports: BTreeSet<u16>,
 }
 
+/// The mapping from entry point names to the gateway's listeners.
 #[derive(Default)]
 pub(in crate::docker) struct EntryPoints {
     /// The ports from `--traefik-entrypoint`, keyed by lowercase name.
@@ -195,6 +198,7 @@ impl EntryPoints {
         Ok(selection)
     }
 
+    /// Returns each combination of ports and scheme for which a router needs routes, including redirects to HTTPS.
     pub(super) fn bindings(
         &self,
         selection: &Selection,
@@ -224,6 +228,7 @@ impl EntryPoints {
                 Tier::EntryPointRedirect,
             ));
         }
+        // The ports on which the router serves both schemes.
         let mut direct_ports = selection.other_ports.clone();
         match (selection.has_web, selection.has_websecure) {
             (true, true) if self.mapped_ports.is_empty() => {
@@ -235,12 +240,14 @@ impl EntryPoints {
             {
                 direct_ports.extend(&web)
             }
+            // An HTTP-only router gets requests reported as HTTPS only if no TLS router matches them.
             (true, false) if has_plaintext_listener => {
                 bindings.push(Binding::new(&plaintext_ports, http, Tier::Direct));
                 if !web.is_empty() || websecure.is_empty() {
                     bindings.push(Binding::new(&web, https, Tier::PlainRouterBehindProxy));
                 }
             }
+            // On plaintext listeners, an HTTPS-only router serves requests that a proxy reports as HTTPS and redirects the rest.
             (false, true) => {
                 direct_ports.extend(&websecure);
                 if has_plaintext_listener {
@@ -266,6 +273,7 @@ impl EntryPoints {
     }
 }
 
+/// Returns one binding for both schemes, or one per scheme if the middlewares treat them differently.
 fn for_both_schemes(ports: &BTreeSet<u16>, scheme_handling: SchemeHandling) -> Vec<Binding> {
     if scheme_handling == SchemeHandling::Same {
         return vec![Binding::new(ports, None, Tier::Direct)];

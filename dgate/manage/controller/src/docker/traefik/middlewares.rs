@@ -58,7 +58,7 @@ impl MiddlewareStack {
         let before = self.before_auth?;
         let is_redirected = self.steps[..before.steps]
             .iter()
-            .any(|step| step.redirects_all_of(origin));
+            .any(|step| step.redirects_entire_origin(origin));
         is_redirected.then(|| &self.plugins[..before.plugins])
     }
 

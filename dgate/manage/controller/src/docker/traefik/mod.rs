@@ -119,7 +119,7 @@ fn container_routes(
     }
     translate_routers(definitions, routers, translation).unwrap_or_else(|cause| {
         application.warn(translation, &format!("requests get 500, because {cause}"));
-        closed_routes(routers)
+        fail_closed_routes(routers)
     })
 }
 
@@ -151,7 +151,7 @@ fn translate_routers(
 
 /// Builds routes that respond with 500 for a container with oversized labels. If there are too many
 /// rules, the routes cover entire hosts.
-fn closed_routes(routers: &[Router<'_>]) -> Vec<RankedRoute> {
+fn fail_closed_routes(routers: &[Router<'_>]) -> Vec<RankedRoute> {
     let is_within_limit =
         routers.iter().flat_map(Router::alternatives).count() <= MAX_CLOSED_ROUTES;
     let mut routes = Vec::new();
@@ -163,13 +163,13 @@ fn closed_routes(routers: &[Router<'_>]) -> Vec<RankedRoute> {
                 return routes;
             }
             if is_within_limit && (host.is_some() || alternative.unsupported.is_none()) {
-                routes.push(router.with_status(alternative, Tier::Direct, 500));
+                routes.push(router.fixed_status_route(alternative, Tier::Direct, 500));
             } else if host.is_some() && hosts.insert(host) {
                 let whole_host = Alternative {
                     host: alternative.host.clone(),
                     ..Alternative::default()
                 };
-                routes.push(router.with_status(&whole_host, Tier::Direct, 500));
+                routes.push(router.fixed_status_route(&whole_host, Tier::Direct, 500));
             }
         }
     }

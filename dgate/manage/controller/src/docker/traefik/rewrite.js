@@ -46,7 +46,8 @@ function changePath(path, step, headers) {
   return replaced;
 }
 
-// As in Go, an empty match directly after another one does not count. Without a match, the result is undefined.
+// Replaces all matches, or returns undefined if there are none. As in Go, an empty match directly
+// after another match is ignored.
 function replaceAll(text, { source, groups, replacement }) {
   const regex = compile(source);
   if (text.search(regex) < 0) return undefined;
@@ -75,7 +76,8 @@ function compile(source) {
   return compiled.get(source);
 }
 
-// Such a path could leave an added prefix, also at a server that decodes it first.
+// Detects `.` and `..` segments, which could escape an added prefix. Percent-encoded forms count
+// too, because the upstream may decode them.
 function hasDotSegment(path) {
   const decoded = path.replaceAll("%25", "%").replace(/%(2e|2f|3b|5c)/gi, decodeURIComponent);
   return /[/\\]\.\.?([/\\;]|$)/.test(decoded);

@@ -93,7 +93,7 @@ impl Step {
 
     /// Estimates from sample paths whether this step redirects every URL of an origin such as
     /// `http://a.test`.
-    pub(super) fn redirects_all_of(&self, origin: &str) -> bool {
+    pub(super) fn redirects_entire_origin(&self, origin: &str) -> bool {
         let Self::RedirectRegex {
             replacement: Replacement {
                 regex, replacement, ..

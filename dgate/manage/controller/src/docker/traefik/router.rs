@@ -1,4 +1,6 @@
-//! Translates a Traefik router into routes: one per rule alternative and listener binding.
+//! Translates a Traefik router into gateway routes.
+//!
+//! A router's rule is split at `||` into *alternatives*. Its entry points become *bindings*, each a combination of listener ports and scheme. Routes are generated for every pair of alternative and binding. If the router cannot be translated safely, its routes fail closed with status 500.
 
 use super::budget::ROUTE_COST;
 use super::definitions::{Catalog, Definitions};
@@ -57,8 +59,11 @@ impl Target {
     }
 }
 
+/// One router, parsed from a container's labels.
 pub(super) struct Router<'r> {
+    /// The routers, services and middlewares of the same container.
     definitions: &'r Definitions<'r>,
+    /// The definitions of all containers and configuration files.
     catalog: &'r Catalog<'r>,
     name: &'r str,
     options: Options,
@@ -186,7 +191,7 @@ impl<'r> Router<'r> {
                 .filter(|binding| allows_scheme(alternative, binding))
             {
                 let binding_routes = target.map_err(String::clone).and_then(|target| {
-                    self.serving_routes(alternative, binding, target, translation)
+                    self.routes_for_binding(alternative, binding, target, translation)
                 });
                 match binding_routes {
                     Ok(binding_routes) => routes.extend(binding_routes),
@@ -205,14 +210,14 @@ impl<'r> Router<'r> {
                     methods: Vec::new(),
                     ..alternative.clone()
                 };
-                routes.push(self.with_status(&others, Tier::Fallback, 404));
+                routes.push(self.fixed_status_route(&others, Tier::Fallback, 404));
             }
         }
         Ok(routes)
     }
 
     /// Builds a route that responds with a fixed status on all listeners.
-    pub(super) fn with_status(
+    pub(super) fn fixed_status_route(
         &self,
         alternative: &Alternative,
         tier: Tier,
@@ -230,6 +235,7 @@ impl<'r> Router<'r> {
         self.definitions.application.warn(translation, &message);
     }
 
+    /// Translates the router's middlewares and service, and adds the resources they need to `translation`.
     fn target(&self, translation: &mut Translation) -> Result<Target, String> {
         self.listeners.as_ref().map_err(String::clone)?;
         self.check_tls_options(translation)?;
@@ -277,6 +283,7 @@ impl<'r> Router<'r> {
         })
     }
 
+    /// Fails if the router's TLS options may require client certificates, which its routes would not enforce.
     fn check_tls_options(&self, translation: &mut Translation) -> Result<(), String> {
         let name = self
             .tls_options
@@ -313,7 +320,8 @@ impl<'r> Router<'r> {
         }
     }
 
-    fn serving_routes(
+    /// Builds the routes that redirect or forward requests for one alternative and binding.
+    fn routes_for_binding(
         &self,
         alternative: &Alternative,
         binding: &Binding,

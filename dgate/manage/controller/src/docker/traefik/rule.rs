@@ -25,7 +25,7 @@ pub(super) fn parse(rule: &str, budget: &Budget) -> Result<Vec<Alternative>, Str
         is_negated: false,
         budget,
     };
-    let choices = parser.any_of()?;
+    let choices = parser.parse_or()?;
     if !parser.rest.trim().is_empty() {
         return Err(parser.expected("`&&` or `||`"));
     }
@@ -51,14 +51,14 @@ struct Parser<'r> {
 }
 
 impl Parser<'_> {
-    fn take(&mut self, token: &str) -> bool {
+    fn consume(&mut self, token: &str) -> bool {
         let rest = self.rest.trim_start().strip_prefix(token);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
     fn require(&mut self, token: &str) -> Result<(), String> {
-        if self.take(token) {
+        if self.consume(token) {
             Ok(())
         } else {
             Err(self.expected(&format!("`{token}`")))
@@ -95,36 +95,36 @@ impl Parser<'_> {
         Ok(pairs)
     }
 
-    fn any_of(&mut self) -> Result<Disjunction, String> {
-        let mut choices = self.all_of()?;
-        while self.take("||") {
-            let next = self.all_of()?;
+    fn parse_or(&mut self) -> Result<Disjunction, String> {
+        let mut choices = self.parse_and()?;
+        while self.consume("||") {
+            let next = self.parse_and()?;
             choices = self.join(choices, Operator::Or, next)?;
         }
         Ok(choices)
     }
 
-    fn all_of(&mut self) -> Result<Disjunction, String> {
-        let mut choices = self.operand()?;
-        while self.take("&&") {
-            let next = self.operand()?;
+    fn parse_and(&mut self) -> Result<Disjunction, String> {
+        let mut choices = self.parse_operand()?;
+        while self.consume("&&") {
+            let next = self.parse_operand()?;
             choices = self.join(choices, Operator::And, next)?;
         }
         Ok(choices)
     }
 
-    fn operand(&mut self) -> Result<Disjunction, String> {
+    fn parse_operand(&mut self) -> Result<Disjunction, String> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(format!("it is nested more than {MAX_DEPTH} times"));
         }
-        let alternatives = if self.take("!") {
+        let alternatives = if self.consume("!") {
             self.is_negated = !self.is_negated;
-            let inner = self.operand()?;
+            let inner = self.parse_operand()?;
             self.is_negated = !self.is_negated;
             inner
-        } else if self.take("(") {
-            let inner = self.any_of()?;
+        } else if self.consume("(") {
+            let inner = self.parse_or()?;
             self.require(")")?;
             inner
         } else {
@@ -145,9 +145,9 @@ impl Parser<'_> {
         }
         self.rest = rest;
         self.require("(")?;
-        let mut values = vec![self.quoted()?];
-        while self.take(",") {
-            values.push(self.quoted()?);
+        let mut values = vec![self.parse_string()?];
+        while self.consume(",") {
+            values.push(self.parse_string()?);
             check_count(values.len())?;
         }
         self.require(")")?;
@@ -163,8 +163,8 @@ impl Parser<'_> {
         Ok(terms.map(|term| vec![term]).collect())
     }
 
-    fn quoted(&mut self) -> Result<String, String> {
-        let quote = ["`", "\""].into_iter().find(|quote| self.take(quote));
+    fn parse_string(&mut self) -> Result<String, String> {
+        let quote = ["`", "\""].into_iter().find(|quote| self.consume(quote));
         let split = quote
             .and_then(|quote| self.rest.split_once(quote))
             .filter(|(text, _)| !text.is_empty());

@@ -40,6 +40,7 @@ const NOT_INHERITED: &[&str] = &[
     "hetzner.cloud/hostname",
 ];
 
+/// Parses the metadata and `spec` fields that control how a Service is exposed.
 pub(super) fn exposure(service: &ApiObject) -> Value {
     serde_json::from_str(&service.exposure).unwrap_or_default()
 }
@@ -111,6 +112,7 @@ pub(super) fn has_infrastructure(desired: &DesiredService, current: &ApiObject) 
     includes(&exposure(current)["metadata"], &metadata)
 }
 
+/// Whether `whole` recursively contains every field and array item in `part`.
 fn includes(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (_, Value::Object(fields)) => fields

@@ -1,11 +1,12 @@
-//! Assigns spare listeners to Gateway ports and computes the required Service changes. This module
-//! performs no I/O.
+//! Plans the Kubernetes Services that give each Gateway a dedicated address. This module performs no I/O.
+//!
+//! `--gateway-ports` reserves a pool of *spare* DGate listeners. Each Gateway port is assigned one of them, and the Gateway's Service records the assignment as its `targetPort`. These Services are copies of the Helm release's Service.
 
 use super::manifest;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::{ListenerKind, Settings};
 use crate::kubernetes::store::Store;
-use crate::kubernetes::translate::{ListenerUse, Translator};
+use crate::kubernetes::translate::{ServicePortRef, Translator};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -20,17 +21,19 @@ pub(crate) enum ServiceChange {
 
 #[derive(Default)]
 pub(crate) struct Planner {
+    /// The number of planning rounds so far, used as a clock.
     round: u64,
     /// The last round in which each listener was in use.
     last_used: HashMap<u16, u64>,
     /// The previous round's assignments. The watch may not have delivered the resulting Services
     /// yet.
-    chosen: BTreeMap<u16, ListenerUse>,
+    assigned: BTreeMap<u16, ServicePortRef>,
     /// The first round in which each Service was missing `infrastructure` metadata.
     outdated_since: HashMap<ObjectKey, u64>,
 }
 
 impl Planner {
+    /// Assigns listeners to all Gateway ports and returns the Services to create, update or delete.
     pub(in crate::kubernetes) fn changes(
         &mut self,
         store: &Store,
@@ -50,30 +53,35 @@ impl Planner {
         };
         let services = translator.gateway_services();
         self.round += 1;
-        let mut owners = std::mem::take(&mut self.chosen);
+        let mut owners = std::mem::take(&mut self.assigned);
         // Assignments recorded in Kubernetes supersede the ones in memory.
-        owners.retain(|_, chosen| {
+        owners.retain(|_, assigned| {
             !services
-                .uses
+                .ports_by_listener
                 .values()
-                .any(|uses| uses == std::slice::from_ref(chosen))
+                .any(|service_ports| service_ports == std::slice::from_ref(assigned))
         });
-        for (listener, uses) in &services.uses {
-            owners.extend(uses.first().map(|first| (*listener, first.clone())));
+        for (listener, service_ports) in &services.ports_by_listener {
+            owners.extend(
+                service_ports
+                    .first()
+                    .map(|first| (*listener, first.clone())),
+            );
             self.last_used.insert(*listener, self.round);
         }
         let previously_outdated = std::mem::take(&mut self.outdated_since);
         for desired in &services.desired {
             let mut listeners = BTreeMap::new();
             for (&port, &kind) in &desired.ports {
-                let user = ListenerUse {
+                let service_port = ServicePortRef {
                     service: desired.key.clone(),
                     port,
                 };
-                if let Some(listener) = self.choose(settings, &owners, &user, kind) {
+                if let Some(listener) = self.choose_listener(settings, &owners, &service_port, kind)
+                {
                     listeners.insert(port, listener);
-                    owners.insert(listener, user.clone());
-                    self.chosen.insert(listener, user);
+                    owners.insert(listener, service_port.clone());
+                    self.assigned.insert(listener, service_port);
                 }
             }
             // Kubernetes rejects a Service without ports.
@@ -96,15 +104,15 @@ impl Planner {
             }
         }
         for (key, object) in store.all(ObjectKind::Service, Some(&release_key.namespace)) {
-            let is_own = matches!(&object.spec, Spec::Service(service) if service.release.as_ref() == Some(&release_key.name));
-            if is_own && !services.retained.contains(key) && !is_being_deleted(store, key) {
+            let is_managed = matches!(&object.spec, Spec::Service(service) if service.release.as_ref() == Some(&release_key.name));
+            if is_managed && !services.retained.contains(key) && !is_being_deleted(store, key) {
                 changes.insert(key.clone(), ServiceChange::Delete);
             }
         }
         changes
     }
 
-    /// The Services that may still be public, although their Gateways have become internal.
+    /// Returns the Services that still lack their Gateway's `infrastructure` metadata after the grace period. That metadata may request an internal load balancer, so these Services may be public by mistake.
     pub(crate) fn stalled(&self) -> BTreeSet<ObjectKey> {
         let stalled = self
             .outdated_since
@@ -115,18 +123,18 @@ impl Planner {
 
     /// Chooses a listener for a port, preferring its current one. A new port gets the least
     /// recently used free listener, because a load balancer briefly outlives its Service.
-    fn choose(
+    fn choose_listener(
         &self,
         settings: &Settings,
-        owners: &BTreeMap<u16, ListenerUse>,
-        user: &ListenerUse,
+        owners: &BTreeMap<u16, ServicePortRef>,
+        service_port: &ServicePortRef,
         kind: ListenerKind,
     ) -> Option<u16> {
-        if let Some(own) = settings
+        if let Some(current_listener) = settings
             .spare_listeners(kind)
-            .find(|listener| owners.get(listener) == Some(user))
+            .find(|listener| owners.get(listener) == Some(service_port))
         {
-            return Some(own);
+            return Some(current_listener);
         }
         let free = settings
             .spare_listeners(kind)
@@ -135,10 +143,10 @@ impl Planner {
             return Some(oldest);
         }
         // Keep a listener of the wrong kind, because it may still serve some of the port's traffic.
-        let (own, _) = owners
+        let (current_listener, _) = owners
             .iter()
-            .find(|(listener, owner)| *owner == user && settings.is_spare(**listener))?;
-        Some(*own)
+            .find(|(listener, owner)| *owner == service_port && settings.is_spare(**listener))?;
+        Some(*current_listener)
     }
 }
 

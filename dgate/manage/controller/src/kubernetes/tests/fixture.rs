@@ -248,7 +248,8 @@ impl Fixture {
             Output::All(all) => {
                 self.desired = fingerprints(&all);
                 self.applier.set_desired(all);
-                self.applier.hold(self.translator.hold(&self.store));
+                self.applier
+                    .set_frozen_sources(self.translator.frozen_sources(&self.store));
             }
             Output::Services(services) => {
                 self.desired.extend(fingerprints(&services));
@@ -266,7 +267,7 @@ impl Fixture {
         if !self
             .translator
             .translations()
-            .any(|(_, translation)| translation.is_held(&self.store))
+            .any(|(_, translation)| translation.has_unavailable_input(&self.store))
         {
             assert_eq!(self.desired, fingerprints(&fresh));
         }
@@ -328,7 +329,7 @@ impl Fixture {
             key: &key,
             generation: 1,
             addresses: &[ADDRESS.to_owned()],
-            rejection: warnings::rejection(&self.translator, &self.applier, &key),
+            apply_error: warnings::rejection(&self.translator, &self.applier, &key),
             published: &[],
             now: "2030-01-01T00:00:00Z",
         };

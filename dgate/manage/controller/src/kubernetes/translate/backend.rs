@@ -94,7 +94,7 @@ impl Target {
     /// Returns the Service's EndpointSlices. A dual-stack pod appears once per IP family, so the
     /// primary family is preferred.
     fn slices<'s>(&self, store: &'s Store) -> Vec<&'s EndpointSlice> {
-        let mut slices = store.slices_of(&self.service);
+        let mut slices = store.endpoint_slices(&self.service);
         if let Some(Spec::Service(service)) = store.get(&self.service).map(|object| &object.spec)
             && let Some(family) = service.ip_families.first()
             && slices

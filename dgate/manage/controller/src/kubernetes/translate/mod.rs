@@ -18,13 +18,13 @@ mod translation;
 pub(super) mod verdict;
 mod view;
 
-pub(super) use gateway_api::{DesiredService, GatewayServices, ListenerUse};
+pub(super) use gateway_api::{DesiredService, GatewayServices, ServicePortRef};
 pub(super) use translation::{ObjectTranslation, Relation};
 
 use super::objects::{Object, ObjectKey, Spec};
 use super::settings::Settings;
 use super::store::{Changes, Store, Topic};
-use crate::apply::Hold;
+use crate::apply::FrozenSources;
 use crate::resource::{DesiredResource, Resource, ResourceKey, SourceId};
 use ahash::HashMap;
 use assembly::Assembly;
@@ -34,7 +34,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use translation::{Certificate, TranslationBuilder};
-use verdict::Verdict;
+use verdict::ObjectStatus;
 use view::StoreView;
 
 const UNAVAILABLE_INPUT_WARNING: &str = "a referenced object cannot be read from the API server: \
@@ -55,23 +55,24 @@ pub(super) enum Output {
     Services(Vec<DesiredResource>),
 }
 
+/// Caches each object's translation and updates it incrementally.
 #[derive(Default)]
 pub(super) struct Translator {
     settings: Settings,
+    /// The assignment of Gateway listeners to DGate ports.
     layout: Layout,
     /// Why the Service of a Gateway cannot be written, by Gateway.
     service_failures: BTreeMap<ObjectKey, String>,
     translations: BTreeMap<ObjectKey, Box<ObjectTranslation>>,
-    /// The number of translations that depend on each topic. Most changes affect none, so they need
-    /// no scan.
+    /// The number of translations that depend on each topic, keyed by topic ID. A topic is something a translation can read, such as one object or all objects of a kind. Most changes have no subscribers and need no scan.
     subscribers: HashMap<u64, u32>,
     services: HashMap<ResourceKey, Service>,
     /// The gateway services that use each Kubernetes Service's endpoints, keyed by topic ID.
     services_by_topic: HashMap<u64, Vec<ResourceKey>>,
     conflicts: BTreeMap<ObjectKey, Vec<String>>,
-    /// How many routes have each relation.
+    /// Counts of relationships reported in statuses, such as the routes attached to a listener.
     relations: BTreeMap<Relation, usize>,
-    /// The certificates in the last output, for the objects that have been translated since.
+    /// The previous certificates of retranslated objects, which stay in use if their replacements cannot be read.
     last_certificates: BTreeMap<ObjectKey, Vec<Certificate>>,
     needs_assembly: bool,
     /// The Services whose endpoints have changed since the last output.
@@ -102,7 +103,7 @@ impl Translator {
     pub(super) fn update(&mut self, store: &Store, mut changes: Changes) -> usize {
         if self
             .layout
-            .reads
+            .dependencies
             .topics
             .iter()
             .any(|topic| changes.topics.contains(topic))
@@ -112,10 +113,11 @@ impl Translator {
             changes
                 .topics
                 .extend(changed.map(|key| Topic::Listeners(key).id()));
-            if layout.validated_hosts != self.layout.validated_hosts {
-                changes.topics.insert(Topic::ValidatedHosts.id());
+            if layout.mtls_hosts != self.layout.mtls_hosts {
+                changes.topics.insert(Topic::MtlsHosts.id());
             }
-            self.needs_assembly |= layout.reads.references != self.layout.reads.references;
+            self.needs_assembly |=
+                layout.dependencies.references != self.layout.dependencies.references;
             self.layout = layout;
         }
         let mut affected = changes.objects;
@@ -172,7 +174,7 @@ impl Translator {
             &key,
             object,
         );
-        if translation.is_held(store) {
+        if translation.has_unavailable_input(store) {
             translation
                 .warnings
                 .push(UNAVAILABLE_INPUT_WARNING.to_owned());
@@ -189,45 +191,47 @@ impl Translator {
         self.translations.insert(key, Box::new(translation));
     }
 
-    /// The objects to read on demand. `None` if they are the same as at the last output.
+    /// Returns the Secrets, ConfigMaps and Filters to fetch, or `None` if nothing has changed since the last output.
     pub(super) fn references(&self) -> Option<HashSet<&ObjectKey>> {
         let references = self
             .translations
             .values()
             .flat_map(|translation| &translation.references)
-            .chain(&self.layout.reads.references);
+            .chain(&self.layout.dependencies.references);
         self.needs_assembly.then(|| references.collect())
     }
 
-    /// The sources whose resources the gateway must keep, because of unavailable objects.
-    pub(super) fn hold(&self, store: &Store) -> Hold {
+    /// Returns the objects whose gateway resources must be preserved because a referenced object cannot be read.
+    pub(super) fn frozen_sources(&self, store: &Store) -> FrozenSources {
         let source = |key: &ObjectKey| SourceId::new(&key.to_source());
-        let mut hold = Hold::default();
+        let mut frozen = FrozenSources::default();
         for (key, translation) in &self.translations {
             let is_incomplete = !translation.unavailable_input_tags.is_empty();
             if is_incomplete {
-                hold.objects
+                frozen
+                    .objects
                     .insert(source(key), translation.unavailable_input_tags.clone());
             }
             let inputs = translation
                 .references
                 .iter()
                 .filter(|input| is_incomplete || store.is_unavailable(input));
-            hold.inputs.extend(inputs.map(source));
+            frozen.inputs.extend(inputs.map(source));
         }
-        hold
+        frozen
     }
 
     /// Whether all objects that decide the listeners of Gateways are available.
     pub(super) fn has_complete_layout(&self, store: &Store) -> bool {
         !self
             .layout
-            .reads
+            .dependencies
             .references
             .iter()
             .any(|key| store.is_unavailable(key))
     }
 
+    /// Returns all desired resources, or only the affected services if nothing but endpoints has changed.
     pub(super) fn take_output(&mut self, store: &Store) -> Output {
         self.last_certificates.clear();
         let refreshed = self.refresh_endpoints(store);
@@ -378,8 +382,8 @@ fn translate_object<'s>(
     key: &'s ObjectKey,
     object: &'s Object,
 ) -> ObjectTranslation {
-    let mut builder = TranslationBuilder::new(view, key, object, &layout.validated_hosts);
-    let verdict = match &object.spec {
+    let mut builder = TranslationBuilder::new(view, key, object, &layout.mtls_hosts);
+    let status = match &object.spec {
         Spec::Ingress(spec) => ingress::translate(&mut builder, spec),
         Spec::GatewayClass(spec) => gateway_api::translate_class(&builder, spec),
         Spec::Gateway(_) | Spec::ListenerSet(_) => {
@@ -391,11 +395,11 @@ fn translate_object<'s>(
             builder.warn(format!(
                 "the object is ignored, because it cannot be read: {cause}"
             ));
-            Verdict::Unmanaged
+            ObjectStatus::Unmanaged
         }
-        _ => Verdict::Unmanaged,
+        _ => ObjectStatus::Unmanaged,
     };
-    builder.finish(verdict)
+    builder.finish(status)
 }
 
 fn differing_keys<'m, K: Ord, V: PartialEq>(

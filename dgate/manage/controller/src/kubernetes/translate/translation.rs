@@ -1,9 +1,11 @@
 //! The result of translating one Kubernetes object, and the builder that produces it.
+//!
+//! An *input* is a Secret, ConfigMap or Filter that the translation reads. Resources are tagged with their inputs. If an input later becomes unreadable, the tags show whether the gateway's existing resources still correspond to the object and can be kept.
 
 use super::backend::Backend;
 use super::handler::RouteHandler;
 use super::matcher::{Matcher, Specificity, covers};
-use super::verdict::Verdict;
+use super::verdict::ObjectStatus;
 use super::view::StoreView;
 use crate::kubernetes::objects::{Object, ObjectKey, Spec};
 use crate::kubernetes::store::{Store, Topic};
@@ -14,12 +16,10 @@ use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Each route repeats the settings of its object, so a small object could make a change that is too
-/// large for the gateway.
+/// The maximum total size of one object's routes. Each route repeats the object's settings, so a small object could otherwise produce a change too large for the gateway.
 const MAX_ROUTE_BYTES: usize = 4 << 20;
 
-/// Each route repeats these tags. An unavailable input beyond the limit makes its object fail
-/// closed.
+/// The maximum number of input tags per resource. If an input beyond this limit becomes unavailable, the object fails closed instead of keeping its resources.
 const MAX_INPUT_TAGS: usize = 16;
 
 /// A route without its priority, which depends on the routes of other objects.
@@ -70,10 +70,10 @@ pub(crate) enum Relation {
 
 #[derive(Default)]
 pub(crate) struct ObjectTranslation {
-    pub(crate) verdict: Verdict,
+    pub(crate) status: ObjectStatus,
     pub(crate) warnings: Vec<String>,
     /// Whether a route responds with 500 because its access rules cannot be translated.
-    pub(crate) has_closed_route: bool,
+    pub(crate) has_fail_closed_route: bool,
     /// Whether a rule or a host has no route, so its requests get 404 or reach another backend.
     pub(crate) has_dropped_rule: bool,
     /// The tags of the inputs that its routes depend on, but that the API server has not returned.
@@ -86,7 +86,7 @@ pub(crate) struct ObjectTranslation {
     pub(super) resources: Vec<Arc<Resource>>,
     pub(super) backends: Vec<Arc<Backend>>,
     pub(super) relations: Vec<Relation>,
-    /// The ids of the topics that the translation has read.
+    /// Hashes that identify what the translation read. A change to any of it triggers a new translation.
     pub(super) topics: Box<[u64]>,
     /// The referenced objects that must be fetched on demand.
     pub(super) references: Box<[ObjectKey]>,
@@ -95,7 +95,7 @@ pub(crate) struct ObjectTranslation {
 impl ObjectTranslation {
     /// Whether the gateway may keep some earlier resources of the object, because an input is
     /// unavailable.
-    pub(in crate::kubernetes) fn is_held(&self, store: &Store) -> bool {
+    pub(in crate::kubernetes) fn has_unavailable_input(&self, store: &Store) -> bool {
         self.references.iter().any(|key| store.is_unavailable(key))
     }
 
@@ -122,7 +122,7 @@ impl ObjectTranslation {
 
 /// A Gateway listener that validates client certificates.
 #[derive(PartialEq)]
-pub(super) struct ValidatedHosts {
+pub(super) struct MtlsHosts {
     pub(super) gateway: ObjectKey,
     pub(super) port: u16,
     pub(super) hostname: String,
@@ -132,7 +132,7 @@ pub(super) struct TranslationBuilder<'s> {
     pub(super) view: StoreView<'s>,
     pub(super) key: &'s ObjectKey,
     pub(super) object: &'s Object,
-    validated_hosts: &'s [ValidatedHosts],
+    mtls_hosts: &'s [MtlsHosts],
     translation: ObjectTranslation,
     /// The keys of the resources added so far, used to skip duplicates.
     added: HashSet<ResourceKey>,
@@ -144,35 +144,35 @@ impl<'s> TranslationBuilder<'s> {
         view: StoreView<'s>,
         key: &'s ObjectKey,
         object: &'s Object,
-        validated_hosts: &'s [ValidatedHosts],
+        mtls_hosts: &'s [MtlsHosts],
     ) -> Self {
         Self {
             view,
             key,
             object,
-            validated_hosts,
+            mtls_hosts,
             translation: ObjectTranslation::default(),
             added: HashSet::new(),
             route_bytes: 0,
         }
     }
 
-    pub(super) fn finish(mut self, verdict: Verdict) -> ObjectTranslation {
+    pub(super) fn finish(mut self, status: ObjectStatus) -> ObjectTranslation {
         self.tag_inputs();
-        let reads = self.view.into_dependencies();
+        let dependencies = self.view.into_dependencies();
         self.translation.routes.shrink_to_fit();
         self.translation.relations.shrink_to_fit();
         ObjectTranslation {
-            verdict,
+            status,
             created: self.object.created,
-            topics: reads.topics.into_iter().collect(),
-            references: reads.references.into_iter().collect(),
+            topics: dependencies.topics.into_iter().collect(),
+            references: dependencies.references.into_iter().collect(),
             ..self.translation
         }
     }
 
     /// Records which inputs this version of the object was translated with. See
-    /// [`crate::apply::Hold`].
+    /// [`crate::apply::FrozenSources`].
     fn tag_inputs(&mut self) {
         let object = self.object;
         // Annotations do not change the generation.
@@ -240,7 +240,7 @@ impl<'s> TranslationBuilder<'s> {
     /// Warns that part of the object rejects all requests, which makes `--print` fail.
     pub(super) fn warn_closed(&mut self, message: String) {
         self.warn(message);
-        self.translation.has_closed_route = true;
+        self.translation.has_fail_closed_route = true;
     }
 
     /// Warns that a rule or a host gets no route, which makes `--print` fail.
@@ -252,9 +252,9 @@ impl<'s> TranslationBuilder<'s> {
     /// Returns a Gateway that validates client certificates on `port` for hosts that overlap
     /// `host`.
     pub(super) fn validating_gateway(&self, host: &str, port: u16) -> Option<&'s ObjectKey> {
-        self.view.record(&Topic::ValidatedHosts);
+        self.view.record(&Topic::MtlsHosts);
         let mut on_port = self
-            .validated_hosts
+            .mtls_hosts
             .iter()
             .filter(|listener| listener.port == port);
         let found = on_port.find(|listener| {

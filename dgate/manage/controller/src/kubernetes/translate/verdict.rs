@@ -1,17 +1,19 @@
 //! Translation results from which Kubernetes object statuses are built.
+//!
+//! Each Gateway API status condition is stored as an optional error, and is true if there is no error: `rejection` for `Accepted`, `programming_error` for `Programmed`, and `reference_error` for `ResolvedRefs`.
 
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::gateway::Reference;
 
 /// Why a condition is false.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Fault {
+pub(crate) struct ConditionError {
     /// A Gateway API condition reason, such as `BackendNotFound`.
     pub(crate) reason: &'static str,
     pub(crate) message: String,
 }
 
-impl Fault {
+impl ConditionError {
     pub(crate) const UNSUPPORTED: &str = "UnsupportedValue";
     pub(crate) const INVALID_FILTER: &str = "InvalidFilter";
     pub(crate) const HOSTNAME_CONFLICT: &str = "HostnameConflict";
@@ -31,7 +33,7 @@ impl Fault {
         )
     }
 
-    /// Whether the fault usually resolves on its own, and so needs no warning.
+    /// Whether the error usually resolves on its own, and so needs no warning.
     pub(crate) fn is_temporary(&self) -> bool {
         matches!(self.reason, Self::NO_ADDRESS | Self::PENDING)
     }
@@ -41,67 +43,64 @@ impl Fault {
     }
 }
 
-/// The state of a status condition: `None` if it is true, or else the reason it is false.
-pub(crate) type Condition = Option<Fault>;
-
 #[derive(Debug, Default)]
-pub(crate) enum Verdict {
+pub(crate) enum ObjectStatus {
     /// The object is not for this controller.
     #[default]
     Unmanaged,
     Ingress,
-    Class(Condition),
+    Class(Option<ConditionError>),
     /// The result for a Gateway or a ListenerSet.
-    Gateway(Box<GatewayVerdict>),
-    Route(Box<RouteVerdict>),
-    Policy(Box<PolicyVerdict>),
+    Gateway(Box<GatewayStatus>),
+    Route(Box<RouteStatus>),
+    Policy(Box<PolicyStatus>),
 }
 
 #[derive(Debug)]
-pub(crate) struct GatewayVerdict {
-    pub(crate) accepted: Condition,
-    pub(crate) programmed: Condition,
-    pub(crate) resolved: Condition,
+pub(crate) struct GatewayStatus {
+    pub(crate) rejection: Option<ConditionError>,
+    pub(crate) programming_error: Option<ConditionError>,
+    pub(crate) reference_error: Option<ConditionError>,
     /// Names the listeners that are not valid, if there are any.
-    pub(crate) invalid_listeners: Option<Fault>,
+    pub(crate) invalid_listeners: Option<ConditionError>,
     /// The dedicated addresses, or `None` if the shared address is used.
     pub(crate) dedicated_addresses: Option<Vec<String>>,
     pub(crate) allows_invalid_clients: bool,
-    pub(crate) listeners: Vec<ListenerVerdict>,
+    pub(crate) listeners: Vec<ListenerStatus>,
 }
 
 #[derive(Debug)]
-pub(crate) struct ListenerVerdict {
+pub(crate) struct ListenerStatus {
     pub(crate) name: String,
     pub(crate) kinds: Vec<ObjectKind>,
     /// Whether another HTTPS listener on the same port has overlapping hosts.
     pub(crate) overlaps: bool,
-    pub(crate) accepted: Condition,
-    pub(crate) resolved: Condition,
-    pub(crate) programmed: Condition,
+    pub(crate) rejection: Option<ConditionError>,
+    pub(crate) reference_error: Option<ConditionError>,
+    pub(crate) programming_error: Option<ConditionError>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct RouteVerdict {
-    pub(crate) parents: Vec<ParentVerdict>,
+pub(crate) struct RouteStatus {
+    pub(crate) parents: Vec<RouteParentStatus>,
     /// The parents that another installation of this controller may serve. Their status entries are
     /// preserved.
     pub(crate) other_parents: Vec<Reference>,
-    pub(crate) resolved: Condition,
+    pub(crate) reference_error: Option<ConditionError>,
     /// The first unsupported feature that a rule uses, if any.
-    pub(crate) supported: Condition,
+    pub(crate) unsupported_feature: Option<ConditionError>,
     pub(crate) has_supported_rule: bool,
     pub(crate) has_filter: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct ParentVerdict {
+pub(crate) struct RouteParentStatus {
     pub(crate) reference: Reference,
-    pub(crate) accepted: Condition,
+    pub(crate) rejection: Option<ConditionError>,
 }
 
 #[derive(Debug)]
-pub(crate) struct PolicyVerdict {
-    pub(crate) accepted: Condition,
-    pub(crate) resolved: Condition,
+pub(crate) struct PolicyStatus {
+    pub(crate) rejection: Option<ConditionError>,
+    pub(crate) reference_error: Option<ConditionError>,
 }

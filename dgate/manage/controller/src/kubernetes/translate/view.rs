@@ -1,4 +1,6 @@
 //! A read-only view of the object store that records a translation's dependencies.
+//!
+//! Each read records a *topic*, such as one object or all objects of a kind, so that the translation runs again when the topic changes. Secrets, ConfigMaps and Filters are fetched on demand, so reading one also records that it must be fetched.
 
 use crate::kubernetes::objects::gateway::{AllowedNamespaces, GrantEntry, ReferenceGrant};
 use crate::kubernetes::objects::ingress::Ingress;
@@ -26,7 +28,7 @@ pub(super) struct Dependencies {
 pub(super) struct StoreView<'s> {
     pub(super) settings: &'s Settings,
     store: &'s Store,
-    reads: RefCell<Dependencies>,
+    dependencies: RefCell<Dependencies>,
     /// The objects read on demand that routes depend on.
     inputs: RefCell<BTreeSet<ObjectKey>>,
     /// The generation of each Gateway or ListenerSet that has contributed inputs, by UID.
@@ -38,24 +40,27 @@ impl<'s> StoreView<'s> {
         Self {
             settings,
             store,
-            reads: RefCell::default(),
+            dependencies: RefCell::default(),
             inputs: RefCell::default(),
             parent_versions: RefCell::default(),
         }
     }
 
     pub(super) fn into_dependencies(self) -> Dependencies {
-        self.reads.into_inner()
+        self.dependencies.into_inner()
     }
 
     pub(super) fn record(&self, topic: &Topic<'_>) {
-        self.reads.borrow_mut().topics.insert(topic.id());
+        self.dependencies.borrow_mut().topics.insert(topic.id());
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> Option<&'s Object> {
         self.record(&Topic::Object(key));
         if key.kind.is_read_on_demand() {
-            self.reads.borrow_mut().references.insert(key.clone());
+            self.dependencies
+                .borrow_mut()
+                .references
+                .insert(key.clone());
             self.inputs.borrow_mut().insert(key.clone());
         }
         self.store.get(key)

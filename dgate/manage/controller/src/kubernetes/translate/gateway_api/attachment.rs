@@ -1,14 +1,16 @@
 //! Determines which Gateway listeners a route attaches to, and the hostnames it serves on each.
+//!
+//! A route's `parentRefs` name its *parents*: Gateways or ListenerSets. The route attaches to each parent listener that the reference selects, that allows the route's kind and namespace, and that shares a hostname with it.
 
 use super::certificates::BackendIdentity;
 use super::class::{ClassOwner, class_owner};
-use super::layout::{Layout, Parent, PlacedListener, gateway_of, route_kinds};
+use super::layout::{Layout, Parent, ResolvedListener, parent_gateway_key, route_kinds};
 use crate::kubernetes::objects::gateway::{Listener, Reference};
 use crate::kubernetes::objects::route::Route;
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::matcher::covers;
 use crate::kubernetes::translate::translation::{Relation, TranslationBuilder};
-use crate::kubernetes::translate::verdict::{Fault, ParentVerdict, RouteVerdict};
+use crate::kubernetes::translate::verdict::{ConditionError, RouteParentStatus, RouteStatus};
 use crate::kubernetes::translate::view::StoreView;
 use crate::resource::Resource;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,17 +34,16 @@ pub(super) struct Attachments {
     /// The Gateways that have accepted the route.
     pub(super) gateways: BTreeSet<ObjectKey>,
     pub(super) identity: BackendIdentity,
-    /// The domains that validate client certificates. If the gateway rejects one, the route fails
-    /// closed.
-    pub(super) client_checks: Vec<Arc<Resource>>,
+    /// The DGate domain resources that validate client certificates on these listeners. The route depends on them, so it fails closed if DGate rejects one.
+    pub(super) mtls_domains: Vec<Arc<Resource>>,
 }
 
-/// Attaches a route to its parents. Returns an empty list if this controller serves none of them.
+/// Attaches a route to its parents and records in `status` whether each one accepts it. `layout` contains the parents that this controller serves. Returns one group of attachments per backend client certificate.
 pub(super) fn attach(
     builder: &mut TranslationBuilder<'_>,
     layout: &Layout,
     route: &Route,
-    verdict: &mut RouteVerdict,
+    status: &mut RouteStatus,
 ) -> Vec<Attachments> {
     let mut groups: Vec<Attachments> = Vec::new();
     for reference in &route.parent_refs {
@@ -57,7 +58,7 @@ pub(super) fn attach(
         );
         let Some(parent) = layout.parent(&builder.view, &key) else {
             if may_be_served_elsewhere(&builder.view, &key) {
-                verdict.other_parents.push(reference.clone());
+                status.other_parents.push(reference.clone());
             }
             continue;
         };
@@ -71,16 +72,16 @@ pub(super) fn attach(
                 ..Attachments::default()
             });
         }
-        let listeners = listeners_for(builder, parent, reference, route);
+        let listeners = find_accepting_listeners(builder, parent, reference, route);
         for listener in listeners.iter().flatten() {
             groups[index].add(builder, parent, listener, route);
         }
-        verdict.parents.push(ParentVerdict {
+        status.parents.push(RouteParentStatus {
             reference: reference.clone(),
-            accepted: listeners.err(),
+            rejection: listeners.err(),
         });
     }
-    verdict.parents.shrink_to_fit();
+    status.parents.shrink_to_fit();
     groups
 }
 
@@ -88,17 +89,20 @@ pub(super) fn attach(
 fn may_be_served_elsewhere(view: &StoreView<'_>, key: &ObjectKey) -> bool {
     match view.spec(key) {
         Some(Spec::Gateway(gateway)) => class_owner(view, gateway) == ClassOwner::OtherInstallation,
-        Some(Spec::ListenerSet(set)) => may_be_served_elsewhere(view, &gateway_of(key, set)),
+        Some(Spec::ListenerSet(set)) => {
+            may_be_served_elsewhere(view, &parent_gateway_key(key, set))
+        }
         _ => !view.settings.watches(&key.namespace),
     }
 }
 
 impl Attachments {
+    /// Adds the hosts and port that the route serves through one listener.
     fn add(
         &mut self,
         builder: &mut TranslationBuilder<'_>,
         parent: &Parent,
-        listener: &PlacedListener,
+        listener: &ResolvedListener,
         route: &Route,
     ) {
         let spec = &listener.spec;
@@ -113,24 +117,24 @@ impl Attachments {
                 public: spec.port,
                 terminates_tls: spec.terminates_tls(),
             },
-            Err(fault) if fault.is_temporary() => return,
-            Err(fault) => {
+            Err(error) if error.is_temporary() => return,
+            Err(error) => {
                 return builder.warn(format!(
                     "listener `{}` of {}: {}",
-                    spec.name, parent.key, fault.message
+                    spec.name, parent.key, error.message
                 ));
             }
         };
         if listener.client_validation.is_some() {
-            self.client_checks.extend(listener.domain(&parent.key));
+            self.mtls_domains.extend(listener.domain(&parent.key));
         }
         for host in common_hosts(route, spec) {
-            // A more specific listener may allow other namespaces.
+            // Skip hosts that belong to a more specific listener. That listener may allow different namespaces, and serving its hosts here would bypass its `allowedRoutes`.
             if !listener
                 .siblings
-                .narrower
+                .more_specific_hosts
                 .iter()
-                .any(|narrower| covers(narrower, host))
+                .any(|sibling_host| covers(sibling_host, host))
             {
                 self.hosts.entry(host.to_owned()).or_default().insert(port);
             }
@@ -138,12 +142,13 @@ impl Attachments {
     }
 }
 
-fn listeners_for<'p>(
+/// Returns the parent's listeners that accept the route, or the reason that none does.
+fn find_accepting_listeners<'p>(
     builder: &TranslationBuilder<'_>,
     parent: &'p Parent,
     reference: &Reference,
     route: &Route,
-) -> Result<Vec<&'p PlacedListener>, Fault> {
+) -> Result<Vec<&'p ResolvedListener>, ConditionError> {
     let key = &parent.key;
     let mut listeners: Vec<_> = parent
         .listeners
@@ -151,11 +156,11 @@ fn listeners_for<'p>(
         .filter(|listener| selects_listener(reference, &listener.spec))
         .collect();
     if listeners.is_empty() {
-        let message = match &parent.accepted {
-            Some(fault) => format!("{key} is not accepted: {}", fault.message),
+        let message = match &parent.rejection {
+            Some(error) => format!("{key} is not accepted: {}", error.message),
             None => format!("{key} has no listener with this `sectionName` and `port`"),
         };
-        return Err(Fault::new("NoMatchingParent", message));
+        return Err(ConditionError::new("NoMatchingParent", message));
     }
     listeners.retain(|listener| {
         let allowed = &listener.spec.allowed_routes.namespaces;
@@ -167,12 +172,12 @@ fn listeners_for<'p>(
     if listeners.is_empty() {
         let message =
             format!("no listener of {key} allows this route kind and namespace in `allowedRoutes`");
-        return Err(Fault::new("NotAllowedByListeners", message));
+        return Err(ConditionError::new("NotAllowedByListeners", message));
     }
     listeners.retain(|listener| !common_hosts(route, &listener.spec).is_empty());
     if listeners.is_empty() {
         let message = format!("no listener of {key} matches any of the `hostnames`");
-        return Err(Fault::new("NoMatchingListenerHostname", message));
+        return Err(ConditionError::new("NoMatchingListenerHostname", message));
     }
     Ok(listeners)
 }

@@ -6,7 +6,7 @@ use crate::kubernetes::objects::gateway::{BackendTlsPolicy, BackendValidation, R
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::backend::Target;
 use crate::kubernetes::translate::translation::TranslationBuilder;
-use crate::kubernetes::translate::verdict::{Fault, PolicyVerdict, Verdict};
+use crate::kubernetes::translate::verdict::{ConditionError, ObjectStatus, PolicyStatus};
 use crate::kubernetes::translate::view::StoreView;
 use serde_json::{Value, json};
 
@@ -56,16 +56,17 @@ pub(super) fn policies_for_port<'s>(
     policies
 }
 
+/// Validates a policy and returns its status.
 pub(crate) fn translate_policy(
     builder: &TranslationBuilder<'_>,
     policy: &BackendTlsPolicy,
-) -> Verdict {
-    let fault = tls_settings(&builder.view, builder.key, &policy.validation).err();
-    let (accepted, resolved) = match fault {
-        Some(fault) if fault.reason == "Invalid" => (Some(fault), None),
-        Some(fault) => (
-            Some(Fault::new("NoValidCACertificate", &fault.message)),
-            Some(fault),
+) -> ObjectStatus {
+    let error = tls_settings(&builder.view, builder.key, &policy.validation).err();
+    let (rejection, reference_error) = match error {
+        Some(error) if error.reason == "Invalid" => (Some(error), None),
+        Some(error) => (
+            Some(ConditionError::new("NoValidCACertificate", &error.message)),
+            Some(error),
         ),
         None => (
             policy
@@ -75,17 +76,21 @@ pub(crate) fn translate_policy(
             None,
         ),
     };
-    Verdict::Policy(Box::new(PolicyVerdict { accepted, resolved }))
+    ObjectStatus::Policy(Box::new(PolicyStatus {
+        rejection,
+        reference_error,
+    }))
 }
 
-fn conflict(builder: &TranslationBuilder<'_>, target: &Reference) -> Option<Fault> {
+/// Returns an error if an older policy has the same target.
+fn conflict(builder: &TranslationBuilder<'_>, target: &Reference) -> Option<ConditionError> {
     let policies = policies(&builder.view, &builder.key.namespace, &target.name);
     let winner = policies
         .iter()
         .find(|policy_target| policy_target.section == target.section_name.as_deref())?
         .key;
     (winner != builder.key).then(|| {
-        Fault::new(
+        ConditionError::new(
             "Conflicted",
             format!("the older {winner} has the same target"),
         )
@@ -97,7 +102,7 @@ pub(super) fn tls_settings(
     view: &StoreView<'_>,
     policy: &ObjectKey,
     validation: &BackendValidation,
-) -> Result<Value, Fault> {
+) -> Result<Value, ConditionError> {
     let mut settings = json!({"server_name": validation.hostname});
     if !validation.subject_alt_names.is_empty() {
         let names = validation.subject_alt_names.iter();
@@ -107,7 +112,7 @@ pub(super) fn tls_settings(
     }
     if validation.ca_certificate_refs.is_empty() {
         if validation.well_known_ca_certificates != "System" {
-            return Err(Fault::new(
+            return Err(ConditionError::new(
                 "Invalid",
                 "set `caCertificateRefs`, or `wellKnownCACertificates: System`",
             ));

@@ -8,16 +8,17 @@ use crate::kubernetes::objects::ingress::PortReference;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::translate::backend::{Backend, Protocol, Target};
 use crate::kubernetes::translate::translation::{Relation, TranslationBuilder};
-use crate::kubernetes::translate::verdict::Fault;
+use crate::kubernetes::translate::verdict::ConditionError;
 use serde_json::{Map, Value, json};
 
+/// Resolves a backend reference to a Service port that the route is permitted to use.
 pub(super) fn target(
     builder: &TranslationBuilder<'_>,
     reference: &Reference,
-) -> Result<Target, Fault> {
+) -> Result<Target, ConditionError> {
     if !reference.has_kind("", "Service") {
         let message = format!("the backend `{}` is not a Service", reference.name);
-        return Err(Fault::new("InvalidKind", message));
+        return Err(ConditionError::new("InvalidKind", message));
     }
     let key = ObjectKey::new(
         ObjectKind::Service,
@@ -25,13 +26,13 @@ pub(super) fn target(
         &reference.name,
     );
     let grant_check = builder.view.check_grant(builder.key, &key);
-    grant_check.map_err(|cause| Fault::new("RefNotPermitted", cause))?;
+    grant_check.map_err(|cause| ConditionError::new("RefNotPermitted", cause))?;
     let port = PortReference {
         name: None,
         number: reference.port,
     };
     let target = Target::find(&builder.view, key, &port)
-        .map_err(|cause| Fault::new("BackendNotFound", cause))?;
+        .map_err(|cause| ConditionError::new("BackendNotFound", cause))?;
     // An ExternalName could point to another namespace's Service and bypass the ReferenceGrant
     // check.
     if target.external.is_some() {
@@ -39,7 +40,7 @@ pub(super) fn target(
             "{} has the type ExternalName, which only an Ingress can use",
             target.service
         );
-        return Err(Fault::new("InvalidKind", message));
+        return Err(ConditionError::new("InvalidKind", message));
     }
     Ok(target)
 }
@@ -50,7 +51,7 @@ pub(super) fn http_backend(
     attachments: &Attachments,
     reference: &Reference,
     mut settings: Map<String, Value>,
-) -> Result<Backend, Fault> {
+) -> Result<Backend, ConditionError> {
     let target = target(builder, reference)?;
     let policies = policies_for_port(&builder.view, &target);
     for policy_target in &policies {
@@ -67,10 +68,10 @@ pub(super) fn http_backend(
             policy_target.key,
             &policy_target.policy.validation,
         );
-        let invalid = |fault: Fault| {
-            Fault::new(
+        let invalid = |error: ConditionError| {
+            ConditionError::new(
                 "InvalidBackendTLSPolicy",
-                format!("{} is invalid: {}", policy_target.key, fault.message),
+                format!("{} is invalid: {}", policy_target.key, error.message),
             )
         };
         let mut tls = tls.map_err(invalid)?;
@@ -80,9 +81,9 @@ pub(super) fn http_backend(
                 tls["client_cert"] = json!(cert);
                 tls["client_key"] = json!(key);
             }
-            BackendIdentity::Invalid(fault) => {
-                let message = format!("`tls.backend` of the Gateway is invalid: {}", fault.message);
-                return Err(Fault::new(fault.reason, message));
+            BackendIdentity::Invalid(error) => {
+                let message = format!("`tls.backend` of the Gateway is invalid: {}", error.message);
+                return Err(ConditionError::new(error.reason, message));
             }
         }
         settings.insert("tls".to_owned(), tls);

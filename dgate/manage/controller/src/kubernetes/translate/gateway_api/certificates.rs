@@ -4,21 +4,21 @@
 use crate::kubernetes::objects::gateway::{Gateway, Listener, Reference};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
 use crate::kubernetes::translate::translation::KeyPair;
-use crate::kubernetes::translate::verdict::{Condition, Fault};
+use crate::kubernetes::translate::verdict::ConditionError;
 use crate::kubernetes::translate::view::StoreView;
 use serde_json::{Value, json};
 
 /// A listener's client certificate validation settings.
 #[derive(PartialEq)]
-pub(crate) struct ClientCheck {
+pub(crate) struct MtlsSettings {
     /// The domain's `mtls` setting. Null if there is no valid CA certificate.
     pub(super) mtls: Value,
     pub(super) allows_invalid: bool,
     /// The error for the first invalid CA reference.
-    pub(super) fault: Condition,
+    pub(super) error: Option<ConditionError>,
 }
 
-impl ClientCheck {
+impl MtlsSettings {
     /// Returns `None` if the listener does not request client certificates.
     pub(super) fn read(
         view: &StoreView<'_>,
@@ -42,13 +42,13 @@ impl ClientCheck {
         let mut check = Self {
             mtls: Value::Null,
             allows_invalid: validation.mode == "AllowInsecureFallback",
-            fault: None,
+            error: None,
         };
         let mut ca_certificates = Vec::new();
         for reference in &validation.ca_certificate_refs {
             match ca_certificate(view, key, reference, "InvalidCACertificateKind") {
                 Ok(text) => ca_certificates.push(text),
-                Err(fault) => check.fault = check.fault.or(Some(fault)),
+                Err(error) => check.error = check.error.or(Some(error)),
             }
         }
         if ca_certificates.is_empty() {
@@ -63,15 +63,15 @@ impl ClientCheck {
     }
 
     /// Returns the reason to reject the listener if it has no valid CA certificate.
-    pub(super) fn rejection(&self) -> Condition {
+    pub(super) fn rejection(&self) -> Option<ConditionError> {
         if !self.mtls.is_null() {
             return None;
         }
         let cause = self
-            .fault
+            .error
             .as_ref()
-            .map_or("`caCertificateRefs` is empty", |fault| &fault.message);
-        Some(Fault::new(
+            .map_or("`caCertificateRefs` is empty", |error| &error.message);
+        Some(ConditionError::new(
             "NoValidCACertificate",
             format!("clients cannot be validated, because {cause}"),
         ))
@@ -87,7 +87,7 @@ pub(crate) enum BackendIdentity {
         cert: String,
         key: String,
     },
-    Invalid(Fault),
+    Invalid(ConditionError),
 }
 
 impl BackendIdentity {
@@ -100,7 +100,7 @@ impl BackendIdentity {
                 cert: pair.cert.to_owned(),
                 key: pair.key.to_owned(),
             },
-            Err(fault) => Self::Invalid(fault),
+            Err(error) => Self::Invalid(error),
         }
     }
 }
@@ -112,13 +112,13 @@ pub(super) fn key_pair<'s>(
     from: &ObjectKey,
     reference: &Reference,
     invalid: &'static str,
-) -> Result<KeyPair<'s>, Fault> {
+) -> Result<KeyPair<'s>, ConditionError> {
     if !reference.has_kind("", "Secret") {
         let message = format!("the certificate `{}` is not a Secret", reference.name);
-        return Err(Fault::new(invalid, message));
+        return Err(ConditionError::new(invalid, message));
     }
     let secret = authorize_reference(view, from, ObjectKind::Secret, reference)?;
-    KeyPair::read(view, &secret).map_err(|cause| Fault::new(invalid, cause))
+    KeyPair::read(view, &secret).map_err(|cause| ConditionError::new(invalid, cause))
 }
 
 /// Reads `ca.crt` from a ConfigMap or Secret. `wrong_kind` is the condition reason to report for
@@ -128,17 +128,17 @@ pub(super) fn ca_certificate<'s>(
     from: &ObjectKey,
     reference: &Reference,
     wrong_kind: &'static str,
-) -> Result<&'s str, Fault> {
+) -> Result<&'s str, ConditionError> {
     let mut kinds = [ObjectKind::ConfigMap, ObjectKind::Secret].into_iter();
     let Some(kind) = kinds.find(|kind| reference.has_kind("", kind.name())) else {
         let message = format!(
             "the CA reference `{}` is neither a ConfigMap nor a Secret",
             reference.name
         );
-        return Err(Fault::new(wrong_kind, message));
+        return Err(ConditionError::new(wrong_kind, message));
     };
     let key = authorize_reference(view, from, kind, reference)?;
-    let invalid = |message: String| Fault::new("InvalidCACertificateRef", message);
+    let invalid = |message: String| ConditionError::new("InvalidCACertificateRef", message);
     let text = view.text(&key, "ca.crt").map_err(invalid)?;
     let certificates = dgate_core::pem::certificates(text.as_bytes())
         .map_err(|error| invalid(format!("`ca.crt` of {key} {error}")))?;
@@ -156,13 +156,13 @@ fn authorize_reference(
     from: &ObjectKey,
     kind: ObjectKind,
     reference: &Reference,
-) -> Result<ObjectKey, Fault> {
+) -> Result<ObjectKey, ConditionError> {
     let key = ObjectKey::new(
         kind,
         reference.namespace_or(&from.namespace),
         &reference.name,
     );
     view.check_grant(from, &key)
-        .map_err(|cause| Fault::new("RefNotPermitted", cause))?;
+        .map_err(|cause| ConditionError::new("RefNotPermitted", cause))?;
     Ok(key)
 }

@@ -4,7 +4,7 @@ use crate::kubernetes::objects::gateway::{Gateway, GatewayClass};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::CONTROLLER_NAME;
 use crate::kubernetes::translate::translation::TranslationBuilder;
-use crate::kubernetes::translate::verdict::{Fault, Verdict};
+use crate::kubernetes::translate::verdict::{ConditionError, ObjectStatus};
 use crate::kubernetes::translate::view::StoreView;
 
 /// The controller responsible for a GatewayClass.
@@ -32,15 +32,18 @@ pub(super) fn class_owner(view: &StoreView<'_>, gateway: &Gateway) -> ClassOwner
     }
 }
 
-pub(crate) fn translate_class(builder: &TranslationBuilder<'_>, class: &GatewayClass) -> Verdict {
+pub(crate) fn translate_class(
+    builder: &TranslationBuilder<'_>,
+    class: &GatewayClass,
+) -> ObjectStatus {
     if class.controller_name != CONTROLLER_NAME
         || !builder.view.settings.serves_class(&builder.key.name)
     {
-        return Verdict::Unmanaged;
+        return ObjectStatus::Unmanaged;
     }
-    let fault = Fault::new(
+    let error = ConditionError::new(
         "InvalidParameters",
         "this controller has no parameters: remove `parametersRef`",
     );
-    Verdict::Class(class.parameters_ref.as_ref().map(|_| fault))
+    ObjectStatus::Class(class.parameters_ref.as_ref().map(|_| error))
 }

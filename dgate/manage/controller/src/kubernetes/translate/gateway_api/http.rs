@@ -2,7 +2,7 @@
 
 use super::attachment::Attachments;
 use super::matches::{self, InvalidMatch};
-use super::rule::{Action, RuleReader};
+use super::rule::{Action, RuleTranslator};
 use super::urls;
 use crate::kubernetes::objects::route::{Match, Route, Rule};
 use crate::kubernetes::translate::handler::RouteHandler;
@@ -10,31 +10,31 @@ use crate::kubernetes::translate::matcher::{
     Conditions, HostMatch, LAST_RESORT, Matcher, PathMatch,
 };
 use crate::kubernetes::translate::translation::TranslationBuilder;
-use crate::kubernetes::translate::verdict::{Fault, RouteVerdict};
+use crate::kubernetes::translate::verdict::{ConditionError, RouteStatus};
 use std::slice;
 
 pub(super) fn add_routes(
     builder: &mut TranslationBuilder<'_>,
     route: &Route,
     attachments: &Attachments,
-    verdict: &mut RouteVerdict,
+    status: &mut RouteStatus,
 ) {
-    let mut reader = RuleReader {
+    let mut translator = RuleTranslator {
         builder,
         attachments,
-        verdict,
+        status,
     };
     // The CRD has the same defaults.
     let any_rule = Rule::default();
     let any_match = Match::default();
     for rule in or_default(&route.rules, &any_rule) {
-        let mut action = reader.read(rule);
+        let mut action = translator.translate(rule);
         action
             .handler
             .resources
-            .extend_from_slice(&attachments.client_checks);
+            .extend_from_slice(&attachments.mtls_domains);
         for route_match in or_default(&rule.matches, &any_match) {
-            add_match(&mut reader, attachments, route_match, &action);
+            add_match(&mut translator, attachments, route_match, &action);
         }
     }
 }
@@ -47,8 +47,9 @@ fn or_default<'l, T>(list: &'l [T], default: &'l T) -> &'l [T] {
     }
 }
 
+/// Adds the routes for one of a rule's matches. An invalid match is dropped, or responds with 500 if the rule may restrict access.
 fn add_match(
-    reader: &mut RuleReader<'_, '_>,
+    translator: &mut RuleTranslator<'_, '_>,
     attachments: &Attachments,
     route_match: &Match,
     action: &Action<'_>,
@@ -64,24 +65,24 @@ fn add_match(
             }
         }
         Ok((path, conditions)) => {
-            return add_action(reader.builder, attachments, path, &conditions, action);
+            return add_action(translator.builder, attachments, path, &conditions, action);
         }
         Err(invalid) => invalid,
     };
-    let cause = reader.record(Fault::unsupported(cause));
+    let cause = translator.record_error(ConditionError::unsupported(cause));
     if !action.handler.may_restrict() {
-        return reader
+        return translator
             .builder
             .warn_dropped(format!("a match is ignored, because {cause}"));
     }
     // Fail closed, because the requests would otherwise reach a broader rule and bypass this rule's
     // filters.
     let closed = Action {
-        handler: reader.builder.fail_closed(&cause),
+        handler: translator.builder.fail_closed(&cause),
         ..Action::default()
     };
     add_action(
-        reader.builder,
+        translator.builder,
         attachments,
         paths,
         &Conditions::default(),
@@ -89,6 +90,7 @@ fn add_match(
     );
 }
 
+/// Adds a route with this action for each attached host. Redirects need one route per port, because the URL depends on the port.
 fn add_action(
     builder: &mut TranslationBuilder<'_>,
     attachments: &Attachments,

@@ -18,43 +18,42 @@ mod urls;
 pub(super) use backend_tls::translate_policy;
 pub(super) use class::translate_class;
 pub(super) use layout::Layout;
-pub(crate) use layout::{DesiredService, GatewayServices, ListenerUse};
+pub(crate) use layout::{DesiredService, GatewayServices, ServicePortRef};
 pub(super) use listeners::translate_listeners;
 
 use super::translation::TranslationBuilder;
-use super::verdict::{RouteVerdict, Verdict};
+use super::verdict::{ObjectStatus, RouteStatus};
 use crate::kubernetes::objects::ObjectKind;
 use crate::kubernetes::objects::route::Route;
 
-/// Translates a route. Returns a verdict even if this controller serves none of its parents,
-/// because a stale status entry may need removing.
+/// Translates a route. Returns a status even if this controller serves none of its parents, because a stale status entry may need removing.
 pub(super) fn translate_route(
     builder: &mut TranslationBuilder<'_>,
     layout: &Layout,
     route: &Route,
-) -> Verdict {
-    let mut verdict = Box::<RouteVerdict>::default();
-    let groups = attachment::attach(builder, layout, route, &mut verdict);
-    if verdict.parents.is_empty() {
-        return Verdict::Route(verdict);
+) -> ObjectStatus {
+    let mut status = Box::<RouteStatus>::default();
+    let groups = attachment::attach(builder, layout, route, &mut status);
+    if status.parents.is_empty() {
+        return ObjectStatus::Route(status);
     }
-    for fault in verdict
+    for error in status
         .parents
         .iter()
-        .filter_map(|parent| parent.accepted.as_ref())
+        .filter_map(|parent| parent.rejection.as_ref())
     {
         builder.warn_dropped(format!(
             "the route is not accepted, because {}",
-            fault.message
+            error.message
         ));
     }
     for attachments in groups {
         match builder.key.kind {
             ObjectKind::TlsRoute | ObjectKind::TcpRoute => {
-                streams::add_streams(builder, route, &attachments, &mut verdict)
+                streams::add_streams(builder, route, &attachments, &mut status)
             }
-            _ => http::add_routes(builder, route, &attachments, &mut verdict),
+            _ => http::add_routes(builder, route, &attachments, &mut status),
         }
     }
-    Verdict::Route(verdict)
+    ObjectStatus::Route(status)
 }

@@ -8,7 +8,7 @@ use crate::kubernetes::objects::{DGATE_GROUP, ObjectKind};
 use crate::kubernetes::translate::filter;
 use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::translation::TranslationBuilder;
-use crate::kubernetes::translate::verdict::{Fault, RouteVerdict};
+use crate::kubernetes::translate::verdict::{ConditionError, RouteStatus};
 use serde_json::{Map, Value, json};
 
 /// A long timeout, because gRPC streams can be idle for extended periods and each call has its own
@@ -28,31 +28,31 @@ pub(super) struct Action<'r> {
     pub(super) path: Option<&'r PathChange>,
 }
 
-pub(super) struct RuleReader<'d, 's> {
+pub(super) struct RuleTranslator<'d, 's> {
     pub(super) builder: &'d mut TranslationBuilder<'s>,
     pub(super) attachments: &'d Attachments,
-    pub(super) verdict: &'d mut RouteVerdict,
+    pub(super) status: &'d mut RouteStatus,
 }
 
-impl RuleReader<'_, '_> {
-    /// Records a fault for the route's status and returns its message. Each condition keeps its
-    /// first fault.
-    pub(super) fn record(&mut self, fault: Fault) -> String {
-        let message = fault.message.clone();
-        if fault.reason == Fault::UNSUPPORTED {
-            self.verdict.supported.get_or_insert(fault);
+impl RuleTranslator<'_, '_> {
+    /// Records an error for the route's status and returns its message. Each condition keeps its first error.
+    pub(super) fn record_error(&mut self, error: ConditionError) -> String {
+        let message = error.message.clone();
+        if error.reason == ConditionError::UNSUPPORTED {
+            self.status.unsupported_feature.get_or_insert(error);
         } else {
-            self.verdict.resolved.get_or_insert(fault);
+            self.status.reference_error.get_or_insert(error);
         }
         message
     }
 
-    pub(super) fn read<'r>(&mut self, rule: &'r Rule) -> Action<'r> {
-        let result = self.try_read(rule);
-        self.verdict.has_supported_rule |=
-            !matches!(&result, Err(fault) if fault.reason == Fault::UNSUPPORTED);
-        result.unwrap_or_else(|fault| {
-            let cause = self.record(fault);
+    /// Translates a rule. An invalid rule becomes an action that responds with 500.
+    pub(super) fn translate<'r>(&mut self, rule: &'r Rule) -> Action<'r> {
+        let result = self.try_translate(rule);
+        self.status.has_supported_rule |=
+            !matches!(&result, Err(error) if error.reason == ConditionError::UNSUPPORTED);
+        result.unwrap_or_else(|error| {
+            let cause = self.record_error(error);
             Action {
                 handler: self.builder.fail_closed(&cause),
                 ..Action::default()
@@ -60,7 +60,7 @@ impl RuleReader<'_, '_> {
         })
     }
 
-    fn try_read<'r>(&mut self, rule: &'r Rule) -> Result<Action<'r>, Fault> {
+    fn try_translate<'r>(&mut self, rule: &'r Rule) -> Result<Action<'r>, ConditionError> {
         let mut action = Action::default();
         let first_backend_filters = rule
             .backend_refs
@@ -103,7 +103,7 @@ impl RuleReader<'_, '_> {
     }
 
     /// Checks that the rule's backends differ only in header filters.
-    fn check_backend_filters(&mut self, rule: &Rule) -> Result<(), Fault> {
+    fn check_backend_filters(&mut self, rule: &Rule) -> Result<(), ConditionError> {
         for filter in rule
             .backend_refs
             .iter()
@@ -113,13 +113,13 @@ impl RuleReader<'_, '_> {
                 continue;
             }
             let kind = filter.r#type.as_str();
-            let fault = Fault::unsupported(format!(
+            let error = ConditionError::unsupported(format!(
                 "the backends of a rule have different filters `{kind}`: move the filter to the rule"
             ));
             if kind != "RequestMirror" {
-                return Err(fault);
+                return Err(error);
             }
-            let cause = self.record(fault);
+            let cause = self.record_error(error);
             self.builder
                 .warn(format!("requests are not mirrored, because {cause}"));
         }
@@ -130,7 +130,7 @@ impl RuleReader<'_, '_> {
         &mut self,
         filter: &'r RouteFilter,
         action: &mut Action<'r>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConditionError> {
         let handler = &mut action.handler;
         match filter.r#type.as_str() {
             "RequestHeaderModifier" => add_headers(
@@ -164,22 +164,23 @@ impl RuleReader<'_, '_> {
                         "the extension `{}` is not a Filter of {DGATE_GROUP}",
                         reference.name
                     );
-                    return Err(Fault::new("InvalidKind", message));
+                    return Err(ConditionError::new("InvalidKind", message));
                 }
-                self.verdict.has_filter = true;
+                self.status.has_filter = true;
                 let added = filter::add(
                     &self.builder.view,
                     &self.builder.key.namespace,
                     &reference.name,
                     handler,
                 );
-                added.map_err(|cause| Fault::new(Fault::INVALID_FILTER, cause))?;
+                added
+                    .map_err(|cause| ConditionError::new(ConditionError::INVALID_FILTER, cause))?;
             }
             other => {
                 let message = format!(
                     "the filter `{other}` is not supported: use a Filter of {DGATE_GROUP} instead"
                 );
-                return Err(Fault::unsupported(message));
+                return Err(ConditionError::unsupported(message));
             }
         }
         Ok(())
@@ -195,8 +196,8 @@ impl RuleReader<'_, '_> {
             Map::new(),
         ) {
             Ok(backend) => backend,
-            Err(fault) => {
-                let cause = self.record(fault);
+            Err(error) => {
+                let cause = self.record_error(error);
                 return self
                     .builder
                     .warn(format!("requests are not mirrored, because {cause}"));
@@ -250,8 +251,8 @@ impl RuleReader<'_, '_> {
                         None => shares.push((share, weight)),
                     }
                 }
-                Err(fault) => {
-                    let cause = self.record(fault);
+                Err(error) => {
+                    let cause = self.record_error(error);
                     self.builder
                         .warn(format!("the requests for a backend fail, because {cause}"));
                     failing_weight += weight;

@@ -7,7 +7,7 @@ use crate::kubernetes::objects::route::Route;
 use crate::kubernetes::translate::backend::{Backend, Protocol, Target};
 use crate::kubernetes::translate::handler::RouteHandler;
 use crate::kubernetes::translate::translation::TranslationBuilder;
-use crate::kubernetes::translate::verdict::RouteVerdict;
+use crate::kubernetes::translate::verdict::RouteStatus;
 use crate::resource::{Resource, ResourceKey};
 use dgate_model::resource::Kind;
 use serde_json::{Map, Value, json};
@@ -16,21 +16,21 @@ pub(super) fn add_streams(
     builder: &mut TranslationBuilder<'_>,
     route: &Route,
     attachments: &Attachments,
-    verdict: &mut RouteVerdict,
+    status: &mut RouteStatus,
 ) {
-    verdict.has_supported_rule = true;
+    status.has_supported_rule = true;
     let mut targets = Vec::new();
     for reference in route.rules.iter().flat_map(|rule| &rule.backend_refs) {
         let weight = reference.weight();
         match backends::target(builder, &reference.target) {
             Ok(_) if weight == 0 => {}
             Ok(target) => targets.push(Target { weight, ..target }),
-            Err(fault) => {
+            Err(error) => {
                 builder.warn(format!(
                     "a backend gets no connections, because {}",
-                    fault.message
+                    error.message
                 ));
-                verdict.resolved.get_or_insert(fault);
+                status.reference_error.get_or_insert(error);
             }
         }
     }
@@ -42,7 +42,7 @@ pub(super) fn add_streams(
     };
     handler
         .resources
-        .extend_from_slice(&attachments.client_checks);
+        .extend_from_slice(&attachments.mtls_domains);
     for (host, ports) in &attachments.hosts {
         let host = match host.as_str() {
             _ if builder.key.kind == ObjectKind::TcpRoute => "",

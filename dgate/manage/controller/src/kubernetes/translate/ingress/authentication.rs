@@ -128,7 +128,7 @@ fn identity_headers(ingress: &Ingress) -> Vec<String> {
 fn address(rule: &PathRule<'_>) -> Result<String, String> {
     let is_one_host = !rule.name.is_empty() && !rule.name.starts_with('*');
     let url = rule.ingress.nginx("auth-url").unwrap_or_default();
-    let address = variables::in_url(url, |name| match name {
+    let address = variables::expand_url(url, |name| match name {
         "host" | "http_host" | "best_http_host" if is_one_host => Some(rule.name.to_owned()),
         _ => variables::constant(rule, name),
     })?;
@@ -173,7 +173,7 @@ fn auth_request_headers(
                 "it modifies the authentication service's response",
             ));
         }
-        let value = variables::in_header(&value, rule).map_err(|cause| {
+        let value = variables::expand_header(&value, rule).map_err(|cause| {
             format!("cannot send the header `{name}` to the `auth-url` service: {cause}")
         })?;
         values.insert(name.to_string(), json!(value));
@@ -186,7 +186,7 @@ fn sign_in(rule: &PathRule<'_>, url: &str) -> Result<String, String> {
         .ingress
         .nginx("auth-signin-redirect-param")
         .unwrap_or("rd");
-    let url = variables::in_url(&with_return_address(url, parameter), |name| {
+    let url = variables::expand_url(&with_return_address(url, parameter), |name| {
         variables::value(rule, name)
     })?;
     let has_valid_start = ["/", "http://", "https://", "{request.scheme}://"]

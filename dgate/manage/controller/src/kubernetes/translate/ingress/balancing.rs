@@ -62,7 +62,7 @@ pub(super) fn settings(
         return Some(json!({"sticky": name, "sticky_key": key, "sticky_cookie": cookie}));
     }
     if let Some(text) = ingress.nginx("upstream-hash-by") {
-        if let Err(cause) = variables::in_header(text, rule) {
+        if let Err(cause) = variables::expand_header(text, rule) {
             builder.warn(invalid("upstream-hash-by", &cause));
             return None;
         }
@@ -82,7 +82,7 @@ pub(super) fn add_hash_key(rule: &PathRule<'_>, handler: &mut RouteHandler) {
     if session_cookie(rule.ingress).is_none()
         && let Some(text) = rule.ingress.nginx("upstream-hash-by")
         && plain_hash_key(text).is_none()
-        && let Ok(value) = variables::in_header(text, rule)
+        && let Ok(value) = variables::expand_header(text, rule)
     {
         let config = json!({"placeholders": true, "set": {"headers": {HASH_HEADER: value}}});
         handler.add_plugin("request-transform", config);

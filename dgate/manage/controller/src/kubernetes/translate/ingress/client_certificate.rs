@@ -61,7 +61,7 @@ impl<'s> ClientCertificates<'s> {
         if rule.is_acme_challenge() {
             return Ok(None);
         }
-        let oldest = hosts::oldest_with(view, rule.host, SECRET);
+        let oldest = hosts::oldest_with_annotation(view, rule.host, SECRET);
         let Some(source) = oldest.filter(|_| !rule.host.is_empty()) else {
             if has_secret {
                 return Err(invalid(
@@ -173,7 +173,7 @@ impl<'s> ClientCertificates<'s> {
 /// Strips client-supplied certificate headers on ACME challenge paths. These paths skip the
 /// certificate check, but the backend may still trust the headers.
 pub(super) fn remove_headers(view: &StoreView<'_>, host: &str, handler: &mut RouteHandler) {
-    if hosts::oldest_with(view, host, SECRET).is_some() {
+    if hosts::oldest_with_annotation(view, host, SECRET).is_some() {
         let names =
             ["cert", "verify", "subject-dn", "issuer-dn"].map(|part| format!("ssl-client-{part}"));
         handler.add_plugin("request-transform", json!({"remove": {"headers": names}}));

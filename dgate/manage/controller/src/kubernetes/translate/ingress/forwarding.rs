@@ -52,7 +52,7 @@ pub(super) fn redirect(
             ));
             continue;
         }
-        let location = variables::in_url(url, |variable| variables::value(rule, variable))
+        let location = variables::expand_url(url, |variable| variables::value(rule, variable))
             .map_err(|cause| invalid(name, &cause))?;
         let code = ingress
             .nginx(&format!("{name}-code"))

@@ -128,7 +128,8 @@ fn from_server_snippet(
     rule: &PathRule<'_>,
 ) -> Result<Vec<HeaderChange>, String> {
     let ingress_changes = from_snippet(rule, "server-snippet")?;
-    let Some(oldest) = hosts::oldest_with(&builder.view, rule.host, "server-snippet") else {
+    let Some(oldest) = hosts::oldest_with_annotation(&builder.view, rule.host, "server-snippet")
+    else {
         return Ok(ingress_changes);
     };
     let inherited = from_snippet(
@@ -164,7 +165,7 @@ fn replace_variables(
         ));
         return false;
     }
-    let value = variables::in_header_with(&change.value, |variable| {
+    let value = variables::expand_header_with(&change.value, |variable| {
         let group = variables::path_group(variable, path_groups).filter(|_| path_groups > 0);
         group.or_else(|| variables::value(rule, variable))
     });

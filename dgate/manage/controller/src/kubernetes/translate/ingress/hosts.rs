@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 /// Aliases are limited because each one duplicates all routes of its host.
 const MAX_ALIASES: usize = 200;
 
-/// The Ingresses of this controller that have a role for a host.
+/// Returns the Ingresses served by this controller that affect `host` in the way `role` describes.
 pub(super) fn served<'s>(
     view: &StoreView<'s>,
     role: HostRole,
@@ -24,7 +24,8 @@ pub(super) fn served<'s>(
         .filter(|sibling| served_class(view, sibling.ingress).is_some())
 }
 
-pub(super) fn oldest_with<'s>(
+/// Returns the host's oldest Ingress that sets a host-wide annotation such as `server-snippet`.
+pub(super) fn oldest_with_annotation<'s>(
     view: &StoreView<'s>,
     host: &str,
     annotation: &str,
@@ -84,7 +85,7 @@ fn aliased_host<'s>(view: &StoreView<'s>, alias: &str) -> Result<&'s str, &'stat
         .ok_or("its Ingress has no host")
 }
 
-/// ingress-nginx sorts its servers by name, and the first one with an alias gets its requests.
+/// Returns the host that receives an Ingress's aliases. As in ingress-nginx, this is the first host in alphabetical order.
 fn first_host(ingress: &Ingress) -> Option<&str> {
     let hosts = ingress.rules.iter().map(|rule| rule.host.as_str());
     hosts.filter(|host| !host.is_empty()).min()

@@ -24,7 +24,7 @@ use super::backend::{Backend, Protocol};
 use super::handler::RouteHandler;
 use super::matcher::{HostMatch, Matcher, PathMatch, literal_path};
 use super::translation::{KeyPair, TranslationBuilder};
-use super::verdict::Verdict;
+use super::verdict::ObjectStatus;
 use super::view::HostIngress;
 use crate::kubernetes::objects::ingress::{Ingress, IngressBackend, IngressPath};
 use crate::kubernetes::objects::{ObjectKey, ObjectKind};
@@ -39,9 +39,12 @@ pub(super) fn is_served(view: &super::view::StoreView<'_>, ingress: &Ingress) ->
     served_class(view, ingress).is_some()
 }
 
-pub(super) fn translate<'s>(builder: &mut TranslationBuilder<'s>, ingress: &'s Ingress) -> Verdict {
+pub(super) fn translate<'s>(
+    builder: &mut TranslationBuilder<'s>,
+    ingress: &'s Ingress,
+) -> ObjectStatus {
     let Some(class) = served_class(&builder.view, ingress) else {
-        return Verdict::Unmanaged;
+        return ObjectStatus::Unmanaged;
     };
     if class == Class::Nginx
         && let Some(warning) = class::uninstall_warning(builder.view.settings, ingress)
@@ -52,7 +55,7 @@ pub(super) fn translate<'s>(builder: &mut TranslationBuilder<'s>, ingress: &'s I
     if ingress.is_canary() {
         canary::check(builder, ingress);
         errors.iter().for_each(|error| builder.warn(error));
-        return Verdict::Ingress;
+        return ObjectStatus::Ingress;
     }
     let settings = builder.view.settings;
     let mut translator = IngressTranslator {
@@ -64,7 +67,7 @@ pub(super) fn translate<'s>(builder: &mut TranslationBuilder<'s>, ingress: &'s I
         https_port: settings.listener_for(443, &[ListenerKind::Https]),
     };
     translator.add_all();
-    Verdict::Ingress
+    ObjectStatus::Ingress
 }
 
 struct IngressTranslator<'d, 's> {
@@ -344,7 +347,8 @@ impl<'s> IngressTranslator<'_, 's> {
     /// reach wildcard routes that trust a different CA.
     fn isolate_mtls_host(&mut self, host: &str) {
         if host.is_empty()
-            || hosts::oldest_with(&self.builder.view, host, client_certificate::SECRET).is_none()
+            || hosts::oldest_with_annotation(&self.builder.view, host, client_certificate::SECRET)
+                .is_none()
         {
             return;
         }

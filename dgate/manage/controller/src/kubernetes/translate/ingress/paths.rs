@@ -90,8 +90,8 @@ impl Location {
         let lookup = |name: &str| {
             variables::path_group(name, self.groups).or_else(|| variables::value(rule, name))
         };
-        let target =
-            variables::in_url(target, lookup).map_err(|cause| invalid("rewrite-target", &cause))?;
+        let target = variables::expand_url(target, lookup)
+            .map_err(|cause| invalid("rewrite-target", &cause))?;
         if target.starts_with("http://") || target.starts_with("https://") {
             let has_query = target.contains('?') || target.contains("{request.uri}");
             let query = if has_query { "" } else { "?{request.query}" };

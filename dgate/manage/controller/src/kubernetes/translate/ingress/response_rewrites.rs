@@ -58,8 +58,8 @@ fn url_replacement(
         let lookup = |name: &str| {
             variables::path_group(name, path_groups).or_else(|| variables::value(rule, name))
         };
-        let from = variables::in_url(from, lookup).map_err(|cause| invalid(FROM, &cause))?;
-        let to = variables::in_url(to, lookup).map_err(|cause| invalid(TO, &cause))?;
+        let from = variables::expand_url(from, lookup).map_err(|cause| invalid(FROM, &cause))?;
+        let to = variables::expand_url(to, lookup).map_err(|cause| invalid(TO, &cause))?;
         return Ok(json!({"from": from, "to": to}));
     };
     let source = match pattern.strip_prefix('*') {
@@ -76,7 +76,7 @@ fn url_replacement(
             "expected a regular expression without lookaround or backreferences",
         )
     })?;
-    let to = variables::in_url(to, |name| match name.parse::<usize>() {
+    let to = variables::expand_url(to, |name| match name.parse::<usize>() {
         Ok(group) if group < regex.captures_len() => Some(format!("${group}")),
         Ok(_) => Some(String::new()),
         Err(_) => match regex
@@ -132,7 +132,7 @@ fn cookie_replacement(rule: &PathRule<'_>, annotation: &str, value: &str) -> Res
     let (from, to) = value
         .split_once(char::is_whitespace)
         .ok_or("expected the old value, a space, and the new value")?;
-    let expand = |text: &str| variables::in_url(text, |name| variables::constant(rule, name));
+    let expand = |text: &str| variables::expand_url(text, |name| variables::constant(rule, name));
     if from.starts_with('~') {
         return Err(
             "regular expressions are not supported: write the old value literally".to_owned(),

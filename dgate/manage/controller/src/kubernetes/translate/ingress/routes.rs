@@ -20,6 +20,7 @@ use crate::kubernetes::translate::matcher::{HostMatch, Matcher, PathMatch};
 type GroupHandlers = Result<Vec<(ClientGroup, RouteHandler)>, String>;
 
 impl IngressTranslator<'_, '_> {
+    /// Adds the routes for one combination of host and path.
     pub(super) fn add_rule(&mut self, rule: &PathRule<'_>) {
         let Some(path) = rule.path else {
             let handlers = self.handlers(rule, None);
@@ -63,8 +64,7 @@ impl IngressTranslator<'_, '_> {
         self.add_routes(rule, location.path.widened(), Err(cause));
     }
 
-    /// A rule with only a host can redirect the requests that no other Ingress of that host
-    /// matches.
+    /// Adds a catch-all redirect for a rule without paths, if the Ingress has a redirect annotation. It receives the requests that no other Ingress on the host matches.
     pub(super) fn add_host_without_paths(&mut self, host: &str) {
         let root = IngressPath::default();
         let location = Location::new(self.ingress, self.class, &root, false);
@@ -140,8 +140,7 @@ impl IngressTranslator<'_, '_> {
         self.class == Class::Nginx && !self.builder.view.settings.omits_hsts
     }
 
-    /// A response over plain HTTP must not have HSTS (RFC 6797 §7.2), so HTTPS gets a copy of a
-    /// route that serves both.
+    /// Adds an HTTPS-only copy of a route that also sends HSTS. The original route must not send the header, because it also serves plain HTTP (RFC 6797 §7.2).
     pub(super) fn add_hsts_route(&mut self, matcher: &Matcher, handler: &RouteHandler) {
         if self.sends_hsts() {
             let mut https_matcher = matcher.clone();

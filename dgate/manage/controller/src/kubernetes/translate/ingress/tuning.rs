@@ -24,7 +24,7 @@ pub(super) fn add(
     handler: &mut RouteHandler,
 ) {
     let mut values = BTreeMap::new();
-    let oldest = hosts::oldest_with(&builder.view, rule.host, "server-snippet");
+    let oldest = hosts::oldest_with_annotation(&builder.view, rule.host, "server-snippet");
     let server = oldest.map_or(rule.ingress, |oldest| oldest.ingress);
     for TuningDirective { name, value } in directives(server, "server-snippet") {
         if SET_IN_EACH_LOCATION.contains(&name.as_str()) {

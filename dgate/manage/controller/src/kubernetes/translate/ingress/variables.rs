@@ -12,20 +12,20 @@ static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
 
 /// Replaces each `$name` and `${name}` in a URL with the result of `lookup`. Other braces are
 /// percent-encoded so that they remain literal.
-pub(super) fn in_url(
+pub(super) fn expand_url(
     text: &str,
     lookup: impl Fn(&str) -> Option<String>,
 ) -> Result<String, String> {
-    replace(text, lookup, without_braces)
+    replace(text, lookup, encode_braces)
 }
 
 /// Replaces the variables in the value of a header.
-pub(super) fn in_header(text: &str, rule: &PathRule<'_>) -> Result<String, String> {
-    in_header_with(text, |name| value(rule, name))
+pub(super) fn expand_header(text: &str, rule: &PathRule<'_>) -> Result<String, String> {
+    expand_header_with(text, |name| value(rule, name))
 }
 
-/// Like [`in_header`], with the variables that `lookup` returns.
-pub(super) fn in_header_with(
+/// Like [`expand_header`], with the variables that `lookup` returns.
+pub(super) fn expand_header_with(
     text: &str,
     lookup: impl Fn(&str) -> Option<String>,
 ) -> Result<String, String> {
@@ -87,7 +87,7 @@ pub(super) fn constant(rule: &PathRule<'_>, name: &str) -> Option<String> {
             Some(number) => number.to_string(),
             None => service?.port.name.clone()?,
         },
-        "location_path" => without_braces(rule.path.map_or("/", |path| path.text())),
+        "location_path" => encode_braces(rule.path.map_or("/", |path| path.text())),
         "literal_dollar" => "$".to_owned(),
         _ => return None,
     })
@@ -136,7 +136,7 @@ fn placeholder(name: &str) -> Option<String> {
 /// Splits a variable such as `http_x_user` into its source (`header`, `query` or `cookie`) and
 /// field name.
 pub(super) fn request_field(variable: &str) -> Option<(&'static str, String)> {
-    if !variable.chars().all(is_in_name) {
+    if !variable.chars().all(is_name_char) {
         return None;
     }
     match variable.split_once('_')? {
@@ -148,7 +148,7 @@ pub(super) fn request_field(variable: &str) -> Option<(&'static str, String)> {
     }
 }
 
-fn is_in_name(character: char) -> bool {
+fn is_name_char(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }
 
@@ -164,10 +164,10 @@ fn split_name(piece: &str) -> (&str, &str) {
     if piece.starts_with(|c: char| c.is_ascii_digit()) {
         return piece.split_at(1);
     }
-    let end = piece.find(|character| !is_in_name(character));
+    let end = piece.find(|character| !is_name_char(character));
     piece.split_at(end.unwrap_or(piece.len()))
 }
 
-fn without_braces(text: &str) -> String {
+fn encode_braces(text: &str) -> String {
     text.replace('{', "%7B").replace('}', "%7D")
 }

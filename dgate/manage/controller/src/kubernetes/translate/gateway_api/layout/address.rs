@@ -4,7 +4,7 @@
 
 use crate::kubernetes::objects::Spec;
 use crate::kubernetes::objects::gateway::Gateway;
-use crate::kubernetes::translate::verdict::Fault;
+use crate::kubernetes::translate::verdict::ConditionError;
 use crate::kubernetes::translate::view::StoreView;
 use std::net::IpAddr;
 
@@ -16,8 +16,8 @@ pub(super) enum Placement {
     Shared,
     /// The Gateway gets a dedicated Service, optionally with a requested address.
     Dedicated(Option<String>),
-    NotAccepted(Fault),
-    NotProgrammed(Fault),
+    NotAccepted(ConditionError),
+    NotProgrammed(ConditionError),
 }
 
 impl Placement {
@@ -26,7 +26,7 @@ impl Placement {
         if infrastructure.parameters_ref.is_some() {
             let message =
                 "this controller has no parameters: remove `infrastructure.parametersRef`";
-            return Self::NotAccepted(Fault::new("InvalidParameters", message));
+            return Self::NotAccepted(ConditionError::new("InvalidParameters", message));
         }
         let mut types = gateway
             .addresses
@@ -34,7 +34,7 @@ impl Placement {
             .filter_map(|address| address.r#type.as_deref());
         if let Some(other) = types.find(|name| *name != "IPAddress") {
             let message = format!("the address type `{other}` is not supported: use `IPAddress`");
-            return Self::NotAccepted(Fault::new("UnsupportedAddress", message));
+            return Self::NotAccepted(ConditionError::new("UnsupportedAddress", message));
         }
         let values = gateway
             .addresses
@@ -57,7 +57,7 @@ impl Placement {
                 let message = format!(
                     "`infrastructure` requires a dedicated Service for this Gateway: {advice}"
                 );
-                return Self::NotAccepted(Fault::new("Invalid", message));
+                return Self::NotAccepted(ConditionError::new("Invalid", message));
             }
             return Self::Shared;
         }
@@ -70,7 +70,7 @@ impl Placement {
             // A new Service could claim the shared address before the release's Service does.
             ([_], _) if !has_service && shared_addresses(view).is_empty() => {
                 let message = "the release's Service has no address yet and may be assigned the requested one: check its load balancer";
-                Self::NotProgrammed(Fault::new(Fault::PENDING, message))
+                Self::NotProgrammed(ConditionError::new(ConditionError::PENDING, message))
             }
             ([address], _) => Self::Dedicated(Some((*address).to_owned())),
             _ => {
@@ -80,7 +80,7 @@ impl Placement {
     }
 
     fn unusable(message: impl Into<String>) -> Self {
-        Self::NotProgrammed(Fault::new(NOT_USABLE, message))
+        Self::NotProgrammed(ConditionError::new(NOT_USABLE, message))
     }
 }
 

@@ -1,20 +1,20 @@
 //! Detects conflicts and overlaps between listeners that share a port.
 //!
-//! A `family` argument contains a Gateway followed by its ListenerSets, oldest first.
+//! A *parent* is a Gateway or a ListenerSet. A `family` argument contains a Gateway followed by its ListenerSets, oldest first. A listener that loses a conflict is *excluded*: it is not served, and its `exclusion` field holds the reason.
 
 use super::address::DEDICATED_ADDRESS_HINT;
-use super::parent::{Parent, PlacedListener, Siblings};
+use super::parent::{Parent, ResolvedListener, Siblings};
 use crate::kubernetes::objects::gateway::Listener;
 use crate::kubernetes::objects::{ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::translate::ingress::is_served;
 use crate::kubernetes::translate::matcher::covers;
-use crate::kubernetes::translate::verdict::Fault;
+use crate::kubernetes::translate::verdict::ConditionError;
 use crate::kubernetes::translate::view::StoreView;
 
 const INGRESS_HTTPS_PORT: u16 = 443;
 
 /// Returns the non-excluded listeners on a port, each with its parent object.
-fn on_port(parents: &[Parent], port: u16) -> impl Iterator<Item = (&Parent, &PlacedListener)> {
+fn on_port(parents: &[Parent], port: u16) -> impl Iterator<Item = (&Parent, &ResolvedListener)> {
     let all = parents.iter().flat_map(|parent| {
         parent
             .listeners
@@ -49,7 +49,11 @@ pub(super) fn exclude_conflicting(family: &mut [Parent]) {
     }
 }
 
-fn find_conflict(listener: &Listener, others: &[Parent], is_same_object: bool) -> Option<Fault> {
+fn find_conflict(
+    listener: &Listener,
+    others: &[Parent],
+    is_same_object: bool,
+) -> Option<ConditionError> {
     // An unsupported protocol such as UDP is already rejected with its own error.
     super::parent::listener_kinds(listener).ok()?;
     for (parent, other) in on_port(others, listener.port) {
@@ -60,9 +64,9 @@ fn find_conflict(listener: &Listener, others: &[Parent], is_same_object: bool) -
         let has_same_protocol = other.protocol == listener.protocol;
         let can_share_port = has_same_protocol || (has_tls(other) && has_tls(listener));
         let (reason, clash) = if !can_share_port {
-            (Fault::PROTOCOL_CONFLICT, "another protocol")
+            (ConditionError::PROTOCOL_CONFLICT, "another protocol")
         } else if other.hostname == listener.hostname && (has_same_protocol || !is_same_object) {
-            (Fault::HOSTNAME_CONFLICT, "the same hosts")
+            (ConditionError::HOSTNAME_CONFLICT, "the same hosts")
         } else {
             continue;
         };
@@ -70,7 +74,7 @@ fn find_conflict(listener: &Listener, others: &[Parent], is_same_object: bool) -
             "the listener `{}` of {} has {clash} on port {}",
             other.name, parent.key, other.port
         );
-        return Some(Fault::new(reason, message));
+        return Some(ConditionError::new(reason, message));
     }
     None
 }
@@ -87,14 +91,14 @@ fn have_common_hosts(a: &Listener, b: &Listener) -> bool {
 /// shared address, one TLS configuration applies to all Gateways for a host.
 pub(super) fn exclude_mtls_conflicts(family: &mut [Parent], older: &[Parent]) {
     for listener in family.iter_mut().flat_map(|parent| &mut parent.listeners) {
-        if listener.accepted().is_some() || !listener.spec.terminates_tls() {
+        if listener.rejection().is_some() || !listener.spec.terminates_tls() {
             continue;
         }
         let mtls = listener.client_validation.as_ref().map(|check| &check.mtls);
         let other = on_port(older, listener.spec.port).find(|(parent, other)| {
             parent.dedicated_addresses.is_none()
                 && other.spec.terminates_tls()
-                && other.accepted().is_none()
+                && other.rejection().is_none()
                 && have_common_hosts(&other.spec, &listener.spec)
                 && other.client_validation.as_ref().map(|check| &check.mtls) != mtls
         });
@@ -103,7 +107,10 @@ pub(super) fn exclude_mtls_conflicts(family: &mut [Parent], older: &[Parent]) {
                 "the older {} validates the clients of these hosts differently: use other hosts, or {DEDICATED_ADDRESS_HINT}",
                 parent.gateway
             );
-            listener.exclusion = Some(Fault::new(Fault::HOSTNAME_CONFLICT, message));
+            listener.exclusion = Some(ConditionError::new(
+                ConditionError::HOSTNAME_CONFLICT,
+                message,
+            ));
         }
     }
 }
@@ -115,14 +122,17 @@ pub(super) fn exclude_ingress_conflicts(view: &StoreView<'_>, family: &mut [Pare
         let created = view.get(&parent.key).map_or(0, |object| object.created);
         for listener in &mut parent.listeners {
             if listener.client_validation.is_some()
-                && listener.accepted().is_none()
+                && listener.rejection().is_none()
                 && listener.spec.port == INGRESS_HTTPS_PORT
                 && let Some(ingress) = older_ingress(view, &listener.spec.hostname, created)
             {
                 let message = format!(
                     "the clients of the older {ingress} would need a certificate too: use another `hostname`, or {DEDICATED_ADDRESS_HINT}"
                 );
-                listener.exclusion = Some(Fault::new(Fault::HOSTNAME_CONFLICT, message));
+                listener.exclusion = Some(ConditionError::new(
+                    ConditionError::HOSTNAME_CONFLICT,
+                    message,
+                ));
             }
         }
     }
@@ -143,6 +153,7 @@ fn older_ingress<'s>(view: &StoreView<'s>, hostname: &str, created: i64) -> Opti
     None
 }
 
+/// Records how each listener's hostname relates to the other listeners on its port.
 pub(super) fn compute_siblings(family: &mut [Parent]) {
     let listeners = family.iter().flat_map(|parent| &parent.listeners);
     let found: Vec<_> = listeners
@@ -157,7 +168,7 @@ pub(super) fn compute_siblings(family: &mut [Parent]) {
     }
 }
 
-fn find_siblings(listener: &PlacedListener, family: &[Parent]) -> Siblings {
+fn find_siblings(listener: &ResolvedListener, family: &[Parent]) -> Siblings {
     let mut siblings = Siblings::default();
     if listener.exclusion.is_some() {
         return siblings;
@@ -175,11 +186,11 @@ fn find_siblings(listener: &PlacedListener, family: &[Parent]) -> Siblings {
         if listener_spec.hostname == other.hostname {
             has_https_on_same_host |= other.protocol == "HTTPS";
         } else if covers(&listener_spec.hostname, &other.hostname) {
-            siblings.narrower.push(other.hostname.clone());
+            siblings.more_specific_hosts.push(other.hostname.clone());
         } else {
-            siblings.has_wider |= covers(&other.hostname, &listener_spec.hostname);
+            siblings.has_broader_listener |= covers(&other.hostname, &listener_spec.hostname);
         }
     }
-    siblings.has_wider &= !has_https_on_same_host;
+    siblings.has_broader_listener &= !has_https_on_same_host;
     siblings
 }

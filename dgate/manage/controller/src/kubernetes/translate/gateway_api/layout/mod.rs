@@ -3,25 +3,24 @@
 //! Listeners compete for ports and hosts, so the layout is computed for all of them together. A
 //! route is translated again only if the result for one of its parents changes.
 //!
-//! A *family* is a Gateway followed by its ListenerSets. Status conditions such as `accepted` hold
-//! the reason for a failure, so `None` means that the condition is true.
+//! A *parent* is an object that routes attach to: a Gateway or a ListenerSet. A *family* is a Gateway followed by its ListenerSets. A Gateway uses either the address shared by the whole installation or a dedicated address with its own Kubernetes Service.
 
 mod address;
 mod conflicts;
 mod parent;
 mod services;
 
-pub(super) use parent::{Parent, PlacedListener, names_kind, route_kinds};
-pub(crate) use services::{DesiredService, GatewayServices, ListenerUse};
+pub(super) use parent::{Parent, ResolvedListener, names_kind, route_kinds};
+pub(crate) use services::{DesiredService, GatewayServices, ServicePortRef};
 
-use super::certificates::{BackendIdentity, ClientCheck};
+use super::certificates::{BackendIdentity, MtlsSettings};
 use super::class::{ClassOwner, class_owner};
 use crate::kubernetes::objects::gateway::{Gateway, Listener, ListenerSet};
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::Settings;
 use crate::kubernetes::store::Topic;
-use crate::kubernetes::translate::translation::ValidatedHosts;
-use crate::kubernetes::translate::verdict::Fault;
+use crate::kubernetes::translate::translation::MtlsHosts;
+use crate::kubernetes::translate::verdict::ConditionError;
 use crate::kubernetes::translate::view::{Dependencies, StoreView};
 use address::Placement;
 use parent::{Siblings, listener_kinds};
@@ -31,19 +30,23 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(in crate::kubernetes::translate) struct Layout {
     /// The Gateways and ListenerSets that this controller serves.
     pub(crate) parents: BTreeMap<ObjectKey, Parent>,
+    /// The Services of Gateways with a dedicated address.
     pub(crate) services: GatewayServices,
-    pub(crate) validated_hosts: Vec<ValidatedHosts>,
-    pub(crate) reads: Dependencies,
+    /// The hosts and ports on which client certificates are validated.
+    pub(crate) mtls_hosts: Vec<MtlsHosts>,
+    /// The objects read while computing the layout, which must be recomputed if they change.
+    pub(crate) dependencies: Dependencies,
 }
 
 /// The ListenerSets of one Gateway, the oldest one first.
 type Sets<'s> = Vec<(&'s ObjectKey, &'s ListenerSet)>;
 
 impl Layout {
+    /// Computes the layout. Gateways are processed from oldest to newest, so the older one wins a conflict.
     pub(crate) fn new(view: StoreView<'_>) -> Self {
         let mut services = GatewayServices::read(&view);
         let mut sets = sets_by_gateway(&view);
-        let mut placed = Vec::new();
+        let mut resolved_parents = Vec::new();
         for (key, object) in view.by_age(ObjectKind::Gateway) {
             let Spec::Gateway(gateway) = &object.spec else {
                 continue;
@@ -69,7 +72,7 @@ impl Layout {
             conflicts::exclude_conflicting(&mut family);
             match (placement, service) {
                 (Placement::Shared, _) => {
-                    conflicts::exclude_mtls_conflicts(&mut family, &placed);
+                    conflicts::exclude_mtls_conflicts(&mut family, &resolved_parents);
                     conflicts::exclude_ingress_conflicts(&view, &mut family);
                 }
                 (Placement::Dedicated(address), Some(service)) => {
@@ -81,25 +84,26 @@ impl Layout {
                         infrastructure: gateway.infrastructure.clone(),
                         ports: services::desired_ports(&family),
                     };
-                    services.place(&view, desired, &mut family);
+                    services.assign_listeners(&view, desired, &mut family);
                 }
                 (_, service) => services.retained.extend(service),
             }
             reject_sets_of_invalid_gateway(&mut family);
             conflicts::compute_siblings(&mut family);
-            placed.extend(family);
+            resolved_parents.extend(family);
         }
         Self {
-            validated_hosts: validated_hosts(&placed),
-            parents: placed
+            mtls_hosts: mtls_hosts(&resolved_parents),
+            parents: resolved_parents
                 .into_iter()
                 .map(|parent| (parent.key.clone(), parent))
                 .collect(),
             services,
-            reads: view.into_dependencies(),
+            dependencies: view.into_dependencies(),
         }
     }
 
+    /// Looks up a parent, and records it and the objects it references as dependencies of the current translation.
     pub(super) fn parent(&self, view: &StoreView<'_>, key: &ObjectKey) -> Option<&Parent> {
         view.record(&Topic::Listeners(key));
         let parent = self.parents.get(key)?;
@@ -115,7 +119,7 @@ impl Layout {
     }
 }
 
-pub(super) fn gateway_of(key: &ObjectKey, set: &ListenerSet) -> ObjectKey {
+pub(super) fn parent_gateway_key(key: &ObjectKey, set: &ListenerSet) -> ObjectKey {
     ObjectKey::new(
         ObjectKind::Gateway,
         set.parent_ref.namespace_or(&key.namespace),
@@ -123,14 +127,14 @@ pub(super) fn gateway_of(key: &ObjectKey, set: &ListenerSet) -> ObjectKey {
     )
 }
 
-fn validated_hosts(parents: &[Parent]) -> Vec<ValidatedHosts> {
+fn mtls_hosts(parents: &[Parent]) -> Vec<MtlsHosts> {
     let mut all = Vec::new();
     for parent in parents {
         for listener in &parent.listeners {
             if listener.client_validation.is_some()
                 && let Ok(port) = listener.served_port()
             {
-                all.push(ValidatedHosts {
+                all.push(MtlsHosts {
                     gateway: parent.gateway.clone(),
                     port,
                     hostname: listener.spec.hostname.clone(),
@@ -147,7 +151,7 @@ fn sets_by_gateway<'s>(view: &StoreView<'s>) -> BTreeMap<ObjectKey, Sets<'s>> {
         if let Spec::ListenerSet(set) = &object.spec
             && set.parent_ref.has_kind(GATEWAY_GROUP, "Gateway")
         {
-            sets.entry(gateway_of(key, set))
+            sets.entry(parent_gateway_key(key, set))
                 .or_default()
                 .push((key, set));
         }
@@ -157,16 +161,16 @@ fn sets_by_gateway<'s>(view: &StoreView<'s>) -> BTreeMap<ObjectKey, Sets<'s>> {
 
 fn reject_sets_of_invalid_gateway(family: &mut [Parent]) {
     let [gateway, sets @ ..] = family else { return };
-    if gateway.accepted.is_none()
+    if gateway.rejection.is_none()
         && gateway
             .listeners
             .iter()
-            .any(|listener| listener.accepted().is_none())
+            .any(|listener| listener.rejection().is_none())
     {
         return;
     }
     for set in sets.iter_mut().filter(|set| !set.listeners.is_empty()) {
-        set.accepted = Some(Fault::new(
+        set.rejection = Some(ConditionError::new(
             "ParentNotAccepted",
             format!("{} is not accepted", gateway.key),
         ));
@@ -197,7 +201,7 @@ impl FamilyReader<'_> {
                     "`allowedListeners` of {} does not include the namespace {}",
                     self.key, key.namespace
                 );
-                parent.accepted = Some(Fault::new("NotAllowed", message));
+                parent.rejection = Some(ConditionError::new("NotAllowed", message));
                 parent.listeners.clear();
             }
             family.push(parent);
@@ -218,8 +222,8 @@ impl FamilyReader<'_> {
         let mut parent = Parent {
             key: key.clone(),
             gateway: self.key.clone(),
-            accepted: None,
-            programmed: None,
+            rejection: None,
+            programming_error: None,
             dedicated_addresses: Some(Vec::new()),
             identity: identity.clone(),
             inputs: BTreeSet::new(),
@@ -231,13 +235,13 @@ impl FamilyReader<'_> {
         match self.placement {
             Placement::Shared => parent.dedicated_addresses = None,
             Placement::Dedicated(_) => {}
-            Placement::NotAccepted(fault) => parent.accepted = Some(fault.clone()),
-            Placement::NotProgrammed(fault) => parent.programmed = Some(fault.clone()),
+            Placement::NotAccepted(error) => parent.rejection = Some(error.clone()),
+            Placement::NotProgrammed(error) => parent.programming_error = Some(error.clone()),
         }
         parent
     }
 
-    fn listener(&self, listener: &Listener) -> PlacedListener {
+    fn listener(&self, listener: &Listener) -> ResolvedListener {
         let mut exclusion = listener_kinds(listener).err();
         let port = match self.placement {
             Placement::Shared => {
@@ -245,15 +249,16 @@ impl FamilyReader<'_> {
                 exclusion = port.clone().err();
                 port
             }
-            Placement::Dedicated(_) => {
-                Err(Fault::new(Fault::PENDING, "the Gateway has no Service yet"))
-            }
-            Placement::NotAccepted(fault) | Placement::NotProgrammed(fault) => Err(fault.clone()),
+            Placement::Dedicated(_) => Err(ConditionError::new(
+                ConditionError::PENDING,
+                "the Gateway has no Service yet",
+            )),
+            Placement::NotAccepted(error) | Placement::NotProgrammed(error) => Err(error.clone()),
         };
-        PlacedListener {
+        ResolvedListener {
             spec: listener.clone(),
             exclusion,
-            client_validation: ClientCheck::read(self.view, self.key, self.gateway, listener),
+            client_validation: MtlsSettings::read(self.view, self.key, self.gateway, listener),
             port,
             siblings: Siblings::default(),
         }
@@ -261,14 +266,14 @@ impl FamilyReader<'_> {
 }
 
 /// Returns the DGate port that serves a listener on the shared address.
-fn shared_port(settings: &Settings, listener: &Listener) -> Result<u16, Fault> {
+fn shared_port(settings: &Settings, listener: &Listener) -> Result<u16, ConditionError> {
     let kinds = listener_kinds(listener)?;
     let Listener { port, protocol, .. } = listener;
     settings.listener_for(*port, kinds).ok_or_else(|| {
         let setting = kinds[0].setting();
         let advice =
             format!("add one to `{setting}`, and start the controller with `--port {port}=PORT`");
-        Fault::new(
+        ConditionError::new(
             "PortUnavailable",
             format!("the gateway has no {protocol} listener for port {port}: {advice}"),
         )

@@ -4,8 +4,8 @@
 use crate::kubernetes::objects::gateway::{Listener, Reference};
 use crate::kubernetes::objects::{GATEWAY_GROUP, ObjectKey, ObjectKind};
 use crate::kubernetes::settings::ListenerKind;
-use crate::kubernetes::translate::gateway_api::certificates::{BackendIdentity, ClientCheck};
-use crate::kubernetes::translate::verdict::{Condition, Fault};
+use crate::kubernetes::translate::gateway_api::certificates::{BackendIdentity, MtlsSettings};
+use crate::kubernetes::translate::verdict::ConditionError;
 use crate::resource::{Resource, ResourceKey};
 use dgate_model::resource::Kind;
 use serde_json::json;
@@ -24,25 +24,26 @@ pub(crate) struct Parent {
     /// The same as `key` for a Gateway.
     pub(crate) gateway: ObjectKey,
     /// Why the `Accepted` condition is false, or `None` if it is true.
-    pub(crate) accepted: Condition,
+    pub(crate) rejection: Option<ConditionError>,
     /// Why the `Programmed` condition is false, or `None` if it is true.
-    pub(crate) programmed: Condition,
+    pub(crate) programming_error: Option<ConditionError>,
     /// The dedicated addresses, or `None` if the shared address is used.
     pub(crate) dedicated_addresses: Option<Vec<String>>,
     pub(crate) identity: BackendIdentity,
-    pub(crate) listeners: Vec<PlacedListener>,
+    pub(crate) listeners: Vec<ResolvedListener>,
     /// The objects that contain the Gateway's CAs and client certificate.
     pub(crate) inputs: BTreeSet<ObjectKey>,
 }
 
+/// A Gateway listener with its assigned DGate port and the results of conflict detection.
 #[derive(PartialEq)]
-pub(crate) struct PlacedListener {
+pub(crate) struct ResolvedListener {
     pub(crate) spec: Listener,
     /// Why the listener is excluded: an unsupported protocol, an unavailable port or a conflict.
-    pub(crate) exclusion: Condition,
-    pub(crate) client_validation: Option<ClientCheck>,
+    pub(crate) exclusion: Option<ConditionError>,
+    pub(crate) client_validation: Option<MtlsSettings>,
     /// The assigned DGate listener port.
-    pub(crate) port: Result<u16, Fault>,
+    pub(crate) port: Result<u16, ConditionError>,
     pub(crate) siblings: Siblings,
 }
 
@@ -51,24 +52,24 @@ pub(crate) struct PlacedListener {
 pub(crate) struct Siblings {
     pub(crate) exist: bool,
     /// The more specific hostnames that take precedence over this listener.
-    pub(crate) narrower: Vec<String>,
+    pub(crate) more_specific_hosts: Vec<String>,
     /// Whether a broader listener would receive this listener's hosts in its absence.
-    pub(crate) has_wider: bool,
+    pub(crate) has_broader_listener: bool,
     /// Whether this HTTPS listener shares hosts with another HTTPS listener.
     pub(crate) overlap: bool,
 }
 
-impl PlacedListener {
+impl ResolvedListener {
     /// Returns why the listener's `Accepted` condition is false, or `None` if it is true.
-    pub(crate) fn accepted(&self) -> Condition {
+    pub(crate) fn rejection(&self) -> Option<ConditionError> {
         self.exclusion
             .clone()
             .or_else(|| self.client_validation.as_ref()?.rejection())
     }
 
     /// Returns the port on which the listener's routes are served.
-    pub(crate) fn served_port(&self) -> Result<u16, Fault> {
-        self.accepted().map_or_else(|| self.port.clone(), Err)
+    pub(crate) fn served_port(&self) -> Result<u16, ConditionError> {
+        self.rejection().map_or_else(|| self.port.clone(), Err)
     }
 
     /// Returns the listener's hostname as a domain or stream pattern.
@@ -106,7 +107,9 @@ impl PlacedListener {
 }
 
 /// Returns the kinds of DGate listener that can serve a Gateway listener, in order of preference.
-pub(crate) fn listener_kinds(listener: &Listener) -> Result<&'static [ListenerKind], Fault> {
+pub(crate) fn listener_kinds(
+    listener: &Listener,
+) -> Result<&'static [ListenerKind], ConditionError> {
     match listener.protocol.as_str() {
         "HTTP" => Ok(&[ListenerKind::Http]),
         "HTTPS" => Ok(&[ListenerKind::Https]),
@@ -115,7 +118,7 @@ pub(crate) fn listener_kinds(listener: &Listener) -> Result<&'static [ListenerKi
         other => {
             let message =
                 format!("the protocol `{other}` is not supported: use HTTP, HTTPS, TLS or TCP");
-            Err(Fault::new("UnsupportedProtocol", message))
+            Err(ConditionError::new("UnsupportedProtocol", message))
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Reads listener assignments from the Services of Gateways with a dedicated address.
 //!
+//! Each port of such a Service targets one of the *spare* DGate listeners reserved by `--gateway-ports`. The *release* Service is the one installed by Helm, and a `family` is a Gateway followed by its ListenerSets.
+//!
 //! The Services' `targetPort` fields are the single source of truth, so all pods serve a Gateway on
 //! the same listeners.
 
@@ -8,7 +10,7 @@ use super::parent::{Parent, listener_kinds};
 use crate::kubernetes::objects::gateway::{Infrastructure, Listener};
 use crate::kubernetes::objects::{Object, ObjectKey, ObjectKind, Spec};
 use crate::kubernetes::settings::{ListenerKind, Settings};
-use crate::kubernetes::translate::verdict::Fault;
+use crate::kubernetes::translate::verdict::ConditionError;
 use crate::kubernetes::translate::view::StoreView;
 use crate::resource::unique_name;
 use serde_json::json;
@@ -20,7 +22,7 @@ const READABLE_LENGTH: usize = 46;
 
 /// A Service port that targets a DGate listener.
 #[derive(Clone, PartialEq)]
-pub(crate) struct ListenerUse {
+pub(crate) struct ServicePortRef {
     pub(crate) service: ObjectKey,
     pub(crate) port: u16,
 }
@@ -42,7 +44,7 @@ pub(crate) struct GatewayServices {
     pub(crate) retained: BTreeSet<ObjectKey>,
     /// The Service ports that target each listener. If there are several, the first one keeps the
     /// listener.
-    pub(crate) uses: BTreeMap<u16, Vec<ListenerUse>>,
+    pub(crate) ports_by_listener: BTreeMap<u16, Vec<ServicePortRef>>,
 }
 
 /// Returns the key of a Gateway's Service. The name depends on the UID, so a new internal Gateway
@@ -99,12 +101,12 @@ impl GatewayServices {
             }
             for port in &service.ports {
                 if let Some(listener) = port.target_number() {
-                    let listener_use = ListenerUse {
+                    let listener_use = ServicePortRef {
                         service: key.clone(),
                         port: port.port,
                     };
                     services
-                        .uses
+                        .ports_by_listener
                         .entry(listener)
                         .or_default()
                         .push(listener_use);
@@ -115,14 +117,17 @@ impl GatewayServices {
     }
 
     /// Assigns the Service's current listeners and addresses to a Gateway and its ListenerSets.
-    pub(super) fn place(
+    pub(super) fn assign_listeners(
         &mut self,
         view: &StoreView<'_>,
         desired: DesiredService,
         family: &mut [Parent],
     ) {
         let addresses = desired.usable_addresses(view);
-        for parent in family.iter_mut().filter(|parent| parent.accepted.is_none()) {
+        for parent in family
+            .iter_mut()
+            .filter(|parent| parent.rejection.is_none())
+        {
             for listener in parent
                 .listeners
                 .iter_mut()
@@ -130,8 +135,10 @@ impl GatewayServices {
             {
                 let port = self.listener_for(view, &desired, &listener.spec);
                 listener.port = port.and_then(|port| addresses.clone().map(|_| port));
-                if let Err(fault) = &listener.port {
-                    parent.programmed.get_or_insert_with(|| fault.clone());
+                if let Err(error) = &listener.port {
+                    parent
+                        .programming_error
+                        .get_or_insert_with(|| error.clone());
                 }
             }
             parent.dedicated_addresses = Some(addresses.clone().unwrap_or_default());
@@ -139,22 +146,26 @@ impl GatewayServices {
         self.desired.push(desired);
     }
 
+    /// Returns the DGate port that the Service assigns to a Gateway listener, or the reason that there is none.
     fn listener_for(
         &self,
         view: &StoreView<'_>,
         desired: &DesiredService,
         listener: &Listener,
-    ) -> Result<u16, Fault> {
+    ) -> Result<u16, ConditionError> {
         let settings = view.settings;
         let kinds = listener_kinds(listener)?;
         let port = listener.port;
-        let exclusive_use = [ListenerUse {
+        let exclusive_use = [ServicePortRef {
             service: desired.key.clone(),
             port,
         }];
         // Require exclusive use, because a listener targeted by two Services would be reachable on
         // both addresses.
-        if let Some((&found, _)) = self.uses.iter().find(|(_, uses)| **uses == exclusive_use)
+        if let Some((&found, _)) = self
+            .ports_by_listener
+            .iter()
+            .find(|(_, ports)| **ports == exclusive_use)
             && settings.is_spare(found)
             && settings.has_listener(found, kinds)
         {
@@ -163,7 +174,7 @@ impl GatewayServices {
         if let Some(release) = &settings.release_service
             && view.get(release).is_none()
         {
-            return Err(Fault::new(
+            return Err(ConditionError::new(
                 "Invalid",
                 format!("{release} does not exist: correct `--publish-service`"),
             ));
@@ -171,16 +182,16 @@ impl GatewayServices {
         let kind = desired.ports.get(&port).copied().unwrap_or(kinds[0]);
         if settings
             .spare_listeners(kind)
-            .all(|spare| self.uses.contains_key(&spare))
+            .all(|spare| self.ports_by_listener.contains_key(&spare))
         {
             let message = format!(
                 "no spare listener is left for port {port}: add one to `{}`, within `--gateway-ports`",
                 kind.setting()
             );
-            return Err(Fault::new("NoResources", message));
+            return Err(ConditionError::new("NoResources", message));
         }
-        Err(Fault::new(
-            Fault::PENDING,
+        Err(ConditionError::new(
+            ConditionError::PENDING,
             format!("{} does not have port {port} yet", desired.key),
         ))
     }
@@ -189,13 +200,13 @@ impl GatewayServices {
 impl DesiredService {
     /// Returns the Service's addresses if they are safe to serve on. Some load balancers ignore
     /// `loadBalancerIP` and may assign a public address instead.
-    fn usable_addresses(&self, view: &StoreView<'_>) -> Result<Vec<String>, Fault> {
+    fn usable_addresses(&self, view: &StoreView<'_>) -> Result<Vec<String>, ConditionError> {
         let service = &self.key;
         if view.is_stalled(service) {
             let message = format!(
                 "{service} is missing the `infrastructure` metadata and may be public: see the controller log"
             );
-            return Err(Fault::new("Invalid", message));
+            return Err(ConditionError::new("Invalid", message));
         }
         let addresses = match view.spec(service) {
             Some(Spec::Service(current)) => current.addresses.clone(),
@@ -208,7 +219,7 @@ impl DesiredService {
             let message = format!(
                 "{service} was assigned the shared address {shared}: check its annotations"
             );
-            return Err(Fault::new(NOT_USABLE, message));
+            return Err(ConditionError::new(NOT_USABLE, message));
         }
         let Some(requested) = &self.address else {
             return Ok(addresses);
@@ -220,11 +231,11 @@ impl DesiredService {
             return Ok(addresses);
         }
         let reason = if addresses.is_empty() {
-            Fault::NO_ADDRESS
+            ConditionError::NO_ADDRESS
         } else {
             NOT_USABLE
         };
-        Err(Fault::new(
+        Err(ConditionError::new(
             reason,
             format!(
                 "the load balancer has not assigned {requested} to {service}: see the Service's events"
