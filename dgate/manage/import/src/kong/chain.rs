@@ -22,6 +22,7 @@ pub(super) enum Level {
     Route,
 }
 
+/// A DGate plugin entry, and the level at which its Kong plugin was declared.
 #[derive(Clone, PartialEq)]
 pub(super) struct Step {
     pub(super) plugin: Value,
@@ -29,11 +30,13 @@ pub(super) struct Step {
 }
 
 impl Step {
+    /// Whether the plugin generates the response instead of the upstream.
     pub(super) fn responds(&self) -> bool {
         matches!(self.plugin["name"].as_str(), Some("mock" | "redirect"))
     }
 }
 
+/// One route's plugins, in execution order.
 #[derive(Default)]
 pub(super) struct Chain {
     pub(super) steps: Vec<Step>,
@@ -65,6 +68,7 @@ struct Instance<'a> {
     translation: Translation,
 }
 
+/// All translated plugin instances, from which each route's chain is selected.
 pub(super) struct Chains<'a> {
     kong_config: &'a KongConfig,
     /// All plugin instances, most specific first.
@@ -170,7 +174,7 @@ impl<'a> Chains<'a> {
         };
         for (position, mut selection) in selections.into_iter().enumerate() {
             if !has_auth {
-                selection.for_consumers.clear();
+                selection.consumer_overrides.clear();
             }
             builder.add(&selection);
             if last_auth == Some(position) {
@@ -201,35 +205,36 @@ fn block_duplicates(instances: &mut [Instance]) {
 
 /// The instances of one plugin that can run on a route.
 struct ApplicableInstances<'a> {
-    general: Option<&'a Instance<'a>>,
-    /// Instances that override `general` for a consumer or consumer group.
-    for_consumers: Vec<&'a Instance<'a>>,
+    /// The most specific instance that is not scoped to a consumer.
+    default_instance: Option<&'a Instance<'a>>,
+    /// Instances that override `default_instance` for a consumer or consumer group.
+    consumer_overrides: Vec<&'a Instance<'a>>,
 }
 
 impl<'a> ApplicableInstances<'a> {
     fn new(instances: &[&'a Instance<'a>]) -> Self {
-        let mut for_consumers = Vec::new();
+        let mut consumer_overrides = Vec::new();
         let mut seen_consumers = BTreeSet::new();
         for &instance in instances {
             let scope = instance.plugin.scope;
             if !scope.is_for_consumers() {
                 return Self {
-                    general: Some(instance),
-                    for_consumers,
+                    default_instance: Some(instance),
+                    consumer_overrides,
                 };
             }
             if scope.is_for_group || seen_consumers.insert(scope.consumer) {
-                for_consumers.push(instance);
+                consumer_overrides.push(instance);
             }
         }
         Self {
-            general: None,
-            for_consumers,
+            default_instance: None,
+            consumer_overrides,
         }
     }
 
     fn is_auth(&self) -> bool {
-        self.general
+        self.default_instance
             .is_some_and(|instance| instance.translation.is_auth)
     }
 }
@@ -245,7 +250,7 @@ fn order_auth_plugins(selections: &mut [ApplicableInstances]) {
         .iter()
         .rposition(ApplicableInstances::is_auth)
         .map_or(0, |last| last + 1);
-    selections[first..end].sort_by_key(|selection| match selection.general {
+    selections[first..end].sort_by_key(|selection| match selection.default_instance {
         Some(Instance { translation, .. })
             if translation.is_auth && translation.anonymous.is_none() =>
         {
@@ -259,7 +264,7 @@ fn order_auth_plugins(selections: &mut [ApplicableInstances]) {
 /// required.
 fn anonymous_consumers(selections: &[ApplicableInstances]) -> Vec<usize> {
     let auth_plugins = selections.iter().filter(|selection| selection.is_auth());
-    let anonymous_consumers = auth_plugins.map(|auth| auth.general?.translation.anonymous);
+    let anonymous_consumers = auth_plugins.map(|auth| auth.default_instance?.translation.anonymous);
     anonymous_consumers
         .collect::<Option<_>>()
         .unwrap_or_default()
@@ -275,7 +280,11 @@ struct ChainBuilder<'a> {
 
 impl ChainBuilder<'_> {
     fn add(&mut self, selection: &ApplicableInstances) {
-        for instance in selection.general.iter().chain(&selection.for_consumers) {
+        for instance in selection
+            .default_instance
+            .iter()
+            .chain(&selection.consumer_overrides)
+        {
             let scope = instance.plugin.scope;
             let is_on_route = scope.route.is_some() && scope.consumer.is_none();
             let warnings = instance.translation.warnings.iter();
@@ -290,7 +299,7 @@ impl ChainBuilder<'_> {
         let Some(Instance {
             plugin,
             translation,
-        }) = selection.general
+        }) = selection.default_instance
         else {
             return;
         };
@@ -321,10 +330,11 @@ impl ChainBuilder<'_> {
         self.push(entry("request-transform", config), Level::Global);
     }
 
+    /// Translates consumer-scoped `request-termination` by putting each consumer in a group that an `acl` plugin denies.
     fn deny_terminated_consumers(&mut self, selection: &ApplicableInstances) {
         let mut groups = Vec::new();
         let mut level = Level::Global;
-        for Instance { plugin, .. } in &selection.for_consumers {
+        for Instance { plugin, .. } in &selection.consumer_overrides {
             let Some(position) = plugin
                 .scope
                 .consumer
@@ -345,15 +355,16 @@ impl ChainBuilder<'_> {
         }
     }
 
+    /// Adds one `rate-limit` plugin per time window. Consumer-scoped limits are stored in consumer metadata and read through `limit_from`.
     fn add_limits(&mut self, selection: &ApplicableInstances) {
-        let limit_of = |instance: &Instance| instance.translation.limit.clone();
+        let instance_limit = |instance: &Instance| instance.translation.limit.clone();
         let mut consumer_limits = Vec::new();
-        for instance in &selection.for_consumers {
-            consumer_limits.extend(instance.plugin.scope.consumer.zip(limit_of(instance)));
+        for instance in &selection.consumer_overrides {
+            consumer_limits.extend(instance.plugin.scope.consumer.zip(instance_limit(instance)));
         }
-        let general = selection
-            .general
-            .and_then(|instance| Some((instance.plugin, limit_of(instance)?)));
+        let default_instance = selection
+            .default_instance
+            .and_then(|instance| Some((instance.plugin, instance_limit(instance)?)));
         let mut remaining_windows = Vec::from_iter(
             consumer_limits
                 .iter()
@@ -361,7 +372,7 @@ impl ChainBuilder<'_> {
         );
         remaining_windows.sort_unstable();
         remaining_windows.dedup();
-        if let Some((plugin, limit)) = &general {
+        if let Some((plugin, limit)) = &default_instance {
             self.hide_limit_headers(limit, declaration_level(plugin));
             let zone = self.zone(plugin, limit);
             for (seconds, amount) in &limit.windows {
@@ -377,9 +388,10 @@ impl ChainBuilder<'_> {
         let Some((_, first)) = consumer_limits.first() else {
             return;
         };
-        if general.is_none() {
+        if default_instance.is_none() {
             self.hide_limit_headers(first, Level::Global);
         }
+        // These windows limit only specific consumers, so all other consumers are unlimited.
         for seconds in remaining_windows {
             let mut config = first.config(seconds, &Limit::unlimited(seconds), true);
             config["by"] = json!("consumer");
@@ -399,8 +411,9 @@ impl ChainBuilder<'_> {
         self.push(entry("response-transform", config), level);
     }
 
+    /// Stores each consumer's limit for one window in its metadata, and returns the field name.
     fn store_limits(&mut self, seconds: i64, consumer_limits: &[(usize, Limit)]) -> String {
-        let amount_of = |limit: &Limit| {
+        let window_limit = |limit: &Limit| {
             limit
                 .windows
                 .get(&seconds)
@@ -409,7 +422,7 @@ impl ChainBuilder<'_> {
         };
         let amounts = consumer_limits
             .iter()
-            .map(|(consumer, limit)| (*consumer, amount_of(limit)));
+            .map(|(consumer, limit)| (*consumer, window_limit(limit)));
         self.consumers
             .store_limits(&plugins::duration(seconds), amounts.collect())
     }

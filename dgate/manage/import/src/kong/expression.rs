@@ -35,7 +35,9 @@ pub(super) fn read(
     let mut parser = Parser {
         rest: route.required_string("expression")?,
     };
-    let parsed = parser.any_of(0).filter(|_| parser.rest.trim().is_empty());
+    let parsed = parser
+        .parse_expression(0)
+        .filter(|_| parser.rest.trim().is_empty());
     // An empty comparison represents an untranslatable expression.
     let alternatives = parsed.unwrap_or_else(|| vec![vec![Comparison::default()]]);
     let rank = Rank {
@@ -51,7 +53,7 @@ pub(super) fn read(
             rank,
         };
         for comparison in &comparisons {
-            is_complete &= narrow(&mut rule, comparison, strips_path).is_some();
+            is_complete &= apply_comparison(&mut rule, comparison, strips_path).is_some();
         }
         if !rules
             .iter_mut()
@@ -92,7 +94,7 @@ fn merge_methods(earlier: &mut Rule, later: &Rule) -> bool {
 
 /// Adds a comparison to a rule. Returns `None` if it is untranslatable, in which case the rule
 /// matches a superset.
-fn narrow(rule: &mut Rule, comparison: &Comparison, strips_path: bool) -> Option<()> {
+fn apply_comparison(rule: &mut Rule, comparison: &Comparison, strips_path: bool) -> Option<()> {
     let Comparison {
         field,
         operator,
@@ -122,10 +124,10 @@ fn narrow(rule: &mut Rule, comparison: &Comparison, strips_path: bool) -> Option
     }
     match (field.as_str(), operator.as_str()) {
         ("http.path", _) if rule.path == PathRule::any() => {
-            return narrow_path(&mut rule.path, operator, value, strips_path);
+            return apply_path_comparison(&mut rule.path, operator, value, strips_path);
         }
         ("lower http.path", _) if rule.path == PathRule::any() && !strips_path => {
-            rule.path = path_in_any_case(operator, value)?;
+            rule.path = case_insensitive_path(operator, value)?;
         }
         ("http.method", "==") if conditions.methods.is_empty() => {
             conditions.methods.push(value.clone())
@@ -153,7 +155,12 @@ fn narrow(rule: &mut Rule, comparison: &Comparison, strips_path: bool) -> Option
     Some(())
 }
 
-fn narrow_path(rule: &mut PathRule, operator: &str, value: &str, strips_path: bool) -> Option<()> {
+fn apply_path_comparison(
+    rule: &mut PathRule,
+    operator: &str,
+    value: &str,
+    strips_path: bool,
+) -> Option<()> {
     let is_anchored = value.starts_with('^') && regex::enclosed(value) == value;
     let path = match operator {
         "==" if value.starts_with('/') => Ok(PathRule::exact(value)),
@@ -171,13 +178,13 @@ fn narrow_path(rule: &mut PathRule, operator: &str, value: &str, strips_path: bo
     (is_translated && (matches_start || !strips_path)).then_some(())
 }
 
-fn path_in_any_case(operator: &str, value: &str) -> Option<PathRule> {
+fn case_insensitive_path(operator: &str, value: &str) -> Option<PathRule> {
     // An uppercase letter can never match `lower(http.path)`.
     if value.contains(char::is_uppercase) {
         return None;
     }
     let mut path = PathRule::any();
-    narrow_path(&mut path, operator, value, false)?;
+    apply_path_comparison(&mut path, operator, value, false)?;
     Some(PathRule::Regex(format!("(?i:{})", path.to_regex())))
 }
 
@@ -224,16 +231,16 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn any_of(&mut self, depth: usize) -> Option<Alternatives> {
-        let mut alternatives = self.operand(depth)?;
+    fn parse_expression(&mut self, depth: usize) -> Option<Alternatives> {
+        let mut alternatives = self.parse_operand(depth)?;
         let mut operators = Vec::new();
         loop {
-            if self.skip("||") {
+            if self.consume("||") {
                 operators.push("||");
-                alternatives.extend(self.operand(depth)?);
-            } else if self.skip("&&") {
+                alternatives.extend(self.parse_operand(depth)?);
+            } else if self.consume("&&") {
                 operators.push("&&");
-                alternatives = conjunction(&alternatives, &self.operand(depth)?);
+                alternatives = conjunction(&alternatives, &self.parse_operand(depth)?);
             } else {
                 return Some(alternatives);
             }
@@ -249,17 +256,17 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn operand(&mut self, depth: usize) -> Option<Alternatives> {
+    fn parse_operand(&mut self, depth: usize) -> Option<Alternatives> {
         if depth > MAX_DEPTH {
             return None;
         }
-        if self.skip("!") {
-            self.operand(depth + 1)?;
+        if self.consume("!") {
+            self.parse_operand(depth + 1)?;
             return Some(vec![vec![Comparison::default()]]);
         }
-        if self.skip("(") {
-            let inner = self.any_of(depth + 1)?;
-            return self.skip(")").then_some(inner);
+        if self.consume("(") {
+            let inner = self.parse_expression(depth + 1)?;
+            return self.consume(")").then_some(inner);
         }
         let field = self.field()?;
         let operators = [
@@ -267,7 +274,7 @@ impl<'a> Parser<'a> {
         ];
         let operator = operators
             .into_iter()
-            .find(|operator| self.skip(operator))?
+            .find(|operator| self.consume(operator))?
             .to_owned();
         let value = self.value()?;
         Some(vec![vec![Comparison {
@@ -281,20 +288,20 @@ impl<'a> Parser<'a> {
     /// `lower http.path`.
     fn field(&mut self) -> Option<String> {
         let mut words = vec![self.word()];
-        while self.skip("(") {
+        while self.consume("(") {
             words.push(self.word());
         }
-        let is_complete = (1..words.len()).all(|_| self.skip(")"));
+        let is_complete = (1..words.len()).all(|_| self.consume(")"));
         is_complete.then(|| words.join(" "))
     }
 
     fn value(&mut self) -> Option<String> {
-        if self.skip("r#\"") {
+        if self.consume("r#\"") {
             let (text, rest) = self.rest.split_once("\"#")?;
             self.rest = rest;
             return Some(text.to_owned());
         }
-        if !self.skip("\"") {
+        if !self.consume("\"") {
             return Some(self.word().to_owned());
         }
         let mut text = String::new();
@@ -317,7 +324,7 @@ impl<'a> Parser<'a> {
         &text[..text.len() - self.rest.len()]
     }
 
-    fn skip(&mut self, token: &str) -> bool {
+    fn consume(&mut self, token: &str) -> bool {
         let Some(rest) = self.rest.trim_start().strip_prefix(token) else {
             return false;
         };

@@ -1,5 +1,6 @@
-//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream
-//! path as Kong.
+//! Converts a Kong route path into DGate patterns, with rewrites that produce the same upstream path as Kong.
+//!
+//! Kong matches string prefixes, whereas DGate strips whole segments. One Kong path can therefore need several variants with different rewrites. For example, stripping `/a` needs one variant for `/a/b` and another for `/ab`.
 
 use super::rules::PathRule;
 use crate::regex;
@@ -19,10 +20,11 @@ pub(super) struct PathHandling<'a> {
     pub(super) replacement: Option<&'a str>,
 }
 
+/// How a route derives the upstream path from the request path.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Action {
+pub(super) enum PathAction {
     Keep,
-    /// All paths of a route must strip the same number of segments.
+    /// Removes this many leading segments. The count must be the same for all paths of a route.
     Strip {
         segments: usize,
     },
@@ -34,7 +36,7 @@ pub(super) enum Action {
     Reject(Value),
 }
 
-/// Which paths a branch can match, relative to its literal prefix.
+/// Which paths a variant can match, relative to its literal prefix.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum MatchExtent {
     Exact,
@@ -45,42 +47,44 @@ pub(super) enum MatchExtent {
     Any,
 }
 
+/// DGate path patterns that share one rewrite.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Branch {
+pub(super) struct PathVariant {
     pub(super) patterns: Vec<String>,
-    pub(super) start: String,
+    /// The literal text that every matching path starts with.
+    pub(super) literal_prefix: String,
     pub(super) extent: MatchExtent,
-    pub(super) action: Action,
+    pub(super) action: PathAction,
 }
 
-impl Branch {
+impl PathVariant {
     pub(super) fn is_regex(&self) -> bool {
         self.patterns.iter().any(|pattern| pattern.starts_with('~'))
     }
 
-    /// Creates a branch that matches the same paths as `path`.
-    pub(super) fn new(path: &PathRule, action: Action) -> Self {
+    /// Creates a variant that matches the same paths as `path`.
+    pub(super) fn new(path: &PathRule, action: PathAction) -> Self {
         match path {
             PathRule::Regex(regex) => Self::from_regex(regex, action),
             PathRule::Exact(text) => Self {
                 patterns: vec![text.clone()],
-                start: text.clone(),
+                literal_prefix: text.clone(),
                 extent: MatchExtent::Exact,
                 action,
             },
             PathRule::Prefix(text) => Self {
                 patterns: prefix_patterns(text),
-                start: text.clone(),
+                literal_prefix: text.clone(),
                 extent: MatchExtent::Any,
                 action,
             },
         }
     }
 
-    fn from_regex(regex: &str, action: Action) -> Self {
+    fn from_regex(regex: &str, action: PathAction) -> Self {
         Self {
             patterns: vec![format!("~^{regex}")],
-            start: regex::split_literal(regex).0,
+            literal_prefix: regex::split_literal(regex).0,
             extent: MatchExtent::Any,
             action,
         }
@@ -99,99 +103,103 @@ fn prefix_patterns(text: &str) -> Vec<String> {
     vec![format!("{text}/**"), format!("{text}{{{REST}}}/**")]
 }
 
-/// Returns the branches for a path. If several match a request, the first must take precedence.
-pub(super) fn branches(path: &PathRule, handling: &PathHandling) -> Vec<Branch> {
+/// Returns the variants for a path. If several match a request, the first must take precedence.
+pub(super) fn path_variants(path: &PathRule, handling: &PathHandling) -> Vec<PathVariant> {
     let base = handling.base;
     if let Some(replacement) = handling.replacement {
-        return vec![Branch::new(path, Action::Replace(replacement.to_owned()))];
+        return vec![PathVariant::new(
+            path,
+            PathAction::Replace(replacement.to_owned()),
+        )];
     }
     if handling.is_v1 && !base.ends_with('/') {
-        return vec![v1_branch(path, handling)];
+        return vec![v1_variant(path, handling)];
     }
     if *path == PathRule::any() {
-        let mut branches = vec![Branch::new(path, Action::Keep)];
+        let mut path_variants = vec![PathVariant::new(path, PathAction::Keep)];
         // For `/` alone, Kong adds no slash to the base.
         if !base.ends_with('/') {
-            branches.insert(
+            path_variants.insert(
                 0,
-                Branch::new(
+                PathVariant::new(
                     &PathRule::Exact("/".into()),
-                    Action::Replace(base.to_owned()),
+                    PathAction::Replace(base.to_owned()),
                 ),
             );
         }
-        return branches;
+        return path_variants;
     }
     match path {
-        _ if !handling.strips_path => vec![Branch::new(path, Action::Keep)],
-        PathRule::Regex(regex) => stripped_regex(regex, base.trim_end_matches('/')),
-        PathRule::Prefix(text) if !text.ends_with('/') => stripped_prefix(text),
-        PathRule::Prefix(text) | PathRule::Exact(text) => vec![Branch::new(path, strip(text))],
+        _ if !handling.strips_path => vec![PathVariant::new(path, PathAction::Keep)],
+        PathRule::Regex(regex) => strip_regex_variants(regex, base.trim_end_matches('/')),
+        PathRule::Prefix(text) if !text.ends_with('/') => strip_prefix_variants(text),
+        PathRule::Prefix(text) | PathRule::Exact(text) => vec![PathVariant::new(path, strip(text))],
     }
 }
 
-fn strip(text: &str) -> Action {
+fn strip(text: &str) -> PathAction {
     let segments = text.trim_end_matches('/').matches('/').count();
-    Action::Strip { segments }
+    PathAction::Strip { segments }
 }
 
-fn stripped_prefix(text: &str) -> Vec<Branch> {
-    let subpaths = Branch {
+fn strip_prefix_variants(text: &str) -> Vec<PathVariant> {
+    let subpaths = PathVariant {
         patterns: vec![format!("{text}/**")],
-        start: text.to_owned(),
+        literal_prefix: text.to_owned(),
         extent: MatchExtent::Segments,
         action: strip(text),
     };
     let regex = format!("{}(?<{REST}>[^/].*)", regex::escape(text));
-    let partial_segment = Branch {
+    let partial_segment = PathVariant {
         extent: MatchExtent::LongerSegment,
-        ..Branch::from_regex(&regex, Action::Append(format!("/{{{REST}}}")))
+        ..PathVariant::from_regex(&regex, PathAction::Append(format!("/{{{REST}}}")))
     };
     vec![subpaths, partial_segment]
 }
 
-fn stripped_regex(regex: &str, base: &str) -> Vec<Branch> {
+fn strip_regex_variants(regex: &str, base: &str) -> Vec<PathVariant> {
     if regex::ends_with_anchor(regex) {
         let slash = if base.is_empty() || regex.ends_with("/$") {
             "/"
         } else {
             ""
         };
-        return vec![Branch::from_regex(
+        return vec![PathVariant::from_regex(
             regex,
-            Action::Replace(format!("{base}{slash}")),
+            PathAction::Replace(format!("{base}{slash}")),
         )];
     }
-    let rest = unused_name(regex);
-    let appended = Action::Append(format!("/{{{rest}}}"));
-    let general = Branch::from_regex(&format!("{regex}/?(?<{rest}>.*)"), appended);
+    let rest = unused_group_name(regex);
+    let appended = PathAction::Append(format!("/{{{rest}}}"));
+    let general = PathVariant::from_regex(&format!("{regex}/?(?<{rest}>.*)"), appended);
     if base.is_empty() || regex.ends_with('/') {
         return vec![general];
     }
     // If nothing follows the match, the base gets no slash.
-    let segment_aligned = Branch::from_regex(
+    let segment_aligned = PathVariant::from_regex(
         &format!("{regex}(?<{rest}>/.*)?$"),
-        Action::Replace(format!("{base}{{{rest}}}")),
+        PathAction::Replace(format!("{base}{{{rest}}}")),
     );
     vec![segment_aligned, general]
 }
 
-fn v1_branch(path: &PathRule, handling: &PathHandling) -> Branch {
+/// Implements `path_handling: v1`, which joins the service path and the request path without a slash.
+fn v1_variant(path: &PathRule, handling: &PathHandling) -> PathVariant {
     let regex = path.to_regex();
-    let rest = unused_name(&regex);
-    let action = Action::Replace(format!("{}{{{rest}}}", handling.base));
-    let mut branch = match regex.strip_prefix('/') {
+    let rest = unused_group_name(&regex);
+    let action = PathAction::Replace(format!("{}{{{rest}}}", handling.base));
+    let mut variant = match regex.strip_prefix('/') {
         Some(after) if !handling.strips_path && !after.starts_with(['*', '?', '+', '{']) => {
-            Branch::from_regex(&format!("/(?<{rest}>{after}.*)"), action)
+            PathVariant::from_regex(&format!("/(?<{rest}>{after}.*)"), action)
         }
-        _ if !handling.strips_path => return Branch::new(path, Action::Keep),
-        _ => Branch::from_regex(&format!("{regex}(?<{rest}>.*)"), action),
+        _ if !handling.strips_path => return PathVariant::new(path, PathAction::Keep),
+        _ => PathVariant::from_regex(&format!("{regex}(?<{rest}>.*)"), action),
     };
-    branch.start = regex::split_literal(&regex).0;
-    branch
+    variant.literal_prefix = regex::split_literal(&regex).0;
+    variant
 }
 
-fn unused_name(regex: &str) -> String {
+fn unused_group_name(regex: &str) -> String {
     let mut name = REST.to_owned();
     while regex.contains(&format!("<{name}>")) {
         name.push('_');

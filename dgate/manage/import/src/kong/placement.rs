@@ -42,12 +42,12 @@ pub(super) fn assign_plugins(mut routes: Vec<RouteSteps>) -> PluginLists {
         .into_iter()
         .map(|(name, routes)| (name, take_shared(routes, Level::Service)))
         .collect();
-    let plugins_of =
+    let route_plugins =
         |route: &RouteSteps| route.steps.iter().map(|step| step.plugin.clone()).collect();
     let mut lists = PluginLists {
         global,
         services,
-        routes: routes.iter().map(plugins_of).collect(),
+        routes: routes.iter().map(route_plugins).collect(),
     };
     for (position, cors) in route_cors.into_iter().enumerate() {
         let Some(cors) = cors else {

@@ -1,7 +1,7 @@
 //! Preserves Kong's route order. A route gets a `priority` only if it may overlap a route that Kong
 //! ranks lower but DGate might prefer.
 
-use super::forwarding::{Action, Branch, MatchExtent};
+use super::forwarding::{MatchExtent, PathAction, PathVariant};
 use super::rules::{Conditions, Rank};
 use super::variables::has_variable;
 use dgate_pattern::host::DomainPattern;
@@ -13,8 +13,11 @@ pub(super) struct Entry {
     /// The position of the route in the file.
     pub(super) route: usize,
     pub(super) conditions: Conditions,
-    pub(super) branch: Branch,
+    /// The path patterns and their rewrite.
+    pub(super) variant: PathVariant,
+    /// The precedence in Kong.
     pub(super) rank: Rank,
+    /// The DGate priority needed to reproduce that precedence.
     pub(super) priority: usize,
 }
 
@@ -38,22 +41,23 @@ impl OverlapIndex {
     fn insert(&mut self, entry: &Entry, position: usize) {
         let by_host = self
             .positions
-            .entry(entry.branch.start.clone())
+            .entry(entry.variant.literal_prefix.clone())
             .or_default();
         for host in exact_hosts(entry).unwrap_or(&[String::new()]) {
             by_host.entry(host.clone()).or_default().push(position);
         }
     }
 
+    /// Returns the indices of entries whose path prefix and hosts may overlap with `entry`.
     fn candidates(&mut self, entry: &Entry) -> Result<Vec<usize>, TooManyOverlaps> {
-        let start = &entry.branch.start;
-        let shorter = start
+        let literal_prefix = &entry.variant.literal_prefix;
+        let shorter = literal_prefix
             .char_indices()
-            .filter_map(|(end, _)| self.positions.get(&start[..end]));
+            .filter_map(|(end, _)| self.positions.get(&literal_prefix[..end]));
         let longer = self
             .positions
-            .range(start.clone()..)
-            .take_while(|(other, _)| other.starts_with(start));
+            .range(literal_prefix.clone()..)
+            .take_while(|(other, _)| other.starts_with(literal_prefix));
         let mut found = Vec::new();
         for by_host in shorter.chain(longer.map(|(_, by_host)| by_host)) {
             self.comparisons += 1;
@@ -85,22 +89,22 @@ pub(super) fn remove_partial_segment_matches(
 ) -> Result<Option<usize>, TooManyOverlaps> {
     let mut retained_entries = Vec::<Entry>::new();
     let mut index = OverlapIndex::default();
-    let mut route_of_removed = None;
+    let mut affected_route = None;
     for entry in entries.drain(..).rev() {
-        if entry.branch.extent == MatchExtent::LongerSegment
+        if entry.variant.extent == MatchExtent::LongerSegment
             && !index
                 .candidates(&entry)?
                 .iter()
                 .any(|lower| may_overlap(&entry, &retained_entries[*lower]))
         {
-            route_of_removed = Some(entry.route);
+            affected_route = Some(entry.route);
             continue;
         }
         index.insert(&entry, retained_entries.len());
         retained_entries.push(entry);
     }
     entries.extend(retained_entries.into_iter().rev());
-    Ok(route_of_removed)
+    Ok(affected_route)
 }
 
 /// Assigns the priorities needed to preserve the order of `entries`, which must be Kong's order.
@@ -121,9 +125,10 @@ pub(super) fn set_priorities(entries: &mut [Entry]) -> Result<(), TooManyOverlap
     Ok(())
 }
 
+/// Whether two entries handle a request identically, so that their order does not matter.
 fn is_interchangeable(first: &Entry, other: &Entry) -> bool {
     let both_preserve_path =
-        first.branch.action == Action::Keep && other.branch.action == Action::Keep;
+        first.variant.action == PathAction::Keep && other.variant.action == PathAction::Keep;
     both_preserve_path && first.route == other.route && first.conditions == other.conditions
 }
 
@@ -134,22 +139,24 @@ fn may_overlap(first: &Entry, other: &Entry) -> bool {
     let share_method = methods.is_empty()
         || other_methods.is_empty()
         || methods.iter().any(|method| other_methods.contains(method));
-    may_share_path(&first.branch, &other.branch)
+    may_share_path(&first.variant, &other.variant)
         && share_method
         && may_share_host(&first.conditions.hosts, &other.conditions.hosts)
 }
 
-fn may_share_path(first: &Branch, other: &Branch) -> bool {
-    if first.start.len() > other.start.len() {
+fn may_share_path(first: &PathVariant, other: &PathVariant) -> bool {
+    if first.literal_prefix.len() > other.literal_prefix.len() {
         return may_share_path(other, first);
     }
-    let Some(suffix) = other.start.strip_prefix(&first.start) else {
+    let Some(suffix) = other.literal_prefix.strip_prefix(&first.literal_prefix) else {
         return false;
     };
     if suffix.is_empty() {
-        let ends_segment =
-            |branch: &Branch| matches!(branch.extent, MatchExtent::Exact | MatchExtent::Segments);
-        let continues_segment = |branch: &Branch| branch.extent == MatchExtent::LongerSegment;
+        let ends_segment = |variant: &PathVariant| {
+            matches!(variant.extent, MatchExtent::Exact | MatchExtent::Segments)
+        };
+        let continues_segment =
+            |variant: &PathVariant| variant.extent == MatchExtent::LongerSegment;
         return !(ends_segment(first) && continues_segment(other)
             || continues_segment(first) && ends_segment(other));
     }
@@ -194,35 +201,37 @@ fn wins_by_default(entry: &Entry, lower: &Entry) -> bool {
         return lower_hosts.is_empty() || are_exact(hosts) && are_wildcards;
     }
     let has_same_paths = entry
-        .branch
+        .variant
         .patterns
         .iter()
-        .zip(&lower.branch.patterns)
+        .zip(&lower.variant.patterns)
         .all(|(own_pattern, other)| own_pattern == other);
     if has_same_paths {
-        return weight(&entry.conditions) > weight(&lower.conditions);
+        return condition_rank(&entry.conditions) > condition_rank(&lower.conditions);
     }
-    has_better_path(&entry.branch, &lower.branch)
+    has_higher_path_precedence(&entry.variant, &lower.variant)
 }
 
-fn weight(conditions: &Conditions) -> (usize, bool) {
+/// Returns DGate's tie-breaker for routes with the same path. The greater value wins.
+fn condition_rank(conditions: &Conditions) -> (usize, bool) {
     let count = conditions.headers.len()
         + conditions.query.len()
         + usize::from(!conditions.clients.is_empty());
     (count, !conditions.methods.is_empty())
 }
 
-fn has_better_path(branch: &Branch, lower: &Branch) -> bool {
+/// Whether DGate's path precedence prefers `variant` over `lower`.
+fn has_higher_path_precedence(variant: &PathVariant, lower: &PathVariant) -> bool {
     if lower.extent == MatchExtent::Exact {
         return false;
     }
-    let is_longer = branch.start.len() > lower.start.len();
+    let is_longer = variant.literal_prefix.len() > lower.literal_prefix.len();
     // A prefix with a final slash has that path as a fixed pattern, which wins over all others.
-    let has_fixed_pattern = lower.patterns.contains(&lower.start);
-    match (branch.is_regex(), lower.is_regex()) {
-        (true, true) => branch.patterns[0].len() > lower.patterns[0].len(),
+    let has_fixed_pattern = lower.patterns.contains(&lower.literal_prefix);
+    match (variant.is_regex(), lower.is_regex()) {
+        (true, true) => variant.patterns[0].len() > lower.patterns[0].len(),
         (true, false) => is_longer || !has_fixed_pattern,
-        (false, true) => branch.extent == MatchExtent::Exact,
-        (false, false) => is_longer || branch.extent == MatchExtent::Exact && !has_fixed_pattern,
+        (false, true) => variant.extent == MatchExtent::Exact,
+        (false, false) => is_longer || variant.extent == MatchExtent::Exact && !has_fixed_pattern,
     }
 }

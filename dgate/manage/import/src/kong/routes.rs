@@ -1,11 +1,12 @@
-//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need
-//! different settings.
+//! Translates Kong HTTP routes. One Kong route becomes several DGate routes if its paths need different settings.
+//!
+//! Each route is expanded into *entries*: path patterns with their match conditions and rewrite. The entries are sorted in Kong's order and given priorities that preserve it. A route's entries that differ only in their patterns are then merged into one DGate route.
 
 use super::chain::{Chain, Chains, Level, Step};
 use super::consumers::Consumers;
 use super::declared::{KongConfig, Route};
 use super::entity::Entity;
-use super::forwarding::{self, Action, Branch, PathHandling};
+use super::forwarding::{self, PathAction, PathHandling, PathVariant};
 use super::placement::{self, RouteSteps};
 use super::plugins::{entry, message};
 use super::precedence::{self, Entry, TooManyOverlaps};
@@ -149,7 +150,7 @@ fn write_routes(
             fields,
             warnings: Vec::new(),
         });
-        let mut fallback = only_plugin(message(404, "no Route matched with those values"));
+        let mut fallback = single_plugin_steps(message(404, "no Route matched with those values"));
         let level = Level::Route;
         fallback
             .steps
@@ -229,6 +230,7 @@ impl SourceRoute {
         })
     }
 
+    /// Builds the DGate route and plugin list for one entry. The first entry keeps the Kong route's name and its informational warnings.
     fn output(
         &self,
         part: &Entry,
@@ -237,7 +239,7 @@ impl SourceRoute {
         draft: &mut Draft,
     ) -> (OutputRoute, RouteSteps) {
         let mut fields = match_fields(part);
-        if let Action::Reject(plugin) = &part.branch.action {
+        if let PathAction::Reject(plugin) = &part.variant.action {
             fields["name"] =
                 json!(draft.keep_name(Kind::Route, &format!("{}-other-protocols", self.name)));
             return (
@@ -245,7 +247,7 @@ impl SourceRoute {
                     fields,
                     warnings: Vec::new(),
                 },
-                only_plugin(plugin.clone()),
+                single_plugin_steps(plugin.clone()),
             );
         }
         fields["name"] = json!(if is_first {
@@ -254,8 +256,8 @@ impl SourceRoute {
             draft.reserve_name(Kind::Route, &self.name)
         });
         let service = self.service.map(|service| &mut services.all[service]);
-        let service = service.map(|service| match part.branch.action {
-            Action::Replace(_) => service.root_name(draft),
+        let service = service.map(|service| match part.variant.action {
+            PathAction::Replace(_) => service.root_name(draft),
             _ => service.name.clone(),
         });
         if let Some(service) = &service {
@@ -264,10 +266,12 @@ impl SourceRoute {
                 fields["preserve_host"] = json!(true);
             }
         }
-        match &part.branch.action {
-            Action::Strip { .. } => fields["strip_path"] = json!(true),
-            Action::Append(path) | Action::Replace(path) => fields["upstream_path"] = json!(path),
-            Action::Keep | Action::Reject(_) => {}
+        match &part.variant.action {
+            PathAction::Strip { .. } => fields["strip_path"] = json!(true),
+            PathAction::Append(path) | PathAction::Replace(path) => {
+                fields["upstream_path"] = json!(path)
+            }
+            PathAction::Keep | PathAction::Reject(_) => {}
         }
         let warnings = self
             .chain
@@ -345,6 +349,7 @@ fn is_grpc(route: &Entity) -> Result<bool, String> {
             .all(|protocol| protocol.starts_with("grpc")))
 }
 
+/// Expands the Kong route at index `position` into entries.
 fn read_entries(
     position: usize,
     kong_config: &KongConfig,
@@ -387,11 +392,11 @@ fn read_entries(
             }
             path => path,
         };
-        for branch in forwarding::branches(&path, &handling) {
+        for variant in forwarding::path_variants(&path, &handling) {
             entries.push(Entry {
                 route: position,
                 conditions: rule.conditions.clone(),
-                branch,
+                variant,
                 rank: rule.rank,
                 priority: 0,
             });
@@ -408,11 +413,11 @@ fn with_protocol_checks(entries: Vec<Entry>, sources: &BTreeMap<usize, SourceRou
             guarded_entries.push(entry);
             continue;
         };
-        let action = Action::Reject(protocol_check.rejection.clone());
+        let action = PathAction::Reject(protocol_check.rejection.clone());
         let rejection = Entry {
-            branch: Branch {
+            variant: PathVariant {
                 action,
-                ..entry.branch.clone()
+                ..entry.variant.clone()
             },
             ..entry.clone()
         };
@@ -445,7 +450,7 @@ fn needs_fallback(entries: &[Entry]) -> bool {
 }
 
 fn is_catch_all(entry: &Entry) -> bool {
-    entry.conditions == Conditions::default() && entry.branch.patterns == ["/**"]
+    entry.conditions == Conditions::default() && entry.variant.patterns == ["/**"]
 }
 
 /// Merges entries that differ only in their patterns and groups them by route, with each route's
@@ -459,26 +464,26 @@ fn merge(entries: Vec<Entry>) -> BTreeMap<usize, Vec<Entry>> {
             .filter(|part| part.conditions == entry.conditions && part.priority >= entry.priority)
         {
             entry
-                .branch
+                .variant
                 .patterns
-                .retain(|pattern| !earlier.branch.patterns.contains(pattern));
+                .retain(|pattern| !earlier.variant.patterns.contains(pattern));
         }
         let can_merge = |part: &&mut Entry| {
             part.conditions == entry.conditions
                 && part.priority == entry.priority
-                && part.branch.action == entry.branch.action
+                && part.variant.action == entry.variant.action
         };
         match parts.iter_mut().find(can_merge) {
-            Some(part) => part.branch.patterns.append(&mut entry.branch.patterns),
-            None if entry.branch.patterns.is_empty() => {}
+            Some(part) => part.variant.patterns.append(&mut entry.variant.patterns),
+            None if entry.variant.patterns.is_empty() => {}
             None => parts.push(entry),
         }
     }
     for parts in routes.values_mut() {
-        parts.sort_by_key(|part| match part.branch.action {
-            Action::Keep | Action::Strip { .. } => 0,
-            Action::Append(_) | Action::Replace(_) => 1,
-            Action::Reject(_) => 2,
+        parts.sort_by_key(|part| match part.variant.action {
+            PathAction::Keep | PathAction::Strip { .. } => 0,
+            PathAction::Append(_) | PathAction::Replace(_) => 1,
+            PathAction::Reject(_) => 2,
         });
     }
     routes
@@ -487,8 +492,8 @@ fn merge(entries: Vec<Entry>) -> BTreeMap<usize, Vec<Entry>> {
 fn match_fields(part: &Entry) -> Value {
     let conditions = &part.conditions;
     let mut fields = json!({});
-    if conditions.hosts.is_empty() || part.branch.patterns != ["/**"] {
-        fields["paths"] = json!(part.branch.patterns);
+    if conditions.hosts.is_empty() || part.variant.patterns != ["/**"] {
+        fields["paths"] = json!(part.variant.patterns);
     }
     set_list(&mut fields, "hosts", &conditions.hosts);
     set_list(&mut fields, "methods", &conditions.methods);
@@ -507,7 +512,7 @@ fn match_fields(part: &Entry) -> Value {
     fields
 }
 
-fn only_plugin(plugin: Value) -> RouteSteps {
+fn single_plugin_steps(plugin: Value) -> RouteSteps {
     let steps = vec![Step {
         plugin,
         level: Level::Route,

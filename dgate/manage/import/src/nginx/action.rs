@@ -35,7 +35,7 @@ pub(super) struct Action {
 
     /// Whether the route's prefix pattern must capture the `rest` parameter.
     pub(super) uses_rest: bool,
-    /// The capture groups of the path regex that must be named.
+    /// The capture groups of the path regex that must become named parameters.
     pub(super) used_groups: BTreeSet<usize>,
     /// The groups of host regexes that the action uses, as pairs of the regex's origin and the
     /// group number.
@@ -111,7 +111,7 @@ impl Action {
             || (self.service.is_some() && other.service.is_none())
     }
 
-    pub(super) fn changes_path_like(&self, other: &Self) -> bool {
+    pub(super) fn has_same_path_rewrite(&self, other: &Self) -> bool {
         ["strip_path", "upstream_path"]
             .iter()
             .all(|field| self.fields.get(*field) == other.fields.get(*field))
@@ -179,11 +179,14 @@ impl Action {
     /// service URL or file root.
     pub(super) fn set_path(&mut self, path: &Template, paths: &Paths) -> Option<String> {
         match (path.pieces(), path.for_paths(paths).pieces(), paths) {
+            // The path is unchanged. `PathAfter(0)` stands for the entire request path.
             ([Piece::PathAfter(0)], ..) => return Some(String::new()),
             (_, [Piece::Text(new)], Paths::Exact(old)) if new == old => return Some(String::new()),
+            // A constant prefix is prepended.
             ([Piece::Text(base), Piece::PathAfter(0)], ..) if !base.ends_with('/') => {
                 return Some(base.clone());
             }
+            // The location's prefix is kept or replaced, and the rest of the path is preserved.
             (_, [Piece::Text(start), Piece::PathAfter(_)], Paths::Prefix(prefix)) => {
                 if let Some(base) = start.strip_suffix(prefix.as_str()) {
                     return Some(base.to_owned());

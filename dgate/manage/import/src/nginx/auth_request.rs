@@ -1,5 +1,6 @@
-//! Translates nginx's `auth_request`, and the location that proxies to the authentication service,
-//! into the `forward-auth` plugin.
+//! Translates nginx's `auth_request` into the `forward-auth` plugin.
+//!
+//! nginx sends a subrequest to another location, which proxies it to the authentication service. That location provides the plugin's address and headers, and `error_page 401` provides the sign-in URL. A `SymbolicRequest` is a set of requests with nginx's evaluation state for them.
 
 use super::action::Action;
 use super::auth_variables::{copied_header, with_unset_variables};
@@ -37,7 +38,7 @@ const AUTOMATIC_HEADERS: [(&str, &str); 13] = [
 const RESPONSE_HEADER: &str = "response.header.";
 
 /// Directives in the subrequest's location that can affect the access decision.
-const DECIDING_DIRECTIVES: [&str; 7] = [
+const ACCESS_AFFECTING_DIRECTIVES: [&str; 7] = [
     "proxy_pass_request_headers",
     "if",
     "return",
@@ -47,6 +48,7 @@ const DECIDING_DIRECTIVES: [&str; 7] = [
     "limit_except",
 ];
 
+/// Adds `forward-auth` to the route's action. `scope` contains the `auth_request` directive.
 pub(super) fn add(
     request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
@@ -74,13 +76,13 @@ pub(super) fn add(
         .into_iter()
         .find(|page| page.has_arg("401"))
     {
-        let url = sign_in(&after_auth_failure(request, scope), page, action);
+        let url = sign_in_url(&after_auth_failure(request, scope), page, action);
         let url = url.map(|url| forwarded::ignoring_forwarded_headers(request, &url));
         let url = url.and_then(|url| action.render_url(&url, &request.selection.paths));
-        match url.filter(|url| has_valid_headers(url)) {
+        match url.filter(|url| has_valid_header_placeholders(url)) {
             Some(url) => {
                 config["sign_in"] = json!(url);
-                if !sends_cookies_to_login(request, scope, page) {
+                if !sign_in_passes_cookies(request, scope, page) {
                     config["sign_in_cookies"] = json!(false);
                 }
             }
@@ -112,7 +114,7 @@ fn passes_cookies(scope: &Scope<'_>, response_scope: &Scope<'_>) -> bool {
 }
 
 /// Returns whether the `error_page 401` redirect includes the service's `Set-Cookie`.
-fn sends_cookies_to_login(
+fn sign_in_passes_cookies(
     request: &SymbolicRequest<'_>,
     scope: &Scope<'_>,
     page: &Directive,
@@ -127,7 +129,10 @@ fn sends_cookies_to_login(
 }
 
 /// Returns the request state inside a location, after running its `set` directives.
-fn enter<'a>(request: &SymbolicRequest<'a>, blocks: &[&'a Directive]) -> SymbolicRequest<'a> {
+fn enter_location<'a>(
+    request: &SymbolicRequest<'a>,
+    blocks: &[&'a Directive],
+) -> SymbolicRequest<'a> {
     let mut location_request = request.clone();
     location_request.scope = request.server.scope.enter_all(blocks);
     location_request.location = blocks.last().copied();
@@ -141,7 +146,7 @@ fn enter<'a>(request: &SymbolicRequest<'a>, blocks: &[&'a Directive]) -> Symboli
     location_request
 }
 
-fn entry_for<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<&'a LocationEntry<'a>> {
+fn find_location<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<&'a LocationEntry<'a>> {
     let entry = request
         .locations
         .iter()
@@ -177,14 +182,14 @@ fn add_service(
     if uri.contains('?') {
         return Err(untranslatable("nginx does not support a query in its URI"));
     }
-    let entry =
-        entry_for(request, &uri).ok_or_else(|| untranslatable("no matching location was found"))?;
-    let mut location_request = enter(request, &entry.blocks);
+    let entry = find_location(request, &uri)
+        .ok_or_else(|| untranslatable("no matching location was found"))?;
+    let mut location_request = enter_location(request, &entry.blocks);
     let mut children = Vec::from_iter(location_request.block().children());
     if let Some(location) = next_location(&location_request) {
         children.retain(|child| child.name != "try_files");
         children.extend(location.children());
-        location_request = enter(&location_request, &[location]);
+        location_request = enter_location(&location_request, &[location]);
     }
     location_request.path = uri.as_str().into();
     location_request.query = Template::default();
@@ -232,7 +237,7 @@ fn add_service(
 /// Returns whether a directive in the subrequest's location can affect the access decision.
 fn may_affect_access(directive: &Directive) -> bool {
     let name = directive.name.as_str();
-    if DECIDING_DIRECTIVES.contains(&name) {
+    if ACCESS_AFFECTING_DIRECTIVES.contains(&name) {
         return directive.arg(0) != "on";
     }
     !directives::is_known(name)
@@ -296,7 +301,7 @@ fn find_descendants<'a>(block: &'a Directive, name: &str) -> Vec<&'a Directive> 
 
 /// Expands the sign-in URL. Untranslatable `auth_request_set` variables in its query are left
 /// empty.
-fn login_url(
+fn expand_sign_in_url(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
     url: &str,
@@ -342,27 +347,27 @@ fn after_auth_failure<'a>(request: &SymbolicRequest<'a>, scope: &Scope<'_>) -> S
 
 /// Checks that response header placeholders appear only where `sign_in` allows them: as the whole
 /// URL or in the query.
-fn has_valid_headers(url: &str) -> bool {
+fn has_valid_header_placeholders(url: &str) -> bool {
     let (base_url, _query) = url.split_once('?').unwrap_or((url, ""));
     let is_single_placeholder = url.starts_with('{') && url.find('}') == Some(url.len() - 1);
     is_single_placeholder || !base_url.contains(RESPONSE_HEADER)
 }
 
 /// Returns the URL to which `error_page 401` redirects, directly or through a location.
-fn sign_in(
+fn sign_in_url(
     request: &SymbolicRequest<'_>,
     page: &Directive,
     action: &mut Action,
 ) -> Option<Template> {
     let target = page.args.last()?;
     if !target.starts_with(['@', '/']) {
-        return login_url(request, page, target, action);
+        return expand_sign_in_url(request, page, target, action);
     }
     let blocks = match request.server.named_location(target) {
         Some(location) => vec![location],
-        None => entry_for(request, target)?.blocks.clone(),
+        None => find_location(request, target)?.blocks.clone(),
     };
-    let location_request = enter(request, &blocks);
+    let location_request = enter_location(request, &blocks);
     let Some(redirect) = location_request.block().child("return") else {
         // nginx serves the sign-in page at the original URL. A redirect must pass that URL
         // explicitly.
@@ -376,7 +381,7 @@ fn sign_in(
         [url] if url.contains("://") => url,
         _ => return None,
     };
-    login_url(&location_request, redirect, url, action)
+    expand_sign_in_url(&location_request, redirect, url, action)
 }
 
 /// Returns whether the current location is the target of an `auth_request` in this server.

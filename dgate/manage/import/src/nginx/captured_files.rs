@@ -17,8 +17,9 @@ use serde_json::json;
 /// A path split into the suffix that the files and the upstream share, and their separate prefixes.
 pub(super) struct CapturedFiles {
     /// The upstream's path prefix, which precedes `rest`.
-    pub(super) start: String,
+    pub(super) upstream_prefix: String,
     pub(super) rest: Template,
+    /// The root directory for each `try_files` entry.
     roots: Vec<String>,
 }
 
@@ -27,12 +28,12 @@ impl CapturedFiles {
     pub(super) fn find(request: &SymbolicRequest<'_>, upstream_path: &Template) -> Option<Self> {
         let lookup = request.file_lookup.as_deref()?;
         let Paths::Regex(regex) = &request.selection.paths else {
-            return Self::below_alias(lookup, &request.selection.paths, upstream_path);
+            return Self::from_alias(lookup, &request.selection.paths, upstream_path);
         };
         if *upstream_path != Template::path() {
             return None;
         }
-        let start = text_before_group(regex.source())?.to_owned();
+        let upstream_prefix = text_before_group(regex.source())?.to_owned();
         let group = Piece::Group(regex.origin().to_owned(), 1);
         let try_files = lookup.block().child("try_files")?;
         let roots = static_files::tried_files(lookup)?
@@ -40,12 +41,16 @@ impl CapturedFiles {
             .map(|file| file_root(lookup, try_files, file, &group))
             .collect::<Option<_>>()?;
         let rest = Template::from("/").followed_by(&group.into());
-        Some(Self { start, rest, roots })
+        Some(Self {
+            upstream_prefix,
+            rest,
+            roots,
+        })
     }
 
     /// Handles `alias` with `try_files $uri @app`. The `files` plugin is then added in the same way
     /// as for `root`.
-    fn below_alias(
+    fn from_alias(
         lookup: &SymbolicRequest<'_>,
         paths: &Paths,
         upstream_path: &Template,
@@ -54,14 +59,14 @@ impl CapturedFiles {
             return None;
         };
         let upstream_path = upstream_path.for_paths(paths);
-        let [Piece::Text(start), Piece::PathAfter(_)] = upstream_path.pieces() else {
+        let [Piece::Text(upstream_prefix), Piece::PathAfter(_)] = upstream_path.pieces() else {
             return None;
         };
         let mut files_action = Action::default();
         static_files::config(lookup, paths, &mut files_action).ok()??;
         files_action.fields.get("strip_path")?;
         Some(Self {
-            start: start.strip_suffix('/')?.to_owned(),
+            upstream_prefix: upstream_prefix.strip_suffix('/')?.to_owned(),
             rest: Template::from("/").followed_by(&Piece::PathAfter(prefix.len()).into()),
             roots: Vec::new(),
         })
@@ -78,21 +83,22 @@ impl CapturedFiles {
 /// Returns the text before a group that captures the rest of the path, such as `/files` for
 /// `^/files/(.*)$`.
 fn text_before_group(source: &str) -> Option<&str> {
-    let (start, group) = source
+    let (upstream_prefix, group) = source
         .strip_prefix('^')?
         .strip_suffix(")$")?
         .split_once('(')?;
     let group_closes_early = top_level_chars(group).iter().any(|(_, ch)| *ch == ')');
     if group_closes_early
         || group.starts_with('?')
-        || !is_literal_path(start)
-        || start.contains('.')
+        || !is_literal_path(upstream_prefix)
+        || upstream_prefix.contains('.')
     {
         return None;
     }
-    start.strip_suffix('/')
+    upstream_prefix.strip_suffix('/')
 }
 
+/// Returns the directory on disk for a `try_files` entry of the form `/dir/$1`. `lookup` is the request state in the location with `try_files`.
 fn file_root(
     lookup: &SymbolicRequest<'_>,
     try_files: &Directive,

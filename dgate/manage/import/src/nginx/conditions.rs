@@ -1,5 +1,7 @@
 //! Splits a set of requests by the condition of an nginx `if`, `rewrite` or `map`.
 //!
+//! A `SymbolicRequest` stands for all requests that match its `selection` of hosts, paths, methods and headers. Each `split_by_*` function narrows that selection into cases for which the predicate has a known result. It returns `None` if route conditions cannot express the split.
+//!
 //! Routes cannot negate a condition, so negation is expressed by ordering: the matching requests
 //! come first, followed by a catch-all case.
 
@@ -8,7 +10,9 @@ use super::address_patterns;
 use super::case::Case;
 use super::client_address;
 use super::expression::{Expression, any_string_matches};
-use super::field_conditions::{by_args, by_decoded_parameter, by_placeholder, by_query};
+use super::field_conditions::{
+    split_by_args, split_by_decoded_parameter, split_by_placeholder, split_by_query,
+};
 use super::host_groups;
 use super::hosts::Host;
 use super::methods;
@@ -26,7 +30,7 @@ pub(super) const RAW_PATH: &str = "sent path";
 
 /// Prefixes a variable such as `arg_page` to test the decoded parameter, as a route's `query` field
 /// does.
-pub(super) const DECODED: &str = "decoded ";
+pub(super) const DECODED_PREFIX: &str = "decoded ";
 
 /// Splits requests by a predicate on a variable. Returns `None` if routes cannot express it.
 pub(super) fn split<'a>(
@@ -35,34 +39,35 @@ pub(super) fn split<'a>(
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     let mut cases = match variable {
-        "scheme" | "https" | "server_port" => by_port(request, variable, predicate),
+        "scheme" | "https" | "server_port" => split_by_port(request, variable, predicate),
         "ssl_protocol" if !matches!(predicate, Predicate::Matches(_)) => {
             let compares_version = matches!(predicate, Predicate::Equals(text) if !text.is_empty());
             if compares_version {
                 return None;
             }
-            by_port(request, "https", predicate)
+            split_by_port(request, "https", predicate)
         }
         "is_args" if request.query.pieces() == [Piece::Query] => {
-            by_question_mark(request, predicate)?
+            split_by_question_mark(request, predicate)?
         }
         "invalid_referer" => referers::split(request, predicate)?,
         // `SymbolicRequest::variable` only approximates these variables.
         "is_args" | "binary_remote_addr" | "proxy_add_x_forwarded_for" | "proxy_protocol_addr" => {
             return None;
         }
-        _ if variable.starts_with(DECODED) => {
-            by_decoded_parameter(request, variable.split_once('_')?.1, predicate)?
+        _ if variable.starts_with(DECODED_PREFIX) => {
+            split_by_decoded_parameter(request, variable.split_once('_')?.1, predicate)?
         }
-        RAW_PATH => by_path(request, predicate)?,
-        "request_uri" if ignores_query(predicate) => by_path(request, predicate)?,
-        "request_uri" => by_rest_of_uri(request, predicate)
-            .or_else(|| by_path_and_query(request, predicate))
-            .or_else(|| by_words_in_uri(request, predicate))
-            .or_else(|| by_path_before_query(request, predicate))
-            .or_else(|| by_value(request, &request.variable(variable)?, predicate))?,
-        _ => by_value(request, &request.variable(variable)?, predicate)?,
+        RAW_PATH => split_by_path(request, predicate)?,
+        "request_uri" if ignores_query(predicate) => split_by_path(request, predicate)?,
+        "request_uri" => split_by_rest_of_uri(request, predicate)
+            .or_else(|| split_by_path_and_query(request, predicate))
+            .or_else(|| split_by_words_in_uri(request, predicate))
+            .or_else(|| split_by_path_before_query(request, predicate))
+            .or_else(|| split_by_value(request, &request.variable(variable)?, predicate))?,
+        _ => split_by_value(request, &request.variable(variable)?, predicate)?,
     };
+    // Routes match normalized paths, so these cases hold in nginx only for paths sent in canonical form. Mark them so that `rules` can check whether other forms would bypass a restriction.
     if variable == "request_uri" && depends_on_normalization(predicate) {
         if request.has_noncanonical_path {
             cases.clear();
@@ -71,6 +76,7 @@ pub(super) fn split<'a>(
             case.request.needs_canonical_path = true;
         }
     }
+    // End the list with exactly one catch-all case.
     let covers_all_requests = |case: &Case| case.request.selection.covers(&request.selection);
     match cases.iter().position(covers_all_requests) {
         Some(last) => cases.truncate(last + 1),
@@ -88,7 +94,8 @@ fn depends_on_normalization(predicate: &Predicate) -> bool {
     !predicate.accepts("/%61") || !predicate.accepts("//")
 }
 
-fn by_value<'a>(
+/// Splits requests by a variable's symbolic value, which may be a constant or part of the request.
+fn split_by_value<'a>(
     request: &SymbolicRequest<'a>,
     value: &Template,
     predicate: &Predicate,
@@ -97,13 +104,13 @@ fn by_value<'a>(
         return Some(vec![predicate.case(request.clone(), text)]);
     }
     match value.pieces() {
-        [Piece::PathAfter(0)] => by_path(request, predicate),
-        [Piece::Query] => by_args(request, predicate),
+        [Piece::PathAfter(0)] => split_by_path(request, predicate),
+        [Piece::Query] => split_by_args(request, predicate),
         [Piece::Placeholder(name)] => match name.as_str() {
-            "request.host" => by_host(request, predicate),
-            "request.method" => by_method(request, predicate),
-            "client.ip" => by_client(request, predicate),
-            _ => by_placeholder(request, name, predicate),
+            "request.host" => split_by_host(request, predicate),
+            "request.method" => split_by_method(request, predicate),
+            "client.ip" => split_by_client(request, predicate),
+            _ => split_by_placeholder(request, name, predicate),
         },
         _ => {
             if let Predicate::Matches(regex) = predicate
@@ -137,7 +144,7 @@ fn ignores_query(predicate: &Predicate) -> bool {
 
 /// Splits requests by a `$request_uri` regex such as `/api/(.*)`, whose group captures the rest of
 /// the encoded path and the query.
-fn by_rest_of_uri<'a>(
+fn split_by_rest_of_uri<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
@@ -178,11 +185,11 @@ fn by_rest_of_uri<'a>(
 }
 
 /// Splits requests by `$is_args`, which is `?` if the query is not empty.
-fn by_question_mark<'a>(
+fn split_by_question_mark<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    let cases = by_query(request, &Predicate::Equals(String::new()))?;
+    let cases = split_by_query(request, &Predicate::Equals(String::new()))?;
     Some(
         cases
             .into_iter()
@@ -193,14 +200,14 @@ fn by_question_mark<'a>(
 
 /// Splits requests by a `$request_uri` predicate that combines one literal path with a condition on
 /// the query.
-fn by_path_and_query<'a>(
+fn split_by_path_and_query<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     let (path_test, query_test) = split_uri_predicate(predicate)?;
     let mut cases = Vec::new();
-    for with_path in by_path(request, &path_test)? {
-        for case in by_query(&with_path.request, &query_test)? {
+    for with_path in split_by_path(request, &path_test)? {
+        for case in split_by_query(&with_path.request, &query_test)? {
             if case.is_match {
                 cases.push(predicate.matching_case(request, case.request.selection, Vec::new()));
             } else {
@@ -251,7 +258,7 @@ fn split_uri_predicate(predicate: &Predicate) -> Option<(Predicate, Predicate)> 
 
 /// Splits requests by a regex such as `wp-admin|\.env`, which looks for words anywhere in
 /// `$request_uri`.
-fn by_words_in_uri<'a>(
+fn split_by_words_in_uri<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
@@ -275,14 +282,14 @@ fn by_words_in_uri<'a>(
     {
         return None;
     }
-    let mut cases = by_path(request, predicate)?;
-    cases.extend(by_query(request, predicate)?);
+    let mut cases = split_by_path(request, predicate)?;
+    cases.extend(split_by_query(request, predicate)?);
     Some(cases)
 }
 
 /// Splits requests by a regex for `$request_uri` that cannot match a `?`, such as `^/(\w+$|docs/)`.
 /// Its `$` matches only if there is no query.
-fn by_path_before_query<'a>(
+fn split_by_path_before_query<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
@@ -295,9 +302,9 @@ fn by_path_before_query<'a>(
     }
     // `$.` never matches, so only the alternatives without `$` remain.
     let with_any_query = regex.narrowed_to(&source.replace('$', "$."))?;
-    let mut cases = by_path(request, &Predicate::Matches(with_any_query))?;
-    for with_path in by_path(request, predicate)? {
-        for mut case in by_query(&with_path.request, &Predicate::Equals(String::new()))? {
+    let mut cases = split_by_path(request, &Predicate::Matches(with_any_query))?;
+    for with_path in split_by_path(request, predicate)? {
+        for mut case in split_by_query(&with_path.request, &Predicate::Equals(String::new()))? {
             if !case.is_match {
                 case.request.captures.clone_from(&request.captures);
                 case.request.variables.clone_from(&request.variables);
@@ -343,7 +350,11 @@ fn accepted_paths(predicate: &Predicate) -> Option<Paths> {
     }
 }
 
-fn by_path<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
+/// Splits off the paths that satisfy the predicate, preferring patterns in which its capture groups can be resolved.
+fn split_by_path<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let current = &request.selection.paths;
     let matching_paths = accepted_paths(predicate)?;
     let captures = |paths: &Paths| match predicate {
@@ -372,7 +383,7 @@ fn by_path<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<V
     Some(parts.into_iter().map(case).collect())
 }
 
-fn by_port<'a>(
+fn split_by_port<'a>(
     request: &SymbolicRequest<'a>,
     variable: &str,
     predicate: &Predicate,
@@ -393,7 +404,10 @@ fn by_port<'a>(
     [true, false].into_iter().filter_map(case).collect()
 }
 
-fn by_host<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
+fn split_by_host<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let with_host = |host: Host| {
         let mut selection = request.selection.clone();
         selection.hosts = vec![host];
@@ -432,7 +446,10 @@ fn by_host<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<V
 }
 
 /// Splits requests by method. Unknown methods never match; see [`methods::restrict_to_known`].
-fn by_method<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
+fn split_by_method<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     let methods = methods::accepted_by(request, predicate)?;
     let selection = request.selection.with_methods(methods);
     Some(Vec::from_iter(selection.map(|selection| {
@@ -440,7 +457,10 @@ fn by_method<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option
     })))
 }
 
-fn by_client<'a>(request: &SymbolicRequest<'a>, predicate: &Predicate) -> Option<Vec<Case<'a>>> {
+fn split_by_client<'a>(
+    request: &SymbolicRequest<'a>,
+    predicate: &Predicate,
+) -> Option<Vec<Case<'a>>> {
     if client_address::skips_more_proxies(request) {
         return None;
     }

@@ -1,5 +1,6 @@
-//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and
-//! `try_files /$host/public/$uri @app`.
+//! Resolves nginx file paths whose directory contains a variable, as in `root /srv/$host` and `try_files /$host/public/$uri @app`.
+//!
+//! The `files` plugin needs a constant root. Requests are therefore split by host, which makes `$host` a constant in each route. Constant directory prefixes in `try_files` move into the root, and capture groups become a path rewrite.
 
 use super::hosts::Host;
 use super::symbolic_request::{SymbolicRequest, variables_in};
@@ -138,6 +139,7 @@ pub(super) struct CapturedPath {
     pub(super) files: Vec<String>,
 }
 
+/// Extracts the common prefix of the `try_files` entries if it depends on capture groups.
 pub(super) fn captured_path(request: &SymbolicRequest<'_>) -> Option<CapturedPath> {
     let directive = request.block().child("try_files")?;
     let (_, tried) = directive.args.split_last()?;

@@ -46,6 +46,7 @@ pub(super) fn take_page(action: &mut Action, status: u64) -> Option<Value> {
     plugin["config"]["pages"].get(status.to_string()).cloned()
 }
 
+/// Builds the plugin configuration, for all statuses or just `only_status`. Returns `None` if there are no pages.
 fn config(
     request: &SymbolicRequest<'_>,
     only_status: Option<u16>,
@@ -115,6 +116,7 @@ fn targets_current_location(request: &SymbolicRequest<'_>, directive: &Directive
         && request.redirects > 0
 }
 
+/// Translates one `error_page` directive, or returns `None` if its target is unsupported.
 fn page(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
@@ -171,6 +173,7 @@ pub(super) fn allows_all_methods(request: &SymbolicRequest<'_>) -> bool {
     page_for_all_methods(request).is_some()
 }
 
+/// Finds `error_page 405 =200 $uri`, the idiom for serving static files to any method.
 fn page_for_all_methods<'a>(request: &SymbolicRequest<'a>) -> Option<&'a Directive> {
     let mut pages = request.scope.all("error_page").into_iter();
     let page = pages.find(|page| page.has_arg("405"))?;
@@ -323,7 +326,9 @@ fn text_page(page_request: &SymbolicRequest<'_>, return_directive: &Directive) -
     let body = page_request
         .constant(return_directive, return_directive.arg(1))
         .ok()?;
-    Some(json!({"body": literal(&body), "content_type": responses::text_type(page_request)}))
+    Some(
+        json!({"body": literal(&body), "content_type": responses::return_content_type(page_request)}),
+    )
 }
 
 fn file_page(page_request: &SymbolicRequest<'_>) -> Option<Value> {

@@ -1,9 +1,10 @@
 //! Splits requests by an nginx condition on a header, cookie, query parameter or the whole query.
-//! nginx treats missing values as empty.
+//!
+//! Each `split_by_*` function returns ordered cases, which pair a `Selection` (a route's match conditions) with the predicate's result, or `None` if routes cannot express the predicate. A route condition is a literal value or a `/regex/`. nginx treats missing values as empty.
 
 use super::case::Case;
 use super::expression::{Expression, any_string_matches};
-use super::list_patterns::List;
+use super::list_patterns::ListKind;
 use super::predicate::Predicate;
 use super::selection::{Selection, WHOLE_QUERY};
 use super::symbolic_request::SymbolicRequest;
@@ -60,16 +61,16 @@ fn condition_regex(condition: &str) -> Option<Expression> {
 }
 
 /// Splits by the value of a placeholder. Returns `None` if routes cannot test it.
-pub(super) fn by_placeholder<'a>(
+pub(super) fn split_by_placeholder<'a>(
     request: &SymbolicRequest<'a>,
     placeholder: &str,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     match placeholder.strip_prefix("request.")?.split_once('.')? {
         ("header", name) if routes_see_header(request, name) => {
-            by_field(request, Field::Header(name), predicate)
+            split_by_field(request, Field::Header(name), predicate)
         }
-        ("cookie", name) => by_list_item(request, List::Cookies, name, predicate),
+        ("cookie", name) => split_by_list_item(request, ListKind::Cookies, name, predicate),
         ("query", _) if request.query.pieces().is_empty() => {
             Some(vec![predicate.case(request.clone(), "")])
         }
@@ -77,31 +78,31 @@ pub(super) fn by_placeholder<'a>(
         ("query", name)
             if request.query.pieces() == [Piece::Query] && !depends_on_encoding(predicate) =>
         {
-            by_list_item(request, List::Query, name, predicate)
-                .or_else(|| by_decoded_parameter(request, name, predicate))
+            split_by_list_item(request, ListKind::Query, name, predicate)
+                .or_else(|| split_by_decoded_parameter(request, name, predicate))
         }
         _ => None,
     }
 }
 
 /// Splits requests by the original query string.
-pub(super) fn by_query<'a>(
+pub(super) fn split_by_query<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     if depends_on_encoding(predicate) {
         return None;
     }
-    by_field(request, Field::Query(WHOLE_QUERY), predicate)
+    split_by_field(request, Field::Query(WHOLE_QUERY), predicate)
 }
 
-/// Like [`by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining
+/// Like [`split_by_query`], for `$args`. If the predicate accepts every non-empty query, the remaining
 /// requests are known to have none.
-pub(super) fn by_args<'a>(
+pub(super) fn split_by_args<'a>(
     request: &SymbolicRequest<'a>,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
-    let mut cases = by_query(request, predicate)?;
+    let mut cases = split_by_query(request, predicate)?;
     let accepts_any_text =
         matches!(predicate, Predicate::Matches(regex) if matches!(regex.source(), "." | ".+"));
     if accepts_any_text && request.query.pieces() == [Piece::Query] {
@@ -132,7 +133,7 @@ fn depends_on_encoding(predicate: &Predicate) -> bool {
 
 /// Splits by a decoded parameter, for requests that already have a condition on the whole query.
 /// The result is approximate; see [`Selection::inexact_condition`].
-pub(super) fn by_decoded_parameter<'a>(
+pub(super) fn split_by_decoded_parameter<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
     predicate: &Predicate,
@@ -140,14 +141,14 @@ pub(super) fn by_decoded_parameter<'a>(
     if predicate_source(predicate).contains('%') {
         return None;
     }
-    by_field(request, Field::Query(name), predicate)
+    split_by_field(request, Field::Query(name), predicate)
 }
 
 fn is_test_for_empty(predicate: &Predicate) -> bool {
     matches!(predicate, Predicate::Equals(text) if text.is_empty())
 }
 
-fn by_field<'a>(
+fn split_by_field<'a>(
     request: &SymbolicRequest<'a>,
     field: Field<'_>,
     predicate: &Predicate,
@@ -162,18 +163,18 @@ fn by_field<'a>(
     cases(request, field, predicate, &condition, NOT_EMPTY)
 }
 
-fn by_list_item<'a>(
+fn split_by_list_item<'a>(
     request: &SymbolicRequest<'a>,
-    list: List,
+    list: ListKind,
     name: &str,
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     let field = match list {
-        List::Cookies => Field::Header("cookie"),
-        List::Query => Field::Query(WHOLE_QUERY),
+        ListKind::Cookies => Field::Header("cookie"),
+        ListKind::Query => Field::Query(WHOLE_QUERY),
     };
-    let condition = list.condition(name, &list.passing_values(predicate)?)?;
-    let not_empty = list.condition(name, &list.any_value())?;
+    let condition = list.condition(name, &list.accepted_values_regex(predicate)?)?;
+    let not_empty = list.condition(name, &list.non_empty_value_regex())?;
     cases(request, field, predicate, &condition, &not_empty)
 }
 
@@ -192,6 +193,7 @@ fn cases<'a>(
             cases.push(predicate.matching_case(request, selection, Vec::new()));
         }
     }
+    // Routes cannot match a missing value directly. Match all remaining non-empty values first, so that the catch-all case gets only empty or missing ones.
     if predicate.accepts("") {
         for selection in field.narrow(&request.selection, not_empty)? {
             cases.push(Case {

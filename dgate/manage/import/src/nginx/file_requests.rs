@@ -1,5 +1,6 @@
-//! Creates separate routes for static file requests that the `files` plugin would handle
-//! differently from nginx.
+//! Creates separate routes for static file requests that the `files` plugin would handle differently from nginx: directory redirects under `alias`, `index.php` scripts and unsupported methods.
+//!
+//! A `SymbolicRequest` is a set of requests with nginx's evaluation state. Its `file_lookup` is set if an earlier location already tried a file, and its `path` equals `Template::path()` unless it was rewritten. An `Outcome` either continues evaluation or ends it with a route action.
 
 use super::expression::Expression;
 use super::handlers;
@@ -18,14 +19,14 @@ use std::path::PathBuf;
 
 /// Returns the outcomes for file requests that need their own routes. These routes precede the
 /// general one.
-pub(super) fn exceptions<'a>(
+pub(super) fn special_case_outcomes<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     if request.file_lookup.is_some() || request.path != Template::path() {
         return Ok(Vec::new());
     }
     let mut outcomes = Vec::from_iter(alias_slash_redirect(request));
-    if let Some(mut index) = to_index_script(request) {
+    if let Some(mut index) = redirect_to_index_script(request) {
         steps::count_redirect(&mut index, request.block())?;
         outcomes.push(Outcome::Continues(index));
     }
@@ -43,7 +44,9 @@ pub(super) fn with_lookup_methods<'a>(
 
 /// Splits off the methods that get 405. Without `try_files`, nginx rejects a DELETE before the file
 /// lookup, so it never reaches `error_page 404 = @app`.
-pub(super) fn without_other_methods<'a>(request: &SymbolicRequest<'a>) -> Option<Vec<Outcome<'a>>> {
+pub(super) fn split_unsupported_methods<'a>(
+    request: &SymbolicRequest<'a>,
+) -> Option<Vec<Outcome<'a>>> {
     static_files::not_found_handler(request)?;
     let pages = request.scope.all("error_page");
     let redirects_internally =
@@ -67,7 +70,7 @@ pub(super) fn without_other_methods<'a>(request: &SymbolicRequest<'a>) -> Option
 }
 
 /// Narrows the request to one directory path and records the location's access checks as passed.
-fn for_dir<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<SymbolicRequest<'a>> {
+fn narrow_to_dir<'a>(request: &SymbolicRequest<'a>, path: &str) -> Option<SymbolicRequest<'a>> {
     let tried = static_files::tried_files(request);
     let tries_folders = tried.is_none_or(|files| files.iter().any(|file| file == "$uri/"));
     let only_uri_precedes_dir = tried.is_none_or(|files| {
@@ -90,18 +93,18 @@ fn alias_slash_redirect<'a>(request: &SymbolicRequest<'a>) -> Option<Outcome<'a>
     if !alias.ends_with('/') || prefix.ends_with('/') {
         return None;
     }
-    let dir = for_dir(request, prefix)?;
+    let dir = narrow_to_dir(request, prefix)?;
     let action = handlers::slash_redirect(&dir);
     Some(Outcome::ended(dir, action))
 }
 
 /// Redirects requests for the location's top directory to the location that handles its
 /// `index.php`.
-fn to_index_script<'a>(request: &SymbolicRequest<'a>) -> Option<SymbolicRequest<'a>> {
+fn redirect_to_index_script<'a>(request: &SymbolicRequest<'a>) -> Option<SymbolicRequest<'a>> {
     let (Paths::Exact(path) | Paths::Prefix(path)) = &request.selection.paths else {
         return None;
     };
-    let mut index = for_dir(request, path).filter(|_| path.ends_with('/'))?;
+    let mut index = narrow_to_dir(request, path).filter(|_| path.ends_with('/'))?;
     index.path = index_script_path(request, path)?.as_str().into();
     index.needs_location = true;
     index.label.push_str(" index");
@@ -140,7 +143,7 @@ fn alias_and_prefix<'a>(request: &SymbolicRequest<'a>) -> Option<(&'a str, &'a s
 
 /// Handles a regex location nested in a location with `alias`, by capturing the path after the
 /// prefix as a route parameter.
-pub(super) fn with_group_below_alias<'a>(
+pub(super) fn capture_path_after_alias<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Option<SymbolicRequest<'a>> {
     let paths = &request.selection.paths;
@@ -153,6 +156,7 @@ pub(super) fn with_group_below_alias<'a>(
     if request.path != Template::path() || request.file_lookup.is_some() || has_fixed_file {
         return None;
     }
+    // Try several ways to write the regex as `^prefix(rest)`, and use the first that matches exactly the same paths.
     let head = format!("^{}", escape(prefix));
     let sources = [
         regex.source().to_owned(),

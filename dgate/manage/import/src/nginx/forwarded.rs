@@ -150,7 +150,7 @@ pub(super) fn appended_element(map: &Directive) -> Option<&str> {
 
 /// Returns the value of a conventional forwarding `map`: one that builds `Forwarded`, or one that,
 /// like the gateway, prefers an `X-Forwarded-*` header and falls back to a variable.
-pub(super) fn value_of_map(map: &Directive) -> Option<Template> {
+pub(super) fn forwarding_map_value(map: &Directive) -> Option<Template> {
     if is_forwarded_for_map(map) {
         return Some(Template::from("for=").followed_by(&Template::placeholder("client.node")));
     }

@@ -2,7 +2,7 @@
 //! returning a fixed response or redirecting.
 
 use super::action::Action;
-use super::missing_files::put_files_first;
+use super::missing_files::add_file_lookup;
 use super::symbolic_request::SymbolicRequest;
 use super::syntax::Directive;
 use super::template::{Piece, Template};
@@ -70,11 +70,12 @@ fn fixed_response_action(
     Ok(action)
 }
 
+/// Builds an action that responds with `status` and its error page, if one is configured.
 pub(super) fn status(request: &SymbolicRequest<'_>, status: u16) -> Result<Action, ImportWarning> {
     let mut action = fixed_response_action(request, status)?;
     error_pages::add_for_status(request, status, &mut action);
     action.add_plugin("mock", json!({"status": status}));
-    Ok(put_files_first(request, action))
+    Ok(add_file_lookup(request, action))
 }
 
 /// Translates `stub_status` or `empty_gif` into an empty response that keeps the access checks of
@@ -88,7 +89,7 @@ pub(super) fn built_in_page(
     access::add_checks(request, &mut action)?;
     if directive.name == "empty_gif" {
         action.add_plugin("mock", json!({"status": 204}));
-        return Ok(put_files_first(request, action));
+        return Ok(add_file_lookup(request, action));
     }
     action.add_plugin("mock", json!({"status": 501}));
     let text =
@@ -99,6 +100,7 @@ pub(super) fn built_in_page(
     Ok(action)
 }
 
+/// Builds the action for `return STATUS [BODY]`.
 pub(super) fn text(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
@@ -112,7 +114,7 @@ pub(super) fn text(
     }
     let body = request.expand(directive, directive.arg(1))?;
     let text = render(request, directive, &body, false, &mut action, &mut config)?;
-    let media_type = responses::text_type(request);
+    let media_type = responses::return_content_type(request);
     let has_body = !text.is_empty() && status != 204;
     if has_body {
         config["body"] = json!(text);
@@ -124,7 +126,7 @@ pub(super) fn text(
         error_pages::add_for_status(request, status, &mut action);
     }
     action.add_plugin("mock", config);
-    Ok(put_files_first(request, action))
+    Ok(add_file_lookup(request, action))
 }
 
 pub(super) fn redirect(
@@ -141,7 +143,7 @@ pub(super) fn redirect(
     let location = render(request, directive, url, true, &mut action, &mut config)?;
     config["location"] = json!(location.replace(' ', "%20"));
     action.add_plugin("redirect", config);
-    Ok(put_files_first(request, action))
+    Ok(add_file_lookup(request, action))
 }
 
 pub(super) fn slash_redirect(request: &SymbolicRequest<'_>) -> Result<Action, ImportWarning> {
@@ -202,6 +204,7 @@ fn content_action(
     Ok(action)
 }
 
+/// Builds the action for `proxy_pass` or `grpc_pass`, including any static files that nginx tries first.
 pub(super) fn upstream(
     request: &SymbolicRequest<'_>,
     pass: &Directive,
@@ -242,7 +245,7 @@ fn add_files_before_upstream(
     let config = static_files::config(lookup, &request.selection.paths, &mut files_action);
     // The path only matters if it selects the file, which it does not for a fixed page.
     let has_compatible_path =
-        files_action.changes_path_like(action) || !static_files::looks_for_file(lookup);
+        files_action.has_same_path_rewrite(action) || !static_files::tries_requested_file(lookup);
     match config {
         Ok(Some(config)) if has_compatible_path => {
             action.add_plugin("files", config);
@@ -307,6 +310,7 @@ pub(super) fn files(
     Ok(action)
 }
 
+/// Returns the path of the `try_files` fallback relative to `root`, or `None` if it is outside that directory or not constant.
 fn fallback(request: &SymbolicRequest<'_>, root: &str) -> Option<String> {
     let (dir, path) = static_files::resolve_file_path(request, &request.path).ok()??;
     let file = format!("{dir}{}", path.constant()?);

@@ -19,7 +19,7 @@ const MAX_FILES: usize = 10_000;
 /// The maximum total size. A file counts each time it is included.
 const MAX_BYTES: usize = 16 << 20;
 
-const DUMP_MARK: &str = "# configuration file ";
+const DUMP_FILE_HEADER: &str = "# configuration file ";
 const SITE_DIRS: [&str; 4] = ["sites-enabled", "sites-available", "conf.d", "http.d"];
 
 /// Substitutes for standard distribution and Certbot files, reduced to the content that affects the
@@ -97,7 +97,7 @@ fn config_dir(file: &Path) -> PathBuf {
 fn split_dump(text: &str) -> Vec<(PathBuf, String)> {
     let mut files: Vec<(PathBuf, String)> = Vec::new();
     for line in text.lines() {
-        let heading = line.strip_prefix(DUMP_MARK);
+        let heading = line.strip_prefix(DUMP_FILE_HEADER);
         if let Some(name) = heading.and_then(|rest| rest.strip_suffix(':')) {
             files.push((name.into(), String::new()));
         } else if let Some((_, content)) = files.last_mut() {
@@ -181,7 +181,7 @@ impl Loader {
             if self.open_files.contains(&path) {
                 return Err(format!("{source_pos}: {} includes itself", path.display()));
             }
-            match self.text_of(&path) {
+            match self.read_included_file(&path) {
                 Some(text) => directives.extend(self.file(&path, &text, in_server)?),
                 None => directives.push(include.clone()),
             }
@@ -189,7 +189,7 @@ impl Loader {
         Ok(directives)
     }
 
-    fn text_of(&self, path: &Path) -> Option<String> {
+    fn read_included_file(&self, path: &Path) -> Option<String> {
         if !self.dumped.is_empty() {
             return self.dumped.get(path).cloned();
         }

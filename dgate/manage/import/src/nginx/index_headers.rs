@@ -1,7 +1,8 @@
 //! Applies the correct response headers to directory requests.
 //!
-//! nginx redirects internally to a directory's index file, so the headers come from the location
-//! that matches that file.
+//! nginx redirects internally to a directory's index file, so the headers come from the location that matches that file. For example, `location = /index.html { expires -1; }` also affects `/`. DGate's `files` plugin does not redirect, so such directories need their own routes.
+//!
+//! This module simulates the redirect for each directory that the configuration mentions, and for one sample subdirectory that represents all others. Each resulting `Outcome` pairs a set of requests with its route action, and is kept only if that action differs from the default.
 
 use super::action::{Action, is_literal_path};
 use super::expression::Expression;
@@ -17,14 +18,14 @@ use crate::regex::escape;
 use std::collections::BTreeSet;
 
 /// Evaluates the next step of the configuration for a request.
-type Step = fn(SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning>;
+type StepFn = fn(SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning>;
 
 /// Returns separate outcomes for the directories whose index file is handled differently from other
 /// files under `action`.
 pub(super) fn outcomes<'a>(
     request: &SymbolicRequest<'a>,
     action: &Action,
-    step: Step,
+    step: StepFn,
 ) -> Vec<Outcome<'a>> {
     let lookup = request.file_lookup.as_deref().unwrap_or(request);
     let Some(name) = index_name(action) else {
@@ -40,11 +41,12 @@ pub(super) fn outcomes<'a>(
         dir_outcome(request, dirs, &format!("{dir}{name}"), action, step)
     };
     let has_action = |outcome: &Outcome<'_>, other: &Action| matches!(outcome, Outcome::Ends(_, candidate) if **candidate == *other);
-    let subdirs_outcome = subdirs(request).and_then(|(paths, example)| outcome(paths, &example));
+    let subdirs_outcome =
+        all_dirs_pattern(request).and_then(|(paths, example)| outcome(paths, &example));
     let subdirs_outcome =
         subdirs_outcome.filter(|subdirs_outcome| !has_action(subdirs_outcome, action));
     let default_action = match &subdirs_outcome {
-        Some(Outcome::Ends(_, subdirs_outcome)) => subdirs_outcome.as_ref(),
+        Some(Outcome::Ends(_, subdirs_action)) => subdirs_action.as_ref(),
         _ => action,
     };
     let mut outcomes = Vec::new();
@@ -62,14 +64,14 @@ fn dir_outcome<'a>(
     dirs: SymbolicRequest<'a>,
     file: &str,
     action: &Action,
-    step: Step,
+    step: StepFn,
 ) -> Option<Outcome<'a>> {
     let mut locations = request.locations.iter();
     let entry = locations.find(|entry| entry.paths.contains(file))?;
     if !matches!(entry.role, LocationKind::Normal) {
         return None;
     }
-    let index_request = match redirect(&dirs, file, step)? {
+    let index_request = match follow_index_redirect(&dirs, file, step)? {
         Outcome::Continues(index_request) => index_request,
         Outcome::Ends(_, response) => {
             // A redirect may contain the path, which is only a sample when several directories are
@@ -85,11 +87,15 @@ fn dir_outcome<'a>(
     let mut index = dirs;
     index.scope = index_request.scope;
     index.variables = index_request.variables;
-    Some(with_headers(index, action))
+    Some(outcome_with_index_headers(index, action))
 }
 
 /// Follows the internal redirect to `file`, until nginx responds or would serve it.
-fn redirect<'a>(dirs: &SymbolicRequest<'a>, file: &str, step: Step) -> Option<Outcome<'a>> {
+fn follow_index_redirect<'a>(
+    dirs: &SymbolicRequest<'a>,
+    file: &str,
+    step: StepFn,
+) -> Option<Outcome<'a>> {
     let directive = Directive {
         name: "index".to_owned(),
         args: vec![file.to_owned()],
@@ -124,7 +130,7 @@ fn redirect<'a>(dirs: &SymbolicRequest<'a>, file: &str, step: Step) -> Option<Ou
 }
 
 /// Returns `action` with the response headers of the index file's location.
-fn with_headers<'a>(index: SymbolicRequest<'a>, action: &Action) -> Outcome<'a> {
+fn outcome_with_index_headers<'a>(index: SymbolicRequest<'a>, action: &Action) -> Outcome<'a> {
     let mut index_action = action.clone();
     index_action.plugins.retain(|plugin| plugin == "compress");
     responses::add_headers_to_content(&index, &mut index_action);
@@ -160,7 +166,7 @@ fn top_dir(request: &SymbolicRequest<'_>) -> Option<String> {
 
 /// Returns a pattern for all directories, and a sample path that the configuration is unlikely to
 /// mention.
-fn subdirs(request: &SymbolicRequest<'_>) -> Option<(Paths, String)> {
+fn all_dirs_pattern(request: &SymbolicRequest<'_>) -> Option<(Paths, String)> {
     let dir = top_dir(request)?;
     let example = format!("{dir}folder/");
     if !request.selection.paths.contains(&example) {

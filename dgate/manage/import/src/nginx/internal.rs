@@ -176,6 +176,7 @@ fn download_root(internal_request: &SymbolicRequest<'_>) -> Option<String> {
     Some(if root.is_empty() { "/" } else { root }.to_owned())
 }
 
+/// Returns whether any directive, at any depth, redirects internally to one of `paths`.
 fn redirects_to(directives: &[Directive], paths: &Paths) -> bool {
     let is_target = |arg: &String| {
         let path = arg.split('?').next().unwrap_or_default();

@@ -11,13 +11,14 @@ use crate::regex::escape;
 /// Limits regex nesting, which grows by one level per character of the name.
 const MAX_NAME_LENGTH: usize = 48;
 
+/// The kind of `name=value` list to search.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum List {
+pub(super) enum ListKind {
     Cookies,
     Query,
 }
 
-impl List {
+impl ListKind {
     /// The character that ends a value.
     fn separator(self) -> char {
         match self {
@@ -49,17 +50,17 @@ impl List {
         };
         let chars = Vec::from_iter(name.chars().map(both_cases));
         let name = String::from_iter(chars.iter().map(|ch| format!("[{ch}]")));
-        let other = self.other_item(&chars);
+        let other = self.other_name_regex(&chars);
         Some(match self {
             Self::Cookies => format!("/^(?:(?:{other})[;,] *)*{name} *= *(?:{value})(?:;|$)/"),
             Self::Query => format!("/^(?:(?:{other})&)*{name}=(?:{value})(?:&|$)/"),
         })
     }
 
-    /// Returns a regex for an item with any other name.
-    fn other_item(self, chars: &[String]) -> String {
+    /// Returns a regex for an item with any other name. `chars` holds both cases of each character in the name. Lookahead is unavailable, so the regex lists each position at which a name can differ or end.
+    fn other_name_regex(self, chars: &[String]) -> String {
         // In a cookie, nginx also skips a separator that directly follows the name.
-        let (ends, after_name) = match self {
+        let (separators, after_name) = match self {
             Self::Cookies => (";,", " *[^= ][^;,]*"),
             Self::Query => ("&", "[^=&][^&]*|"),
         };
@@ -70,20 +71,21 @@ impl List {
             } else {
                 ""
             };
-            source = format!("[^{ch}{ends}{leading_padding}][^{ends}]*|[{ch}](?:{source})|");
+            source =
+                format!("[^{ch}{separators}{leading_padding}][^{separators}]*|[{ch}](?:{source})|");
         }
         source
     }
 
     /// Returns a regex for any non-empty value.
-    pub(super) fn any_value(self) -> String {
+    pub(super) fn non_empty_value_regex(self) -> String {
         let separator = self.separator();
         format!("[^{separator}{}][^{separator}]*", self.leading_padding())
     }
 
     /// Returns a regex for the values that satisfy a predicate, or `None` if a match could extend
     /// into the next item.
-    pub(super) fn passing_values(self, predicate: &Predicate) -> Option<String> {
+    pub(super) fn accepted_values_regex(self, predicate: &Predicate) -> Option<String> {
         let separator = self.separator();
         let source = match predicate {
             Predicate::Equals(text) => escape(text),
@@ -94,22 +96,23 @@ impl List {
                 ));
             }
             Predicate::Matches(regex) if matches!(regex.source(), "." | ".+" | "^.+$") => {
-                return Some(self.any_value());
+                return Some(self.non_empty_value_regex());
             }
-            Predicate::Matches(regex) => return self.matching_values(regex),
+            Predicate::Matches(regex) => return self.whole_value_regex(regex),
             Predicate::IsIn(_) => return None,
         };
         self.stays_within_value(&source).then_some(source)
     }
 
-    fn matching_values(self, regex: &Expression) -> Option<String> {
+    /// Converts a search regex into one that matches an entire value and cannot cross a separator.
+    fn whole_value_regex(self, regex: &Expression) -> Option<String> {
         let source = regex.source();
         let flag = if source.starts_with("(?i)") { "i" } else { "" };
         let source = source.trim_start_matches("(?i)");
-        let after_start = source.strip_prefix('^');
-        let body = after_start.unwrap_or(source);
-        let before_end = body.strip_suffix('$');
-        let body = before_end.unwrap_or(body);
+        let without_start_anchor = source.strip_prefix('^');
+        let body = without_start_anchor.unwrap_or(source);
+        let without_end_anchor = body.strip_suffix('$');
+        let body = without_end_anchor.unwrap_or(body);
         let has_inner_anchor = body.replace("[^", "").contains(['^', '$']);
         let has_assertion = [r"\A", r"\z", r"\b", r"\B"]
             .iter()
@@ -126,8 +129,16 @@ impl List {
             return None;
         }
         let any_text = format!("{value_char}*");
-        let before = if after_start.is_some() { "" } else { &any_text };
-        let after = if before_end.is_some() { "" } else { &any_text };
+        let before = if without_start_anchor.is_some() {
+            ""
+        } else {
+            &any_text
+        };
+        let after = if without_end_anchor.is_some() {
+            ""
+        } else {
+            &any_text
+        };
         Some(format!("{before}{body}{after}"))
     }
 

@@ -22,7 +22,7 @@ pub(super) struct LocationEntry<'a> {
     pub(super) blocks: Vec<&'a Directive>,
     pub(super) role: LocationKind,
     /// Whether this entry takes precedence over regex locations in enclosing blocks.
-    is_final: bool,
+    overrides_regexes: bool,
 }
 
 #[derive(Clone)]
@@ -79,14 +79,14 @@ fn block_entries<'a>(
         match modifier {
             "~" | "~*" => regexes.extend(regex_entries(location, &paths, &inner)?),
             "" | "=" | "^~" if !path.starts_with('/') && !path.is_empty() => {}
-            "=" => {
-                exact.push(LocationEntry::new(Paths::Exact(path.to_owned()), &inner).into_final())
-            }
+            "=" => exact.push(
+                LocationEntry::new(Paths::Exact(path.to_owned()), &inner).overriding_regexes(),
+            ),
             "" | "^~" => {
                 let path = if path.is_empty() { "/" } else { path };
                 prefixes.push(Prefix {
                     path,
-                    stops_regexes: modifier == "^~",
+                    skips_regexes: modifier == "^~",
                     entries: block_entries(location, Paths::Prefix(path.to_owned()), &inner)?,
                 });
             }
@@ -102,17 +102,19 @@ fn block_entries<'a>(
     prefixes.sort_by_key(|prefix| Reverse(prefix.path.len()));
     let mut entries = exact;
     let mut after_regexes = Vec::new();
+    // Place each prefix's entries before or after the regex locations. If an enclosing prefix has entries before the regexes, all entries of this longer prefix must precede them too.
     for prefix in &prefixes {
         let is_inside =
             |other: &&Prefix| other.path != prefix.path && prefix.path.starts_with(other.path);
         let mut enclosing_prefixes = prefixes.iter().filter(is_inside);
-        let early_count = if enclosing_prefixes.any(|other| other.early_entries() > 0) {
+        let early_count = if enclosing_prefixes.any(|other| other.count_before_regexes() > 0) {
             prefix.entries.len()
         } else {
-            prefix.early_entries()
+            prefix.count_before_regexes()
         };
         for entry in &prefix.entries[..early_count] {
-            if !entry.is_final && !prefix.stops_regexes {
+            // The regexes still win over this entry in nginx, so insert their overlap with it first.
+            if !entry.overrides_regexes && !prefix.skips_regexes {
                 entries.extend(regexes.iter().flat_map(|regex| regex.within(&entry.paths)));
             }
             entries.push(entry.clone());
@@ -131,20 +133,24 @@ fn block_entries<'a>(
     Ok(entries)
 }
 
+/// A prefix location and its nested locations.
 struct Prefix<'a> {
     path: &'a str,
-    stops_regexes: bool,
+    skips_regexes: bool,
     entries: Vec<LocationEntry<'a>>,
 }
 
 impl Prefix<'_> {
     /// Returns how many entries must precede the regex locations.
-    fn early_entries(&self) -> usize {
-        if self.stops_regexes {
+    fn count_before_regexes(&self) -> usize {
+        if self.skips_regexes {
             return self.entries.len();
         }
-        let last_final = self.entries.iter().rposition(|entry| entry.is_final);
-        last_final.map_or(0, |index| index + 1)
+        let last_overriding = self
+            .entries
+            .iter()
+            .rposition(|entry| entry.overrides_regexes);
+        last_overriding.map_or(0, |index| index + 1)
     }
 }
 
@@ -167,9 +173,10 @@ fn regex_entries<'a>(
         }
     };
     let inside = entries.iter().flat_map(|entry| entry.within(outer));
-    Ok(inside.map(LocationEntry::into_final).collect())
+    Ok(inside.map(LocationEntry::overriding_regexes).collect())
 }
 
+/// Returns the entry for nginx's implicit redirect from `/app` to a proxied `location /app/`.
 fn slash_redirect<'a>(
     block: &Directive,
     location: &Directive,
@@ -192,7 +199,7 @@ fn slash_redirect<'a>(
     }
     let mut entry = LocationEntry::new(Paths::Exact(path_without_slash.to_owned()), blocks);
     entry.role = LocationKind::SlashRedirect;
-    Some(entry.into_final())
+    Some(entry.overriding_regexes())
 }
 
 impl<'a> LocationEntry<'a> {
@@ -201,12 +208,12 @@ impl<'a> LocationEntry<'a> {
             paths,
             blocks: blocks.to_vec(),
             role: LocationKind::Normal,
-            is_final: false,
+            overrides_regexes: false,
         }
     }
 
-    fn into_final(mut self) -> Self {
-        self.is_final = true;
+    fn overriding_regexes(mut self) -> Self {
+        self.overrides_regexes = true;
         self
     }
 

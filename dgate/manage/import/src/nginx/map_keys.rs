@@ -1,4 +1,6 @@
 //! Converts the key of an nginx `map` entry into conditions on individual variables.
+//!
+//! A map can look up several joined variables, but routes test each one separately. For `map $request_method:$uri`, the key `~^GET:/api` becomes one condition on the method and one on the path.
 
 use super::expression::Expression;
 use super::pcre;
@@ -8,10 +10,10 @@ use super::template::Template;
 use crate::regex::escape;
 
 const SEPARATORS: [char; 7] = [':', '|', ',', ';', '=', '#', ' '];
-/// Variables whose values never start with a word followed by a separator, so their boundaries are
-/// unambiguous.
+/// Variables whose value ends at the first separator whenever it matches a plain word such as `GET`. A key can safely be split after them.
 const WORD_VARIABLES: [&str; 5] = ["request_method", "scheme", "https", "server_port", "host"];
 
+/// Converts a literal or `~regex` key into a predicate on one variable.
 pub(super) fn key_predicate(key: &str, variable: &str) -> Option<Predicate> {
     if let Some((regex, ignores_case)) = parse_regex_key(key) {
         return Expression::from_pcre(regex, ignores_case).map(Predicate::Matches);
@@ -24,6 +26,7 @@ pub(super) fn key_predicate(key: &str, variable: &str) -> Option<Predicate> {
     Expression::from_pcre(&format!("^{}$", escape(key)), true).map(Predicate::Matches)
 }
 
+/// Returns the pattern of a `~` or `~*` key, and whether it ignores case.
 fn parse_regex_key(key: &str) -> Option<(&str, bool)> {
     let regex = key.strip_prefix('~')?;
     Some((
@@ -33,13 +36,13 @@ fn parse_regex_key(key: &str) -> Option<(&str, bool)> {
 }
 
 /// The source of a map with several variables, such as `$request_method:$http_accept`.
-pub(super) struct JoinedSource {
+pub(super) struct CompositeSource {
     /// Every variable except the last, paired with the separator that follows it.
     leading: Vec<(String, char)>,
     last: String,
 }
 
-impl JoinedSource {
+impl CompositeSource {
     /// Parses the source. Returns `None` if the boundaries between values are ambiguous.
     pub(super) fn new(request: &SymbolicRequest<'_>, mut text: &str) -> Option<Self> {
         let mut leading = Vec::new();
@@ -73,6 +76,7 @@ impl JoinedSource {
         self.split_regex(&format!("^{}$", escape(key)), true)
     }
 
+    /// Splits an anchored regex at the separators. Every part except the last must be an alternation of plain words.
     fn split_regex(&self, regex: &str, ignores_case: bool) -> Option<Vec<Condition>> {
         let condition = |variable: &str, regex: String| {
             let regex = Expression::from_pcre(&regex, ignores_case)?;

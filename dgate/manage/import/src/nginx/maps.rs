@@ -1,11 +1,13 @@
 //! Resolves nginx `map` and `geo` variables by splitting the requests into one set per entry.
 //!
+//! Within each set (a `SymbolicRequest`), the variable has a known value. If routes cannot express a map's keys, the variable is recorded as `None`, meaning unknown.
+//!
 //! A *redirect table* is a map keyed by path or host, as used in
 //! `if ($target) { return 301 $target; }`.
 
 use super::case::Case;
 use super::conditions;
-use super::map_keys::{self, JoinedSource};
+use super::map_keys::{self, CompositeSource};
 use super::paths::Paths;
 use super::predicate::{Condition, Predicate};
 use super::symbolic_request::{HttpContext, SymbolicRequest, single_variable, variables_in};
@@ -50,7 +52,7 @@ pub(super) fn split<'a>(
         unresolved_request.variables.insert(first.0, None);
         return Some(vec![unresolved_request]);
     };
-    if let Some(value) = forwarded::value_of_map(map) {
+    if let Some(value) = forwarded::forwarding_map_value(map) {
         let mut resolved_request = request.clone();
         resolved_request.variables.insert(name, Some(value));
         return Some(vec![resolved_request]);
@@ -254,6 +256,7 @@ fn split_by_map<'a>(
     Some(requests)
 }
 
+/// Tests the entries in order. Matching requests get the entry's value, and the rest continue to the next entry.
 fn split_by_entries<'a>(
     request: &SymbolicRequest<'a>,
     name: &str,
@@ -380,7 +383,7 @@ fn entries<'a>(
     if let Some(source) = source {
         return entries_for_variable(entries, &source, default);
     }
-    let source = JoinedSource::new(request, map.arg(0))?;
+    let source = CompositeSource::new(request, map.arg(0))?;
     entries
         .into_iter()
         .map(|entry| Some((source.conditions(&entry.name)?, entry.arg(0))))

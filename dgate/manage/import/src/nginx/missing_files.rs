@@ -1,8 +1,9 @@
 //! Translates nginx `try_files` fallbacks that target a named location with `return`, or a fixed
 //! proxied path such as `/app`.
 //!
-//! The `mock` and `redirect` plugins would respond before `files` can look for a file, so their
-//! response is converted into a 404 error page.
+//! The `mock` and `redirect` plugins would respond before `files` can look for a file, so their response is converted into a 404 error page.
+//!
+//! In this module, `lookup` is the request's state in the location that looks for the file, and `request` is its state in the fallback location.
 
 use super::action::Action;
 use super::error_pages;
@@ -18,12 +19,12 @@ use serde_json::{Value, json};
 
 /// Converts the action's final `mock` or `redirect` plugin into a fallback if nginx tries files
 /// first.
-pub(super) fn put_files_first(request: &SymbolicRequest<'_>, action: Action) -> Action {
+pub(super) fn add_file_lookup(request: &SymbolicRequest<'_>, action: Action) -> Action {
     let Some(lookup) = request.file_lookup.as_deref() else {
         return action;
     };
-    if let Some(with_files) = with_files(lookup, request, action.clone()) {
-        return with_files;
+    if let Some(action) = try_add_file_lookup(lookup, request, action.clone()) {
+        return action;
     }
     // `limit_except GET` applies only to methods that cannot read a static file, so skipping the
     // file lookup needs no warning.
@@ -76,13 +77,14 @@ fn omitted_files_warning(lookup: &SymbolicRequest<'_>) -> ImportWarning {
     let text = "this block's static files are omitted: the route cannot check for a file before sending its fallback response";
     // A fixed page, such as a maintenance page, blocks all requests while it exists. Ignoring it
     // could expose the site, so the route fails closed.
-    if !static_files::looks_for_file(lookup) {
+    if !static_files::tries_requested_file(lookup) {
         return ImportWarning::blocking(&lookup.block().source_pos, text);
     }
     ImportWarning::note(&lookup.block().source_pos, text)
 }
 
-fn with_files(
+/// Replaces the action's final response plugin with `files` and a 404 page. Returns `None` if the result would differ from nginx.
+fn try_add_file_lookup(
     lookup: &SymbolicRequest<'_>,
     request: &SymbolicRequest<'_>,
     mut action: Action,
@@ -103,7 +105,7 @@ fn with_files(
             return None;
         }
     }
-    replace_not_found(&response, status, &mut action)?;
+    add_not_found_page(&response, status, &mut action)?;
     // With `try_files`, a missing file gets 404 for every method.
     if config.get("try_files").is_none() {
         config["try_files"] = json!(["$uri"]);
@@ -113,7 +115,8 @@ fn with_files(
     Some(action)
 }
 
-fn replace_not_found(response: &Value, status: u64, action: &mut Action) -> Option<()> {
+/// Adds an `error-pages` plugin that replaces the 404 for a missing file with `response`, a `mock` or `redirect` configuration.
+fn add_not_found_page(response: &Value, status: u64, action: &mut Action) -> Option<()> {
     let configured_page = error_pages::take_page(action, status);
     if status == 404 && configured_page.is_none() && response["body"].is_null() {
         return Some(());

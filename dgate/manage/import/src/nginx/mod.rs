@@ -245,7 +245,7 @@ fn add_servers(directives: &[Directive], dir: &Path, draft: &mut Draft) -> Resul
             .extend(proxy::buffering_warning(directives, true));
     }
     let ports = servers.iter().flat_map(Server::ports).collect();
-    let routes = precedence::arrange(rules, &ports);
+    let routes = precedence::build_routes(rules, &ports);
     if let Some(server) = servers.last() {
         work_budget::check(server.block)?;
         resources::add(routes, &mut proxy, draft);

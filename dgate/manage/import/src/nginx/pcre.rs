@@ -44,7 +44,7 @@ pub(super) fn convert(pcre: &str) -> Converted {
     Converted {
         has_exact_groups: !expanded
             .as_ref()
-            .is_some_and(|expanded| expanded.is_in_group),
+            .is_some_and(|expanded| expanded.changes_captures),
         source: expanded.map_or(source, |expanded| expanded.source),
         names,
         is_wider,

@@ -17,7 +17,7 @@ const RESPONSE_PLUGINS: [&str; 3] = ["compress", "response-transform", "error-pa
 const REQUEST_PLUGINS: [&str; 2] = ["request-id", "request-transform"];
 
 /// Moves the shared settings out of the actions. Returns the plugins of the namespace.
-pub(super) fn share(mut actions: Vec<&mut Action>) -> Vec<Value> {
+pub(super) fn hoist_shared_settings(mut actions: Vec<&mut Action>) -> Vec<Value> {
     let mut namespace_plugins = Vec::new();
     if actions.len() > 1 {
         namespace_plugins = take_shared_plugins(&mut actions, &RESPONSE_PLUGINS);
@@ -33,13 +33,14 @@ pub(super) fn share(mut actions: Vec<&mut Action>) -> Vec<Value> {
     }
     for mut actions in by_service.into_values() {
         if actions.len() > 1 {
-            share_in_service(&mut actions);
+            hoist_to_service(&mut actions);
         }
     }
     namespace_plugins
 }
 
-fn share_in_service(actions: &mut [&mut Action]) {
+/// Moves the plugins and timeouts that all of a service's routes share to that service.
+fn hoist_to_service(actions: &mut [&mut Action]) {
     let mut plugins = take_shared_plugins(actions, &RESPONSE_PLUGINS);
     plugins.extend(take_shared_plugins(actions, &REQUEST_PLUGINS));
     while let Some(downloads) = actions[0].plugins.first().cloned()
@@ -88,6 +89,7 @@ fn take_shared_plugins(actions: &mut [&mut Action], names: &[&str]) -> Vec<Value
     shared
 }
 
+/// Returns the next plugin with this name that can safely apply to all of the routes.
 fn shared_plugin(actions: &[&mut Action], name: &str) -> Option<Value> {
     let content_action = actions
         .iter()
@@ -117,6 +119,7 @@ fn plugin_name(plugin: &Value) -> &str {
         .unwrap_or_default()
 }
 
+/// Returns the route's first plugin with this name, if moving it would preserve the execution order.
 fn first_movable<'a>(action: &'a Action, name: &str) -> Option<&'a Value> {
     let mut plugins = action.plugins.iter();
     if RESPONSE_PLUGINS.contains(&name) {

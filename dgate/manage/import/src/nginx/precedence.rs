@@ -17,7 +17,7 @@ pub(super) struct Route {
     pub(super) restricts_ports: bool,
     pub(super) priority: usize,
     /// The path `/a`, if the route matches it in addition to the prefix `/a/`.
-    bare_path: Option<Paths>,
+    path_without_slash: Option<Paths>,
 }
 
 /// DGate's path precedence. The lowest rank wins.
@@ -29,7 +29,8 @@ enum PathRank {
     Subtree(Reverse<usize>, bool),
 }
 
-pub(super) fn arrange(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route> {
+/// Converts rules, of which the first match applies, into routes with equivalent precedence.
+pub(super) fn build_routes(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route> {
     // A map keeps the positions in the index valid when a route is removed.
     let mut routes = BTreeMap::<usize, Route>::new();
     let mut index = SelectionIndex::default();
@@ -42,13 +43,13 @@ pub(super) fn arrange(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route>
             patterns: patterns(&rule),
             restricts_ports: rule.selection.ports != *all_ports,
             priority: 0,
-            bare_path: None,
+            path_without_slash: None,
             rule,
         };
         let candidates = index.candidates(&route.rule.selection).into_iter();
         let earlier =
             Vec::from_iter(candidates.filter_map(|other| Some((other, routes.get(&other)?))));
-        shorten_prefix(&mut route, &earlier);
+        simplify_prefix_pattern(&mut route, &earlier);
         if let Some(redirect) = merge_slash_redirect(&mut route, &earlier) {
             routes.remove(&redirect);
         }
@@ -58,6 +59,7 @@ pub(super) fn arrange(rules: Vec<Rule>, all_ports: &BTreeSet<u16>) -> Vec<Route>
     with_priorities(routes.into_values().collect())
 }
 
+/// Gives each route the lowest priority at which it wins over all later, overlapping routes.
 fn with_priorities(mut routes: Vec<Route>) -> Vec<Route> {
     let mut later_routes = SelectionIndex::default();
     for index in (0..routes.len()).rev() {
@@ -72,7 +74,7 @@ fn with_priorities(mut routes: Vec<Route>) -> Vec<Route> {
                 || !route
                     .rule
                     .selection
-                    .shares_conditions(&later.rule.selection)
+                    .overlaps_ignoring_paths(&later.rule.selection)
             {
                 continue;
             }
@@ -87,6 +89,7 @@ fn with_priorities(mut routes: Vec<Route>) -> Vec<Route> {
     routes
 }
 
+/// Converts a rule's paths into DGate patterns. A leading `~` marks a regex.
 fn patterns(rule: &Rule) -> Vec<String> {
     let literal = |text: &str| escape(&text.replace('%', "%25"));
     let rest = if rule.action.uses_rest {
@@ -118,7 +121,7 @@ fn patterns(rule: &Rule) -> Vec<String> {
 
 /// Simplifies the prefix `/a/` to `/a/**`. That pattern also matches `/a`, so an earlier rule must
 /// handle that path.
-fn shorten_prefix(route: &mut Route, earlier: &[(usize, &Route)]) {
+fn simplify_prefix_pattern(route: &mut Route, earlier: &[(usize, &Route)]) {
     let selection = &route.rule.selection;
     let Paths::Prefix(prefix) = &selection.paths else {
         return;
@@ -135,7 +138,7 @@ fn shorten_prefix(route: &mut Route, earlier: &[(usize, &Route)]) {
         return;
     }
     route.patterns = vec![format!("{prefix}**")];
-    route.bare_path = Some(without_slash.paths);
+    route.path_without_slash = Some(without_slash.paths);
 }
 
 /// Replaces the route that redirects `/a` to `/a/` by `trailing_slash`, unless another route would
@@ -154,7 +157,7 @@ fn merge_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> Optio
         other.rule.action.adds_slash && other.rule.selection == without_slash
     })?;
     let has_overlap = earlier[redirect + 1..].iter().any(|(_, other)| {
-        other.bare_path.as_ref() == Some(&without_slash.paths)
+        other.path_without_slash.as_ref() == Some(&without_slash.paths)
             || other.rule.selection.overlaps(&without_slash)
     });
     if has_overlap {
@@ -165,21 +168,22 @@ fn merge_slash_redirect(route: &mut Route, earlier: &[(usize, &Route)]) -> Optio
         .action
         .fields
         .insert("trailing_slash".to_owned(), "redirect".into());
-    route.bare_path = Some(without_slash.paths);
+    route.path_without_slash = Some(without_slash.paths);
     Some(earlier[redirect].0)
 }
 
 impl Route {
+    /// Whether the routes match a common path, including the `/a` that a route for `/a/` may also match.
     fn shares_paths(&self, later: &Self) -> bool {
         let earlier_paths = &self.rule.selection.paths;
         let later_paths = &later.rule.selection.paths;
         let redirects_their_path = self.rule.action.fields.contains_key("trailing_slash")
             && self
-                .bare_path
+                .path_without_slash
                 .as_ref()
                 .is_some_and(|without_slash| later_paths.overlaps(without_slash));
         let shares_bare_path = later
-            .bare_path
+            .path_without_slash
             .as_ref()
             .is_some_and(|without_slash| earlier_paths.overlaps(without_slash));
         redirects_their_path || shares_bare_path || earlier_paths.overlaps(later_paths)
@@ -245,7 +249,7 @@ impl Route {
         let connection_conditions =
             usize::from(self.restricts_ports) + usize::from(!selection.clients.is_empty());
         (
-            selection.tested_fields() + connection_conditions,
+            selection.field_condition_count() + connection_conditions,
             !selection.methods.is_empty(),
         )
     }

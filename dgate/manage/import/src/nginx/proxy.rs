@@ -22,6 +22,7 @@ const DEFAULT_READ_TIMEOUT_MS: u64 = 60_000;
 const DEFAULT_RETRIES: usize = 2;
 const MAX_RETRIES: usize = 100;
 
+/// Sets the action's service, path rewrite and proxy plugins. `pass` is the `proxy_pass` or `grpc_pass` directive.
 pub(super) fn add(
     request: &SymbolicRequest<'_>,
     pass: &Directive,
@@ -35,7 +36,7 @@ pub(super) fn add(
     let base = match &captured {
         Some(files) => action
             .set_path(&files.rest, paths)
-            .map(|_| files.start.clone()),
+            .map(|_| files.upstream_prefix.clone()),
         None if keeps_path => Some(String::new()),
         None => action.set_path(
             &forwarded::ignoring_forwarded_headers(request, &target.path),
@@ -119,6 +120,7 @@ fn forwards_raw_path(request: &SymbolicRequest<'_>, pass: &Directive) -> bool {
         || request.scope.is_off("merge_slashes")
 }
 
+/// Returns the string from which the service name is derived.
 fn label(request: &SymbolicRequest<'_>, target: &Target<'_>) -> String {
     let host = target.address.split(':').next().unwrap_or_default();
     let is_name = host.starts_with(char::is_alphabetic) && !matches!(host, "localhost" | "unix");

@@ -21,7 +21,7 @@ pub(super) fn split<'a>(
     predicate: &Predicate,
 ) -> Option<Vec<Case<'a>>> {
     let directives = request.scope.all("valid_referers");
-    let mut sites = Vec::new();
+    let mut host_regexes = Vec::new();
     for entry in directives.iter().flat_map(|directive| &directive.args) {
         let hosts = match entry.as_str() {
             "none" | "blocked" => continue,
@@ -30,28 +30,29 @@ pub(super) fn split<'a>(
             name => Host::from_server_name(name).filter(|hosts| !hosts.is_empty())?,
         };
         for host in &hosts {
-            sites.push(after_scheme(host)?);
+            host_regexes.push(referer_regex(host)?);
         }
     }
-    if sites.is_empty() {
+    if host_regexes.is_empty() {
         return None;
     }
-    let value_of = |word: &str| {
+    // `$invalid_referer` is empty for a valid referer and `1` otherwise.
+    let invalid_referer_value = |word: &str| {
         let is_valid = directives.iter().any(|directive| directive.has_arg(word));
         if is_valid { "" } else { "1" }
     };
-    let listed = format!("/(?i)^https?://(?:{})/", sites.join("|"));
+    let listed = format!("/(?i)^https?://(?:{})/", host_regexes.join("|"));
     let mut cases = Vec::new();
     for (condition, value) in [
         (listed.as_str(), ""),
         (URL, "1"),
-        (ANY_VALUE, value_of("blocked")),
+        (ANY_VALUE, invalid_referer_value("blocked")),
     ] {
         for selection in Field::Header("referer").narrow(&request.selection, condition)? {
             cases.push(predicate.case(request.with_selection(selection), value));
         }
     }
-    cases.push(predicate.case(request.clone(), value_of("none")));
+    cases.push(predicate.case(request.clone(), invalid_referer_value("none")));
     Some(cases)
 }
 
@@ -60,7 +61,7 @@ fn is_regex(host: &Host) -> bool {
 }
 
 /// Returns a regex for the part of a valid referer that follows the scheme.
-fn after_scheme(host: &Host) -> Option<String> {
+fn referer_regex(host: &Host) -> Option<String> {
     let name = match host {
         Host::Exact(name) => escape(name),
         Host::Suffix(suffix) => format!("[^/:]+{}", escape(suffix)),

@@ -17,7 +17,7 @@ pub(super) fn add(routes: Vec<Route>, proxy: &mut Value, draft: &mut Draft) {
     let mut routes = join_equal_routes(routes);
     let max_body = most_common_max_body(&routes);
     proxy["limits"]["max_body"] = units::size_limit(max_body);
-    let plugins = placement::share(
+    let plugins = placement::hoist_shared_settings(
         routes
             .iter_mut()
             .map(|route| &mut route.rule.action)

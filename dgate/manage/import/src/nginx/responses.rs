@@ -105,7 +105,7 @@ pub(super) fn add_headers_to_content(request: &SymbolicRequest<'_>, action: &mut
                 || header.is_conditional()
                 || !is_fixed(&header.value)
         });
-        headers.extend(forced_type(request));
+        headers.extend(forced_content_type(request));
     }
     add_transforms(headers, hidden_names(request), action);
     response_text::add(request, action);
@@ -113,7 +113,7 @@ pub(super) fn add_headers_to_content(request: &SymbolicRequest<'_>, action: &mut
 
 /// Returns the `Content-Type` forced by an empty `types` block, which is used to stop browsers from
 /// executing uploads.
-fn forced_type(request: &SymbolicRequest<'_>) -> Option<AddedHeader> {
+fn forced_content_type(request: &SymbolicRequest<'_>) -> Option<AddedHeader> {
     request
         .scope
         .get("types")
@@ -179,8 +179,8 @@ fn added_headers(
             if is_always {
                 condition["errors"] = json!(true);
             }
-            if let Some(header) =
-                read(request, &variant, condition, action).filter(|header| !header.value.is_empty())
+            if let Some(header) = translate_header(request, &variant, condition, action)
+                .filter(|header| !header.value.is_empty())
             {
                 merge_header(&mut headers, header, request.pass_directive().is_some());
             }
@@ -194,10 +194,9 @@ fn added_headers(
     for mut group in replacements.conditional.into_iter().chain([general]) {
         group.config["errors"] = json!(true);
         headers.extend(
-            group
-                .headers
-                .iter()
-                .filter_map(|header| read(request, header, group.config.clone(), action)),
+            group.headers.iter().filter_map(|header| {
+                translate_header(request, header, group.config.clone(), action)
+            }),
         );
     }
     headers
@@ -245,7 +244,8 @@ fn merge_header(headers: &mut Vec<AddedHeader>, header: AddedHeader, has_upstrea
     }
 }
 
-fn read(
+/// Translates one header directive. Returns `None` if the header is handled elsewhere or cannot be translated.
+fn translate_header(
     request: &SymbolicRequest<'_>,
     directive: &Directive,
     condition: Value,
@@ -407,7 +407,7 @@ fn value_if_missing<'a>(request: &SymbolicRequest<'a>, header: &Directive) -> Op
     (reads_header && entry.name.is_empty() && !entry.arg(0).contains('$')).then(|| entry.arg(0))
 }
 
-pub(super) fn value_of<'a>(headers: &'a Headers, name: &str) -> Option<&'a String> {
+pub(super) fn header_value<'a>(headers: &'a Headers, name: &str) -> Option<&'a String> {
     let found = headers
         .iter()
         .find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -421,12 +421,12 @@ pub(super) fn is_fixed(value: &str) -> bool {
 /// Returns the headers in `candidates` that contain no placeholders and are missing from `others`.
 pub(super) fn additional_headers(candidates: &Headers, others: &Headers) -> Headers {
     let mut additional = candidates.clone();
-    additional.retain(|name, value| is_fixed(value) && value_of(others, name).is_none());
+    additional.retain(|name, value| is_fixed(value) && header_value(others, name).is_none());
     additional
 }
 
 /// Returns the `Content-Type` of a `return` body.
-pub(super) fn text_type(request: &SymbolicRequest<'_>) -> String {
+pub(super) fn return_content_type(request: &SymbolicRequest<'_>) -> String {
     let mut headers = request.scope.all("add_header").into_iter();
     if let Some(header) = headers.find(|header| header.arg(0).eq_ignore_ascii_case("content-type"))
     {

@@ -1,5 +1,6 @@
-//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each
-//! pairing a set of requests with an action.
+//! Executes an nginx `server` block symbolically and produces an ordered list of rules, each pairing a set of requests with an action.
+//!
+//! Evaluation starts with one `SymbolicRequest` that stands for all of the server's requests. Each step advances it through nginx's phases and splits it wherever nginx would branch. A set that reaches a response becomes a rule.
 
 use super::action::Action;
 use super::file_requests;
@@ -39,6 +40,7 @@ pub(super) struct Rule {
     canonical_only_at: Option<SourcePos>,
 }
 
+/// Returns a server's rules. If any depends on the raw `$request_uri`, the server is evaluated again for non-canonical paths to detect bypasses.
 pub(super) fn for_site(request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
     let mut rules = evaluate(request.clone())?;
     if rules.iter().any(|rule| rule.canonical_only_at.is_some()) {
@@ -113,6 +115,7 @@ fn is_more_permissive<'r>(
     false
 }
 
+/// Evaluates all branches depth-first, so that rules are produced in order of precedence.
 fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
     let server = request.server.block;
     declare_variables(&mut request, server);
@@ -133,7 +136,7 @@ fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
         };
         match outcome {
             Outcome::Continues(request) => {
-                if request.selection.tested_fields() >= MAX_COMBINED_CONDITIONS {
+                if request.selection.field_condition_count() >= MAX_COMBINED_CONDITIONS {
                     break;
                 }
                 work_budget::spend(request.variables.len() * VARIABLE_COST);
@@ -142,7 +145,7 @@ fn evaluate(mut request: SymbolicRequest<'_>) -> Result<Vec<Rule>, String> {
                 pending.extend(outcomes.into_iter().rev());
             }
             Outcome::Ends(request, action) => {
-                combinations += usize::from(request.selection.tested_fields() > 2);
+                combinations += usize::from(request.selection.field_condition_count() > 2);
                 let mut earlier = index.candidates(&request.selection).into_iter();
                 if !earlier.any(|position| rules[position].selection.covers(&request.selection)) {
                     index.insert(rules.len(), &request.selection);
@@ -239,6 +242,7 @@ fn remove_redundant(rules: Vec<Rule>) -> Vec<Rule> {
     reversed_rules
 }
 
+/// Runs the next of nginx's phases: rewrite directives, location selection, access checks or content.
 fn step(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
     if let Some(directive) = request.script.last().copied() {
         if let Some(requests) = maps::split(&request, &directive.args) {
@@ -265,6 +269,7 @@ fn step(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarn
     serve(request)
 }
 
+/// Runs the content phase, which serves a built-in page, proxies the request or serves files.
 fn serve(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
     let location = request.location.unwrap_or(request.server.block);
     if let Some(directive) = location.child("stub_status") {
@@ -307,15 +312,16 @@ fn serve(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWar
     if let Some(requests) = super::index_files::split_by_guards(&request) {
         return Ok(steps::continuing(requests));
     }
-    if let Some(outcomes) = file_requests::without_other_methods(&request) {
+    if let Some(outcomes) = file_requests::split_unsupported_methods(&request) {
         return Ok(outcomes);
     }
-    let mut outcomes = file_requests::exceptions(&request)?;
-    let request = file_requests::with_group_below_alias(&request).unwrap_or(request);
+    let mut outcomes = file_requests::special_case_outcomes(&request)?;
+    let request = file_requests::capture_path_after_alias(&request).unwrap_or(request);
     outcomes.extend(serve_files(request)?);
     Ok(outcomes)
 }
 
+/// Serves static files, and follows the `try_files` or `error_page` fallback for missing ones.
 fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, ImportWarning> {
     let try_files = request.block().child("try_files");
     let last_entry = try_files.and_then(|directive| directive.args.last());
@@ -325,7 +331,7 @@ fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, Imp
     if let Some(status) = status.filter(|status| matches!(status, 200..300 | 400..600))
         && status != 404
         && request.file_lookup.is_none()
-        && static_files::looks_for_file(&request)
+        && static_files::tries_requested_file(&request)
     {
         request.file_lookup = Some(Box::new(request.clone()));
         request.checked_scopes.push(request.scope.clone());
@@ -353,7 +359,7 @@ fn serve_files(mut request: SymbolicRequest<'_>) -> Result<Vec<Outcome<'_>>, Imp
         outcomes.push(Outcome::ended(request, action));
         return Ok(outcomes);
     };
-    if static_files::looks_for_file(&request) || static_files::looks_for_page(&request) {
+    if static_files::tries_requested_file(&request) || static_files::tries_fixed_file(&request) {
         request.file_lookup = Some(Box::new(request.clone()));
     }
     request.checked_scopes.push(request.scope.clone());

@@ -1,5 +1,6 @@
-//! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`,
-//! `set` and `break`.
+//! Runs the directives of nginx's rewrite module on a set of requests: `if`, `return`, `rewrite`, `set` and `break`.
+//!
+//! A `SymbolicRequest` holds the set's match conditions and nginx's state, including `script`, the stack of directives still to run. A directive can split the set into several outcomes, each of which continues evaluation or ends with a response. An error makes the affected route respond with 500.
 
 use super::expression::Expression;
 use super::file_tests;
@@ -49,6 +50,7 @@ pub(super) fn run<'a>(
     Ok(vec![Outcome::Continues(request)])
 }
 
+/// Implements `break`: skips the remaining rewrite directives and keeps the current location, even if the path was rewritten.
 fn stay_in_location(request: &mut SymbolicRequest<'_>) {
     request.script.clear();
     if request.location.is_some() && request.needs_location {
@@ -90,6 +92,7 @@ fn is_safe_to_skip(directive: &Directive) -> bool {
     }
 }
 
+/// Runs an `if`. If its condition is untranslatable but its block cannot restrict access, the block is skipped with a warning.
 fn run_if<'a>(
     mut request: SymbolicRequest<'a>,
     directive: &'a Directive,
@@ -116,8 +119,7 @@ fn run_if<'a>(
     Ok(vec![Outcome::Continues(request)])
 }
 
-/// Whether this is an `if ($moved) { return 301 $moved; }` with a map above the size limit. The
-/// site works without it.
+/// Whether this is an `if ($moved) { return 301 $moved; }` whose map was omitted for its size. Skipping it loses only redirects.
 fn redirects_by_omitted_table(request: &SymbolicRequest<'_>, directive: &Directive) -> bool {
     let words = condition_words(directive);
     let variable = match words.as_slice() {
@@ -251,7 +253,7 @@ fn split_by_condition<'a>(
             .iter()
             .all(|child| child.name == "expires")
     {
-        variable.insert_str(0, super::conditions::DECODED);
+        variable.insert_str(0, super::conditions::DECODED_PREFIX);
     }
     for mut case in steps::cases(request, directive, &variable, &condition.predicate)? {
         if let Some(reason) = case.request.selection.inexact_condition(&request.selection)
@@ -442,6 +444,7 @@ fn run_rewrite<'a>(
     Ok(outcomes)
 }
 
+/// Applies a `rewrite` to requests that match its regex, either redirecting the client or changing the path and query.
 fn rewrite<'a>(
     mut request: SymbolicRequest<'a>,
     directive: &Directive,

@@ -39,7 +39,7 @@ impl Selection {
     }
 
     /// Returns whether the selections may overlap, ignoring paths.
-    pub(super) fn shares_conditions(&self, other: &Self) -> bool {
+    pub(super) fn overlaps_ignoring_paths(&self, other: &Self) -> bool {
         work_budget::spend(1);
         let shares_host = |host: &Host| other.hosts.iter().any(|theirs| theirs.overlaps(host));
         let shares_method = self.methods.is_empty()
@@ -49,12 +49,12 @@ impl Selection {
     }
 
     /// Returns the number of header and query conditions.
-    pub(super) fn tested_fields(&self) -> usize {
+    pub(super) fn field_condition_count(&self) -> usize {
         self.headers.len() + self.query.len()
     }
 
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        self.shares_conditions(other) && self.paths.overlaps(&other.paths)
+        self.overlaps_ignoring_paths(other) && self.paths.overlaps(&other.paths)
     }
 
     /// Returns whether this selection is a superset of `other`.

@@ -1,4 +1,6 @@
 //! Translates nginx's `root`, `alias`, `index` and `try_files` directives into the `files` plugin.
+//!
+//! The plugin appends the request path to a constant root. A file path in nginx is therefore split into a constant directory, which becomes the root, and a remainder, which may need a path rewrite on the route.
 
 use super::action::Action;
 use super::dynamic_roots::{self, TriedFiles};
@@ -35,7 +37,7 @@ pub(super) fn tried_files<'a>(request: &SymbolicRequest<'a>) -> Option<&'a [Stri
 }
 
 /// Whether the block looks for a file whose name comes from the request.
-pub(super) fn looks_for_file(request: &SymbolicRequest<'_>) -> bool {
+pub(super) fn tries_requested_file(request: &SymbolicRequest<'_>) -> bool {
     let has_variables = |files: &[String]| files.iter().any(|file| file.contains('$'));
     root_or_alias(request).is_some() && tried_files(request).is_none_or(has_variables)
 }
@@ -90,7 +92,7 @@ pub(super) fn config(
         Some(captured) => &captured.files,
         None => tried_files(request).unwrap_or_default(),
     };
-    let tries_in_order = looks_for_file(request) || looks_for_page(request);
+    let tries_in_order = tries_requested_file(request) || tries_fixed_file(request);
     let fixed_file = tried.iter().find(|file| !file.contains('$'));
     let path = match (&captured, fixed_file) {
         (Some(captured), _) => captured.path.clone(),
@@ -178,6 +180,7 @@ fn has_listing(request: &SymbolicRequest<'_>, index: &[String], action: &mut Act
     true
 }
 
+/// Translates the `try_files` entries into the plugin's `try_files`, `index` and `fallback` settings.
 fn add_tried_files(
     request: &SymbolicRequest<'_>,
     tried: &TriedFiles,
@@ -273,7 +276,7 @@ fn tried_file(
 
 /// Whether `try_files` looks for a fixed page, as in `try_files /maintenance.html @app`. A name
 /// without an extension is assumed never to exist.
-pub(super) fn looks_for_page(request: &SymbolicRequest<'_>) -> bool {
+pub(super) fn tries_fixed_file(request: &SymbolicRequest<'_>) -> bool {
     let Some(directive) = request.block().child("try_files") else {
         return false;
     };

@@ -1,4 +1,6 @@
 //! Simulates nginx's location selection and internal redirects for a set of requests.
+//!
+//! A `SymbolicRequest` describes the set. Its `selection` holds the match conditions on the original request, and its `path` is a template for the current, possibly rewritten, path.
 
 use super::action::Action;
 use super::case::Case;
@@ -23,11 +25,14 @@ const SCRIPT_DIRECTIVES: [&str; 5] = ["if", "return", "rewrite", "set", "break"]
 /// The result of one evaluation step. Outcomes are ordered, and the first one that matches a
 /// request applies.
 pub(super) enum Outcome<'a> {
+    /// These requests need further evaluation.
     Continues(SymbolicRequest<'a>),
+    /// These requests are handled by the action, and become a route.
     Ends(SymbolicRequest<'a>, Box<Action>),
 }
 
 impl<'a> Outcome<'a> {
+    /// Ends evaluation with `action`, or with status 500 if the action could not be translated.
     pub(super) fn ended(
         request: SymbolicRequest<'a>,
         action: Result<Action, ImportWarning>,
@@ -55,11 +60,12 @@ pub(super) fn begin_block<'a>(request: &mut SymbolicRequest<'a>, block: &'a Dire
         .extend(directives::untranslated_warnings(block.children()));
 }
 
+/// Splits the requests by the location that nginx would select.
 pub(super) fn choose_location<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     if request.path != Template::path() {
-        return choose_for_new_path(request);
+        return choose_location_after_rewrite(request);
     }
     let mut outcomes = Vec::new();
     for entry in request.locations {
@@ -75,7 +81,8 @@ pub(super) fn choose_location<'a>(
     Ok(outcomes)
 }
 
-fn choose_for_new_path<'a>(
+/// Selects locations after a rewrite. Routes match the original path, so each location's paths must be mapped back through the rewrite.
+fn choose_location_after_rewrite<'a>(
     request: &SymbolicRequest<'a>,
 ) -> Result<Vec<Outcome<'a>>, ImportWarning> {
     let path = request.path.for_paths(&request.selection.paths);
@@ -151,6 +158,7 @@ fn paths_rewritten_into(target: &Paths, new_path: &Template, current: &Paths) ->
     }
 }
 
+/// Enters a location, applying its `internal` flag, regex captures and `limit_except` block.
 fn enter<'a>(mut request: SymbolicRequest<'a>, entry: &LocationEntry<'a>) -> Vec<Outcome<'a>> {
     request.needs_location = false;
     request.is_rewritten_in_place = false;

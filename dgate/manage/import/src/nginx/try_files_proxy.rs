@@ -41,8 +41,8 @@ fn finds_nothing(request: &SymbolicRequest<'_>) -> bool {
         .iter()
         .any(|file| file.is_empty() || file.ends_with('/'));
     !tries_folder
-        && !static_files::looks_for_file(request)
-        && !static_files::looks_for_page(request)
+        && !static_files::tries_requested_file(request)
+        && !static_files::tries_fixed_file(request)
 }
 
 /// Returns whether the named location `last` handles requests the same way as the current block.

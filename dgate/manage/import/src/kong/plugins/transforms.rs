@@ -135,7 +135,7 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
     }
     let has_nested_fields =
         part == "json" && translator.name.ends_with("-advanced") && name.contains(['.', '[']);
-    let value = value_of(item, is_request).filter(|_| !has_nested_fields);
+    let value = translate_value(item, is_request).filter(|_| !has_nested_fields);
     let Some(value) = value else {
         let text = format!(
             "`{}`: the `{operation}` operation on `{name}` cannot be translated",
@@ -170,7 +170,7 @@ fn add_item(translator: &mut PluginTranslator, lists: &Entity, item: &Item, conf
     config[operation][part][key] = value;
 }
 
-fn value_of(item: &Item, is_request: bool) -> Option<Value> {
+fn translate_value(item: &Item, is_request: bool) -> Option<Value> {
     let text = if item.part == "headers" {
         item.value.trim()
     } else {
