@@ -1,5 +1,6 @@
-//! The jobs that the supervisor runs for a host name: one issuance attempt, or one renewal
-//! information (ARI) check. Both return the delay until the next ARI check.
+//! The jobs that the ACME supervisor task runs for a host name: an attempt to obtain a certificate, or an ACME Renewal Information (ARI) check, which asks the certificate authority (CA) when to renew. Both jobs return the delay until the next ARI check.
+//!
+//! An *on-demand name* is not listed in the configuration. It was first seen in a TLS handshake, and its `Demand` record shows that it was authorized.
 
 use super::authority::Authority;
 use super::failure::{Failure, FailureKind};
@@ -28,8 +29,7 @@ const WRITE_BACKOFF: ExponentialBackoff =
 /// How long the permission granted during a handshake remains valid for the first order.
 const PERMISSION_TTL: time::Duration = time::Duration::MINUTE;
 
-/// Attempts to obtain a certificate and stores the result. The name stays busy until the write
-/// succeeds, so a storage failure cannot trigger further orders.
+/// Attempts to obtain a certificate and stores the result. The supervisor starts no other job for the name until this function returns, so retrying the write here prevents a storage failure from triggering further orders.
 pub(super) async fn get_certificate(
     authority: &Authority,
     name: &str,
@@ -40,7 +40,7 @@ pub(super) async fn get_certificate(
     let result = match should_order(acme, name, managed_name, &plan).await {
         Ok(true) => issue(authority, name, managed_name, &plan).await,
         Ok(false) => {
-            write_until_stored(name, || withdraw(acme, name)).await;
+            write_until_stored(name, || remove_on_demand_name(acme, name)).await;
             return CHECK_INTERVAL;
         }
         Err(failure) => Err(failure),
@@ -118,7 +118,8 @@ where
     }
 }
 
-async fn withdraw(acme: &Acme, name: &str) -> Result<(), BoxError> {
+/// Deletes the records of an on-demand name that is no longer authorized, which stops its renewals.
+async fn remove_on_demand_name(acme: &Acme, name: &str) -> Result<(), BoxError> {
     acme.records.renewals.delete(name).await?;
     acme.records.demands.delete(name).await?;
     acme.records.demands.sweep();

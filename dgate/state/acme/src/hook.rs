@@ -26,10 +26,10 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_QUOTED: usize = 800;
 
 /// The error message for a wildcard name when no hook is configured.
-pub(super) const MISSING: &str = "a wildcard needs `proxy.tls.acme.dns_hook`";
+pub(super) const MISSING_HOOK_MESSAGE: &str = "a wildcard needs `proxy.tls.acme.dns_hook`";
 
 /// Returns whether a name can be validated only with DNS-01.
-pub(super) fn is_needed(name: &str) -> bool {
+pub(super) fn is_required_for(name: &str) -> bool {
     name.starts_with("*.")
 }
 
@@ -192,7 +192,7 @@ async fn call(acme: &Acme, action: &'static str, record: &str, value: &str) -> R
                     .map_err(outage)
             }
             Some(DnsRecordHook::Provider(provider)) => provider.call(action, record, value).await,
-            None => Err(Failure::rejected(MISSING)),
+            None => Err(Failure::rejected(MISSING_HOOK_MESSAGE)),
         }
     };
     let result = timeout(TIMEOUT, work).await;

@@ -22,11 +22,11 @@ impl InterimCertificates {
             return None;
         }
         let current = |name: &str| self.0.get(name).filter(|served| served.is_current());
-        current(name).or_else(|| current(&names::wildcard_of(name)?))
+        current(name).or_else(|| current(&names::covering_wildcard(name)?))
     }
 }
 
-/// Collects the interim certificates for a new state. Performs blocking I/O.
+/// Collects the interim certificates after a configuration change. `old_names` and `old` belong to the previous configuration. Performs blocking I/O.
 pub(super) fn collect(
     acme: &Acme,
     state: &State,
@@ -37,12 +37,14 @@ pub(super) fn collect(
     let mut certificates = names.manual_certificates.clone();
     let mut removed_by_revision = HashMap::new();
     for (name, managed_name) in &names.managed_names {
+        // Keep a known manual certificate until the automatic one is issued.
         if let Some(served) = old.find(name) {
             if lacks_certificate(acme, name, managed_name) {
                 certificates.insert(name.clone(), served.clone());
             }
             continue;
         }
+        // For a newly managed name, search the revision that last changed its domain.
         if managed_name.owner.kind != Kind::Domain || old_names.managed_names.contains_key(name) {
             continue;
         }
@@ -66,8 +68,9 @@ pub(super) fn collect(
             certificates.insert(name.clone(), served.clone());
         }
     }
+    // Also keep the certificates of hosts whose new wildcard certificate is not issued yet.
     for (host, served) in &old.0 {
-        if let Some(wildcard) = names::wildcard_of(host)
+        if let Some(wildcard) = names::covering_wildcard(host)
             && let Some(managed_name) = names.managed_names.get(&wildcard)
             && lacks_certificate(acme, &wildcard, managed_name)
         {

@@ -1,5 +1,6 @@
-//! Determines which names need a certificate, based on domain patterns and route hosts, and which
-//! other names are eligible for one on demand.
+//! Determines which host names need an automatic certificate.
+//!
+//! The names come from the patterns of domain resources and the `hosts` of routes. Other names may be eligible for an *on-demand* certificate, which is ordered during the first TLS handshake if a configured document collection or JavaScript module authorizes the name.
 
 use super::settings::{DnsRecordHook, Settings};
 use dgate_model::config::OnDemandConfig;
@@ -35,7 +36,7 @@ pub(super) struct CertificateNames {
     pub(super) manual_certificates: HashMap<String, Served>,
     domain_policies: DomainTable<DomainPolicy>,
     /// The collection or module that authorizes on-demand names.
-    demand_source: Option<Key>,
+    on_demand_authorizer: Option<Key>,
     is_public_authority: bool,
     settings_digest: String,
 }
@@ -73,11 +74,12 @@ impl ManagedName {
 }
 
 impl CertificateNames {
+    /// Collects the names from all domains and routes in the configuration `state`.
     pub(super) fn from_state(state: &State, snapshot: &Snapshot, settings: &Settings) -> Self {
         let on_demand = settings.config.on_demand.as_ref();
         let mut names = Self {
             domain_policies: domain_policies(state),
-            demand_source: on_demand.and_then(OnDemandConfig::source),
+            on_demand_authorizer: on_demand.and_then(OnDemandConfig::source),
             is_public_authority: settings.config.is_public(),
             settings_digest: settings_digest(state, settings),
             ..Self::default()
@@ -108,15 +110,18 @@ impl CertificateNames {
                     _ => names.may_order(&key.namespace, &host),
                 };
                 let local = is_local(name, names.is_public_authority);
+                // A wildcard cannot be validated without a DNS hook. Skip it if its hosts can get individual certificates on demand.
                 let lacks_hook = name.starts_with("*.") && !local && settings.hook.is_none();
-                if !may_order || lacks_hook && names.source_for(&host).is_some() {
+                if !may_order || lacks_hook && names.on_demand_authorizer_for(&host).is_some() {
                     continue;
                 }
-                let is_assigned = names.managed_names.get(name).is_some_and(|existing| {
-                    let serving = names.namespace_of(&host);
-                    existing.owner.namespace == serving || key.namespace != serving
+                // The first resource to list a name owns it, unless a later one is the first from the namespace that serves the name.
+                let keeps_existing_owner = names.managed_names.get(name).is_some_and(|existing| {
+                    let serving_namespace = names.serving_namespace(&host);
+                    existing.owner.namespace == serving_namespace
+                        || key.namespace != serving_namespace
                 });
-                if is_assigned {
+                if keeps_existing_owner {
                     continue;
                 }
                 let managed_name = ManagedName {
@@ -132,7 +137,7 @@ impl CertificateNames {
     }
 
     /// Returns the namespace that serves a host.
-    fn namespace_of(&self, host: &str) -> &str {
+    fn serving_namespace(&self, host: &str) -> &str {
         self.domain_policies
             .find(host)
             .map_or("default", |policy| policy.namespace.as_str())
@@ -148,15 +153,15 @@ impl CertificateNames {
     }
 
     /// Returns the collection or module that can authorize an on-demand certificate for a host.
-    fn source_for(&self, host: &str) -> Option<&Key> {
-        let source = self.demand_source.as_ref()?;
+    fn on_demand_authorizer_for(&self, host: &str) -> Option<&Key> {
+        let source = self.on_demand_authorizer.as_ref()?;
         self.may_order(&source.namespace, host).then_some(source)
     }
 
     /// Describes an on-demand name. Returns `None` if the host is ineligible or gets its
     /// certificate another way.
     pub(super) fn on_demand(&self, host: &str, snapshot: &Snapshot) -> Option<ManagedName> {
-        let source = self.source_for(host)?;
+        let source = self.on_demand_authorizer_for(host)?;
         let cover = covering_name(host).and_then(|cover| self.managed_names.get(&cover));
         let is_listed = self.managed_names.contains_key(host)
             || cover.is_some_and(|cover| cover.may_cover(&source.namespace));
@@ -205,7 +210,7 @@ fn covering_name(name: &str) -> Option<String> {
     match name {
         "127.0.0.1" | "::1" => Some("localhost".to_owned()),
         // Clients reject a wildcard for a top-level domain, such as `*.localhost`.
-        _ => wildcard_of(name).filter(|wildcard| wildcard.matches('.').count() > 1),
+        _ => covering_wildcard(name).filter(|wildcard| wildcard.matches('.').count() > 1),
     }
 }
 
@@ -267,7 +272,7 @@ fn settings_digest(state: &State, settings: &Settings) -> String {
 }
 
 /// The wildcard that covers a name. `*` stands for one label (RFC 9525 §6.3).
-pub(super) fn wildcard_of(name: &str) -> Option<String> {
+pub(super) fn covering_wildcard(name: &str) -> Option<String> {
     let (first, rest) = name.split_once('.')?;
     if first == "*" {
         return None;
@@ -283,7 +288,7 @@ pub fn is_loopback(name: &str) -> bool {
 }
 
 /// Returns whether the certificate for a name includes IP addresses.
-pub(super) fn serves_addresses(name: &str) -> bool {
+pub(super) fn covers_ip_addresses(name: &str) -> bool {
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 
@@ -292,7 +297,7 @@ pub(super) fn serves_addresses(name: &str) -> bool {
 fn is_local(name: &str, is_public: bool) -> bool {
     let is_private =
         !name.contains('.') || PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-    is_loopback(name) || serves_addresses(name) || is_public && is_private
+    is_loopback(name) || covers_ip_addresses(name) || is_public && is_private
 }
 
 #[cfg(test)]

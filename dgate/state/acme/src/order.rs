@@ -56,7 +56,8 @@ fn methods(name: &str, may_use_hook: bool, plan: &RenewalPlan) -> Vec<Method> {
             label: "TLS-ALPN-01",
         },
     ];
-    let needs_dns = hook::is_needed(name) || plan.repeats_only_dns(dgate_control::clock::now());
+    let needs_dns =
+        hook::is_required_for(name) || plan.retries_only_dns(dgate_control::clock::now());
     all.retain(|method| match method.kind {
         ChallengeType::Dns01 => may_use_hook,
         _ => !needs_dns,

@@ -1,5 +1,6 @@
-//! Persistent ACME state, stored as ledger [records](dgate_model::resource::PLUGIN_RECORDS) and
-//! mirrored in memory. The ledger encrypts collections whose names end with `.sealed`.
+//! Persistent ACME state: accounts, certificates, challenges and failed orders.
+//!
+//! Each table is a collection of [records](dgate_model::resource::PLUGIN_RECORDS) in the ledger (the gateway's replicated database), and is cached in memory. The ledger encrypts collections whose names end with `.sealed`.
 
 use dgate_control::{Ledger, PluginRecords};
 use dgate_core::BoxError;
@@ -23,8 +24,7 @@ pub(super) const LOCAL: &str = "local";
 pub(super) const CERTIFICATES: &str = "acme.certificates.sealed";
 pub(super) const ACCOUNTS: &str = "acme.accounts.sealed";
 
-/// All ACME tables. Records are keyed by host name, except for accounts, spare certificates and the
-/// local root.
+/// All ACME tables. Records are keyed by host name, except for accounts, certificates retained from a previously configured CA, and the local root certificate.
 pub(super) struct Records {
     pub(super) accounts: Table<Account>,
     pub(super) certificates: Table<Certificate>,
@@ -97,7 +97,7 @@ impl Demand {
     }
 }
 
-/// The last failed attempt to get a certificate.
+/// The last failed attempt to get a certificate. The field names are part of the storage format.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct FailedOrder {
     pub(super) error: String,
@@ -207,12 +207,13 @@ impl Certificate {
 pub(super) struct Table<T> {
     collection: &'static str,
     ledger: Arc<Ledger>,
-    rows: Arc<Rows<T>>,
+    cache: Arc<RecordCache<T>>,
     _watcher: Arc<RecordWatcher>,
 }
 
-struct Rows<T> {
-    all: RwLock<HashMap<String, Row<T>>>,
+/// The in-memory copy of a collection, updated by the ledger's change events.
+struct RecordCache<T> {
+    by_id: RwLock<HashMap<String, CachedRecord<T>>>,
     /// The previous values, which `get` returns while a [`PendingWrite`] exists.
     previous_values: RwLock<HashMap<String, Option<Arc<T>>>>,
     version: AtomicU64,
@@ -220,23 +221,23 @@ struct Rows<T> {
 
 /// A guard that hides changes to a record until it is dropped.
 struct PendingWrite<'a, T> {
-    rows: &'a Rows<T>,
+    cache: &'a RecordCache<T>,
     id: &'a str,
 }
 
 impl<T> Drop for PendingWrite<'_, T> {
     fn drop(&mut self) {
-        self.rows.previous_values.write().remove(self.id);
-        self.rows.version.fetch_add(1, SeqCst);
+        self.cache.previous_values.write().remove(self.id);
+        self.cache.version.fetch_add(1, SeqCst);
     }
 }
 
-struct Row<T> {
+struct CachedRecord<T> {
     value: Arc<T>,
     expires_at: Option<SystemTime>,
 }
 
-impl<T> Row<T> {
+impl<T> CachedRecord<T> {
     fn unexpired(&self) -> Option<Arc<T>> {
         let is_valid = self
             .expires_at
@@ -245,10 +246,10 @@ impl<T> Row<T> {
     }
 }
 
-impl<T: DeserializeOwned> Rows<T> {
+impl<T: DeserializeOwned> RecordCache<T> {
     fn new() -> Self {
         Self {
-            all: RwLock::default(),
+            by_id: RwLock::default(),
             previous_values: RwLock::default(),
             version: AtomicU64::new(0),
         }
@@ -259,14 +260,15 @@ impl<T: DeserializeOwned> Rows<T> {
         let previous_values = self.previous_values.read();
         match previous_values.get(id) {
             Some(previous) => previous.clone(),
-            None => self.all.read().get(id)?.unexpired(),
+            None => self.by_id.read().get(id)?.unexpired(),
         }
     }
 
-    fn hold<'a>(&'a self, id: &'a str) -> PendingWrite<'a, T> {
+    /// Makes `get` return the record's current value until the returned guard is dropped.
+    fn begin_write<'a>(&'a self, id: &'a str) -> PendingWrite<'a, T> {
         let previous = self.get(id);
         self.previous_values.write().insert(id.to_owned(), previous);
-        PendingWrite { rows: self, id }
+        PendingWrite { cache: self, id }
     }
 
     fn apply(&self, event: &RecordEvent) {
@@ -274,21 +276,21 @@ impl<T: DeserializeOwned> Rows<T> {
         let row = |record: &Record| {
             let value = Arc::new(T::deserialize(&record.data).ok()?);
             let expires_at = record.expires_at;
-            Some((record.id.clone(), Row { value, expires_at }))
+            Some((record.id.clone(), CachedRecord { value, expires_at }))
         };
-        let mut all = self.all.write();
+        let mut by_id = self.by_id.write();
         match event {
-            RecordEvent::All(records) => *all = records.iter().filter_map(row).collect(),
+            RecordEvent::All(records) => *by_id = records.iter().filter_map(row).collect(),
             RecordEvent::Put(record) => {
-                all.remove(&record.id);
+                by_id.remove(&record.id);
                 // Expiration emits no event, so prune just before the map grows, which amortizes
                 // the cost.
-                if all.len() == all.capacity() {
-                    all.retain(|_, row| row.unexpired().is_some());
+                if by_id.len() == by_id.capacity() {
+                    by_id.retain(|_, row| row.unexpired().is_some());
                 }
-                all.extend(row(record));
+                by_id.extend(row(record));
             }
-            RecordEvent::Deleted(id) => drop(all.remove(id)),
+            RecordEvent::Deleted(id) => drop(by_id.remove(id)),
             _ => {}
         }
         self.version.fetch_add(1, SeqCst);
@@ -301,55 +303,56 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         ledger: &Arc<Ledger>,
         changed: &Arc<Notify>,
     ) -> Result<Self, BoxError> {
-        let rows = Arc::new(Rows::new());
-        let watched_rows = rows.clone();
+        let cache = Arc::new(RecordCache::new());
+        let watched_cache = cache.clone();
         let changed = changed.clone();
         let watcher: Arc<RecordWatcher> = Arc::new(move |event| {
-            watched_rows.apply(event);
+            watched_cache.apply(event);
             changed.notify_one();
         });
         ledger.watch_plugin_records(collection, Arc::downgrade(&watcher))?;
         Ok(Self {
             collection,
             ledger: ledger.clone(),
-            rows,
+            cache,
             _watcher: watcher,
         })
     }
 
     /// The number of changes on this node.
     pub(super) fn version(&self) -> u64 {
-        self.rows.version.load(SeqCst)
+        self.cache.version.load(SeqCst)
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<T>> {
-        self.rows.get(id)
+        self.cache.get(id)
     }
 
     pub(super) fn find(&self, predicate: impl Fn(&T) -> bool) -> Option<Arc<T>> {
-        let all = self.rows.all.read();
-        all.values()
+        let by_id = self.cache.by_id.read();
+        by_id
+            .values()
             .filter(|row| predicate(&row.value))
-            .find_map(Row::unexpired)
+            .find_map(CachedRecord::unexpired)
     }
 
     pub(super) fn count(&self, predicate: impl Fn(&T) -> bool) -> usize {
-        let all = self.rows.all.read();
-        all.values().filter(|row| predicate(&row.value)).count()
+        let by_id = self.cache.by_id.read();
+        by_id.values().filter(|row| predicate(&row.value)).count()
     }
 
     /// Returns all IDs, including expired records that [`Self::sweep`] has not removed yet.
     pub(super) fn ids(&self) -> Vec<String> {
-        self.rows.all.read().keys().cloned().collect()
+        self.cache.by_id.read().keys().cloned().collect()
     }
 
     /// Removes expired records from memory, and increments the version if there were any.
     pub(super) fn sweep(&self) {
-        let mut all = self.rows.all.write();
-        let before = all.len();
-        all.retain(|_, row| row.unexpired().is_some());
-        if all.len() < before {
-            self.rows.version.fetch_add(1, SeqCst);
+        let mut by_id = self.cache.by_id.write();
+        let before = by_id.len();
+        by_id.retain(|_, row| row.unexpired().is_some());
+        if by_id.len() < before {
+            self.cache.version.fetch_add(1, SeqCst);
         }
     }
 
@@ -375,7 +378,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         value: &T,
         expires_at: Option<OffsetDateTime>,
     ) -> Result<(), BoxError> {
-        let _hold = self.rows.hold(id);
+        let _pending_write = self.cache.begin_write(id);
         self.put(id, value, expires_at).await
     }
 
@@ -395,20 +398,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_held_record_appears_with_a_new_version_when_the_hold_ends() {
-        let rows = Rows::<u8>::new();
+    fn a_pending_write_is_hidden_until_its_guard_is_dropped() {
+        let cache = RecordCache::<u8>::new();
         for (previous, new) in [(None, 1_u8), (Some(1), 2)] {
-            let hold = rows.hold("a");
-            rows.apply(&RecordEvent::Put(Record::new(
+            let guard = cache.begin_write("a");
+            cache.apply(&RecordEvent::Put(Record::new(
                 "a",
                 serde_json::json!(new),
                 None,
             )));
-            assert_eq!(rows.get("a").as_deref().copied(), previous);
-            let version = rows.version.load(SeqCst);
-            drop(hold);
-            assert_eq!(rows.get("a").as_deref().copied(), Some(new));
-            assert!(rows.version.load(SeqCst) > version);
+            assert_eq!(cache.get("a").as_deref().copied(), previous);
+            let version = cache.version.load(SeqCst);
+            drop(guard);
+            assert_eq!(cache.get("a").as_deref().copied(), Some(new));
+            assert!(cache.version.load(SeqCst) > version);
         }
     }
 }

@@ -50,6 +50,7 @@ pub(super) struct RenewalPlan {
 }
 
 impl Acme {
+    /// Computes a name's renewal plan from its stored certificate, last failure and renewal requests.
     pub(super) fn plan(&self, name: &str, managed_name: &ManagedName) -> RenewalPlan {
         let directory = self.directory_for(managed_name);
         let certificate = self.certificate(name, managed_name);
@@ -73,7 +74,8 @@ impl Acme {
         let requested = is_requested_now || failed.as_ref().is_some_and(|failed| failed.requested);
         let retry_at = failed
             .as_ref()
-            .map(|failed| next_try(failed, managed_name, directory));
+            .map(|failed| next_retry_time(failed, managed_name, directory));
+        // A new operator request skips the backoff (`None` means immediately). If that attempt fails, it is retried after the backoff, without waiting for the regular renewal time.
         let due = if is_requested_now {
             None
         } else if requested {
@@ -81,8 +83,8 @@ impl Acme {
         } else {
             retry_at.max(renew_at)
         };
-        let is_possible =
-            managed_name.local || !hook::is_needed(name) || self.settings.hook.is_some();
+        let can_order =
+            managed_name.local || !hook::is_required_for(name) || self.settings.hook.is_some();
         let only_dns_until = match &failed {
             Some(failed) if !is_requested_now && failed.inputs == managed_name.settings_digest => {
                 failed.only_dns_until
@@ -91,7 +93,7 @@ impl Acme {
         };
         RenewalPlan {
             only_dns_until,
-            due: is_possible.then_some(due.unwrap_or(OffsetDateTime::UNIX_EPOCH)),
+            due: can_order.then_some(due.unwrap_or(OffsetDateTime::UNIX_EPOCH)),
             certificate,
             renew_at,
             failed,
@@ -119,7 +121,11 @@ fn renewal_time(certificate: &Certificate, renewal: Option<&Renewal>) -> Option<
 
 /// Returns when to retry. A configuration change cancels the backoff, but triggers at most two
 /// attempts with failed validations per hour.
-fn next_try(failed: &FailedOrder, managed_name: &ManagedName, directory: &str) -> OffsetDateTime {
+fn next_retry_time(
+    failed: &FailedOrder,
+    managed_name: &ManagedName,
+    directory: &str,
+) -> OffsetDateTime {
     let time = |seconds| OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds));
     let scheduled = if failed.inputs == managed_name.settings_digest {
         failed.next_try
@@ -144,7 +150,7 @@ impl RenewalPlan {
 
     /// Returns whether an attempt at `now` skips HTTP-01 and TLS-ALPN-01, because their failures
     /// count against the CA's rate limits.
-    pub(super) fn repeats_only_dns(&self, now: OffsetDateTime) -> bool {
+    pub(super) fn retries_only_dns(&self, now: OffsetDateTime) -> bool {
         self.only_dns_until.is_some_and(|until| now < until)
     }
 
@@ -159,7 +165,7 @@ impl RenewalPlan {
             delay = delay.min(MAX_ON_DEMAND_DELAY);
         }
         match self.cert_info() {
-            Some(cert_info) => before_expiry(delay, cert_info.not_after - now),
+            Some(cert_info) => cap_delay_near_expiry(delay, cert_info.not_after - now),
             None => delay,
         }
     }
@@ -173,38 +179,44 @@ impl RenewalPlan {
         now: OffsetDateTime,
     ) -> FailedOrder {
         let failed_validation = failure.kind == FailureKind::ValidationFailed;
-        let before = self.failed.as_ref();
-        let unproven = before.map_or([i64::MIN; 2], |failed| failed.unproven);
-        let before = before
+        let previous = self.failed.as_ref();
+        let validation_failure_times = previous.map_or([i64::MIN; 2], |failed| failed.unproven);
+        // A configuration change resets the backoff, unless validation has failed now.
+        let previous = previous
             .filter(|failed| failed_validation || failed.inputs == managed_name.settings_digest);
-        let mut refusals = before.map_or(0, |failed| failed.refusals);
-        let mut outages = before.map_or(0, |failed| failed.outages);
+        let mut rejections = previous.map_or(0, |failed| failed.refusals);
+        let mut outages = previous.map_or(0, |failed| failed.outages);
         // A rate limit with `Retry-After` does not need the long rejection backoff.
         let has_retry_after =
             failure.kind == FailureKind::RateLimited && failure.retry_after.is_some();
-        let after_outage =
+        let outage_retry_at =
             now + self.cap_delay(retry_delay(OUTAGE_BACKOFF, outages), managed_name, now);
-        let after_rejection =
-            now + self.cap_delay(retry_delay(REJECTION_BACKOFF, refusals), managed_name, now);
+        let rejection_retry_at = now
+            + self.cap_delay(
+                retry_delay(REJECTION_BACKOFF, rejections),
+                managed_name,
+                now,
+            );
         let mut only_dns_until = None;
         let scheduled = if failure.kind.is_outage() || has_retry_after {
             outages = outages.saturating_add(1);
             only_dns_until = self.only_dns_until.filter(|until| now < *until);
-            after_outage.min(only_dns_until.unwrap_or(after_outage))
+            outage_retry_at.min(only_dns_until.unwrap_or(outage_retry_at))
         } else if failure.is_dns_interrupted {
+            // Retry DNS-01 after the short backoff, and the other challenges after the long one.
             outages = outages.saturating_add(1);
-            refusals = refusals.saturating_add(1);
-            only_dns_until = Some(after_rejection);
-            after_outage.min(after_rejection)
+            rejections = rejections.saturating_add(1);
+            only_dns_until = Some(rejection_retry_at);
+            outage_retry_at.min(rejection_retry_at)
         } else {
             outages = 0;
-            refusals = refusals.saturating_add(1);
-            after_rejection
+            rejections = rejections.saturating_add(1);
+            rejection_retry_at
         };
-        let error = match before {
+        let error = match previous {
             // Keep the earlier message, which also explains why the other challenges failed.
-            Some(before) if failure.is_dns_interrupted && self.repeats_only_dns(now) => {
-                before.error.clone()
+            Some(previous) if failure.is_dns_interrupted && self.retries_only_dns(now) => {
+                previous.error.clone()
             }
             _ => failure.text,
         };
@@ -212,19 +224,19 @@ impl RenewalPlan {
         let seconds_rounded_up =
             |at: OffsetDateTime| at.unix_timestamp() + i64::from(at.nanosecond() > 0);
         // A DNS provider's `Retry-After` must not apply after the hook is reconfigured.
-        let asked_at = retry_at.filter(|_| !failure.is_dns_interrupted);
+        let ca_retry_at = retry_at.filter(|_| !failure.is_dns_interrupted);
         FailedOrder {
             error,
             next_try: retry_at.unwrap_or(now).max(scheduled),
             only_dns_until,
-            asked: asked_at.map(|at| (directory.to_owned(), seconds_rounded_up(at))),
+            asked: ca_retry_at.map(|at| (directory.to_owned(), seconds_rounded_up(at))),
             unproven: if failed_validation {
-                [unproven[1], now.unix_timestamp()]
+                [validation_failure_times[1], now.unix_timestamp()]
             } else {
-                unproven
+                validation_failure_times
             },
             requested: self.requested,
-            refusals,
+            refusals: rejections,
             outages,
             serial: self.cert_info().map(|cert_info| cert_info.serial.clone()),
             inputs: managed_name.settings_digest.clone(),
@@ -234,11 +246,11 @@ impl RenewalPlan {
 
 /// Caps a delay at half the certificate's remaining lifetime, so that several retries occur before
 /// it expires.
-fn before_expiry(delay: Duration, left: Duration) -> Duration {
-    if !left.is_positive() {
+fn cap_delay_near_expiry(delay: Duration, remaining: Duration) -> Duration {
+    if !remaining.is_positive() {
         return delay;
     }
-    delay.min(MIN_DELAY_BEFORE_EXPIRY.max(left / 2_i32))
+    delay.min(MIN_DELAY_BEFORE_EXPIRY.max(remaining / 2_i32))
 }
 
 fn retry_delay(backoff: ExponentialBackoff, retries: u32) -> Duration {
@@ -293,7 +305,7 @@ mod tests {
             if plan
                 .failed
                 .as_ref()
-                .is_none_or(|failed| next_try(failed, &managed_name, AUTHORITY) <= now)
+                .is_none_or(|failed| next_retry_time(failed, &managed_name, AUTHORITY) <= now)
             {
                 let failure = Failure::new(FailureKind::ValidationFailed, "");
                 plan.failed = Some(Arc::new(plan.failure_record(
@@ -316,8 +328,11 @@ mod tests {
             ..Failure::rejected("")
         };
         let failed = plan().failure_record(failure, &managed_name("old"), AUTHORITY, START);
-        assert_eq!(next_try(&failed, &managed_name("new"), AUTHORITY), at);
-        assert!(next_try(&failed, &managed_name("new"), "https://other.test") <= START);
+        assert_eq!(
+            next_retry_time(&failed, &managed_name("new"), AUTHORITY),
+            at
+        );
+        assert!(next_retry_time(&failed, &managed_name("new"), "https://other.test") <= START);
     }
 
     /// Returns the retry delay after each consecutive failure, in seconds.
@@ -341,7 +356,7 @@ mod tests {
         let mut full_attempts = Vec::new();
         let mut repetitions = Vec::new();
         while now < START + Duration::hours(3) {
-            let mut failure = if plan.repeats_only_dns(now) {
+            let mut failure = if plan.retries_only_dns(now) {
                 repetitions.push((now - START).whole_seconds());
                 Failure::new(FailureKind::Outage, "hook")
             } else {
@@ -380,12 +395,12 @@ mod tests {
 
     #[test]
     fn retry_after_only_extends_the_delay_and_is_capped() {
-        let asking = |seconds| Failure {
+        let with_retry_after = |seconds| Failure {
             retry_after: Some(START + Duration::seconds(seconds)),
             ..Failure::rejected("")
         };
         assert_eq!(
-            delays([1, 9000, 1 << 31].map(asking)),
+            delays([1, 9000, 1 << 31].map(with_retry_after)),
             [1200, 9000, 7 * 86400]
         );
     }
@@ -404,7 +419,9 @@ mod tests {
 
     #[test]
     fn delays_shrink_near_expiry() {
-        let minutes = |left| before_expiry(Duration::DAY, Duration::minutes(left)).whole_minutes();
+        let minutes = |remaining| {
+            cap_delay_near_expiry(Duration::DAY, Duration::minutes(remaining)).whole_minutes()
+        };
         assert_eq!([9000, 600, 1, -1].map(minutes), [1440, 300, 1, 1440]);
     }
 

@@ -42,7 +42,7 @@ impl Acme {
             renew_at: plan.renew_at,
             error: match plan.due {
                 Some(_) => failed.map(|failed| failed.error.clone()),
-                None => Some(hook::MISSING.to_owned()),
+                None => Some(hook::MISSING_HOOK_MESSAGE.to_owned()),
             },
             next_try: failed
                 .and(plan.due)

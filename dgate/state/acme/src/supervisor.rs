@@ -42,11 +42,11 @@ struct Leader {
     authority: Arc<Authority>,
     /// Each task returns the delay until its name's next ARI check.
     tasks: JoinSet<Duration>,
-    busy: HashMap<String, (JobKind, AbortHandle)>,
+    running_jobs: HashMap<String, (JobKind, AbortHandle)>,
     /// The time of each name's next ARI check. Missing names are checked immediately.
     next_checks: HashMap<String, OffsetDateTime>,
     /// The wildcards for which the missing DNS hook has already been logged.
-    reported: HashSet<String>,
+    logged_missing_hooks: HashSet<String>,
     last_scan: Option<Scan>,
 }
 
@@ -135,9 +135,9 @@ impl Leader {
         Self {
             authority: Arc::new(Authority::new(acme.clone())),
             tasks: JoinSet::new(),
-            busy: HashMap::new(),
+            running_jobs: HashMap::new(),
             next_checks: HashMap::new(),
-            reported: HashSet::new(),
+            logged_missing_hooks: HashSet::new(),
             last_scan: None,
         }
     }
@@ -147,7 +147,7 @@ impl Leader {
         let now = dgate_control::clock::now();
         while let Some(ended) = self.tasks.try_join_next_with_id() {
             let (id, delay) = ended.unwrap_or_else(|error| (error.id(), CHECK_INTERVAL));
-            let names = self.busy.extract_if(|_, (_, task)| task.id() == id);
+            let names = self.running_jobs.extract_if(|_, (_, task)| task.id() == id);
             self.next_checks
                 .extend(names.map(|(name, _)| (name, now + delay)));
             self.last_scan = None;
@@ -172,18 +172,18 @@ impl Leader {
     /// Starts all due jobs and returns the time of the next scan.
     fn scan(&mut self, acme: &Acme, view: &CertificateView, now: OffsetDateTime) -> OffsetDateTime {
         self.next_checks.retain(|name, _| view.has_name(name));
-        self.reported.retain(|name| view.has_name(name));
+        self.logged_missing_hooks.retain(|name| view.has_name(name));
         let mut next = now + MIN_CHECK_INTERVAL;
         let mut due = Vec::new();
         for (name, managed_name) in view
             .managed_names()
-            .filter(|(name, _)| !self.busy.contains_key(*name))
+            .filter(|(name, _)| !self.running_jobs.contains_key(*name))
         {
             let plan = acme.plan(name, managed_name);
             let Some(at) = plan.due else {
-                if self.reported.insert(name.clone()) {
+                if self.logged_missing_hooks.insert(name.clone()) {
                     let namespace = &*managed_name.owner.namespace;
-                    tracing::error!(target: LOG_TARGET, namespace, name, error = hook::MISSING, "cannot get a certificate");
+                    tracing::error!(target: LOG_TARGET, namespace, name, error = hook::MISSING_HOOK_MESSAGE, "cannot get a certificate");
                 }
                 continue;
             };
@@ -192,7 +192,7 @@ impl Leader {
             if at <= now {
                 let kind = if managed_name.is_on_demand() {
                     JobKind::OnDemand
-                } else if hook::is_needed(name) && !managed_name.local {
+                } else if hook::is_required_for(name) && !managed_name.local {
                     JobKind::Wildcard
                 } else {
                     JobKind::Order
@@ -217,19 +217,22 @@ impl Leader {
         // Names that have failed before come last, so that they do not delay the others.
         due.sort_by_key(|item| item.has_failed);
         for item in due {
-            self.begin(item.kind, item.name, item.managed_name);
+            self.start_job(item.kind, item.name, item.managed_name);
         }
         next
     }
 
     /// Starts a job unless the concurrency limit for its kind is reached.
-    fn begin(&mut self, kind: JobKind, name: &str, managed_name: &ManagedName) {
+    fn start_job(&mut self, kind: JobKind, name: &str, managed_name: &ManagedName) {
         let limit = match kind {
             JobKind::Order | JobKind::Wildcard => MAX_ORDERS,
             JobKind::OnDemand => MAX_ORDERS_ON_DEMAND,
             JobKind::RenewalCheck => MAX_RENEWAL_CHECKS,
         };
-        let running = self.busy.values().filter(|(other, _)| *other == kind);
+        let running = self
+            .running_jobs
+            .values()
+            .filter(|(other, _)| *other == kind);
         if running.count() >= limit {
             return;
         }
@@ -248,6 +251,6 @@ impl Leader {
             authority.acme.records.changed.notify_one();
             delay
         });
-        self.busy.insert(name.to_owned(), (kind, task));
+        self.running_jobs.insert(name.to_owned(), (kind, task));
     }
 }

@@ -24,9 +24,9 @@ pub(super) struct CertificateView {
     covered: HashSet<String>,
     /// Certificates by name. The empty name is for clients that connect to an IP address.
     pub(super) served: HashMap<String, Arc<Certificate>>,
-    /// Certificates of removed names, by host. They are served until the replacing name has a
-    /// certificate.
+    /// Certificates retained after a host name was replaced by a wildcard, or vice versa, keyed by host. They are served until the new name has a certificate.
     predecessors: HashMap<String, Arc<Certificate>>,
+    /// Manually configured certificates, which are served until their automatic replacements are issued.
     interim: Arc<InterimCertificates>,
 }
 
@@ -53,7 +53,7 @@ impl CertificateView {
         if exact.is_some_and(|certificate| certificate.is_current()) {
             return exact;
         }
-        match names::wildcard_of(name).and_then(|wildcard| self.served.get(&wildcard)) {
+        match names::covering_wildcard(name).and_then(|wildcard| self.served.get(&wildcard)) {
             Some(wildcard) if exact.is_none() || wildcard.is_current() => Some(wildcard),
             _ => exact,
         }
@@ -93,15 +93,15 @@ impl Acme {
         records.certificates.version() + records.failures.version() + records.demands.version()
     }
 
-    /// Returns whether covered hosts can rely on a wildcard certificate. A failing order is
-    /// recorded at least daily, which triggers a re-evaluation.
-    fn is_reliable(&self, wildcard: &str, certificate: Option<&Arc<Certificate>>) -> bool {
+    /// Returns whether the hosts under a wildcard can do without individual certificates. They cannot if the wildcard's orders fail and its certificate is missing or expires within two days. Failed orders are retried at least daily, and each failure rebuilds the view, so the expiry is noticed in time.
+    fn is_wildcard_reliable(&self, wildcard: &str, certificate: Option<&Arc<Certificate>>) -> bool {
         let soon = dgate_control::clock::now() + Duration::days(2);
         let cert_info = || certificate?.cert_info();
         self.records.failures.get(wildcard).is_none()
             || cert_info().is_some_and(|cert_info| cert_info.not_after > soon)
     }
 
+    /// Returns whether `view` reflects the current configuration and records.
     pub(super) fn is_current(&self, view: &CertificateView) -> bool {
         std::ptr::eq(view.state.as_ptr(), &*self.control.state()) && view.version == self.version()
     }
@@ -138,14 +138,14 @@ impl Acme {
                 view.on_demand_names.insert(name, managed_name);
             }
         }
-        view.served = self.certificates_of(&view);
+        view.served = self.collect_certificates(&view);
         self.apply_wildcards(&mut view);
-        view.predecessors = self.predecessors_of(&view);
+        view.predecessors = self.collect_predecessors(&view);
         let mut address_names = view
             .names
             .managed_names
             .keys()
-            .filter(|name| names::serves_addresses(name));
+            .filter(|name| names::covers_ip_addresses(name));
         if let Some(first) = address_names.find_map(|name| view.served.get(name).cloned()) {
             view.served.insert(String::new(), first);
         }
@@ -155,7 +155,7 @@ impl Acme {
         view
     }
 
-    fn certificates_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
+    fn collect_certificates(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut served = HashMap::new();
         for (name, managed_name) in view.managed_names() {
             if let Some(certificate) = self.certificate(name, managed_name) {
@@ -173,27 +173,27 @@ impl Acme {
 
     /// Collects fallbacks: stored wildcard certificates that cover managed hosts, and stored host
     /// certificates under wildcards that have not been issued yet.
-    fn predecessors_of(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
+    fn collect_predecessors(&self, view: &CertificateView) -> HashMap<String, Arc<Certificate>> {
         let mut predecessors = HashMap::new();
-        let mut waiting_wildcards = HashMap::new();
+        let mut unissued_wildcards = HashMap::new();
         for (name, managed_name) in view.managed_names() {
             if name.starts_with("*.") {
                 if !view.has_current_certificate(name) {
-                    waiting_wildcards.insert(name, managed_name);
+                    unissued_wildcards.insert(name, managed_name);
                 }
-            } else if let Some(wildcard) = names::wildcard_of(name)
+            } else if let Some(wildcard) = names::covering_wildcard(name)
                 && self.records.certificates.get(&wildcard).is_some()
                 && let Some(certificate) = self.certificate(&wildcard, managed_name)
             {
                 predecessors.insert(name.clone(), certificate);
             }
         }
-        if waiting_wildcards.is_empty() {
+        if unissued_wildcards.is_empty() {
             return predecessors;
         }
         for host in self.records.certificates.ids() {
-            if let Some(wildcard) = names::wildcard_of(&host)
-                && let Some(managed_name) = waiting_wildcards.get(&wildcard)
+            if let Some(wildcard) = names::covering_wildcard(&host)
+                && let Some(managed_name) = unissued_wildcards.get(&wildcard)
                 && view.names.may_order(&managed_name.owner.namespace, &host)
                 && let Some(certificate) = self.certificate(&host, managed_name)
             {
@@ -203,10 +203,11 @@ impl Acme {
         predecessors
     }
 
+    /// Marks the names that a reliable wildcard covers, so that no individual certificates are ordered for them.
     fn apply_wildcards(&self, view: &mut CertificateView) {
         for (name, cover) in &view.names.covered {
             let certificate = view.served.get(cover);
-            if !self.is_reliable(cover, certificate) {
+            if !self.is_wildcard_reliable(cover, certificate) {
                 continue;
             }
             // A name keeps its own certificate until the wildcard has one.

@@ -115,18 +115,19 @@ fn offsets(clocks: &[PeerClock], local_time: SystemTime) -> Vec<i64> {
 impl Cluster {
     /// Adjusts this node's time to cluster time.
     pub(super) fn correct_clock(&self) {
-        let has_read_clocks = self.has_read_clocks();
+        let has_majority_of_clocks = self.has_majority_of_clocks();
         let members = self.members();
         clock::correct(|local_time| {
             let voters = members.voter_ids().filter_map(|id| self.statuses.clock(id));
             let voters: Vec<_> = voters.map(PeerClock::corrected).collect();
             let mut previous = self.clock_correction.lock();
-            let millis = if members.has_voter(self.id) || !has_read_clocks || voters.is_empty() {
-                correction(offsets(&self.statuses.clocks(), local_time), *previous)
-            } else {
-                median(offsets(&voters, local_time), *previous)
-            };
-            if has_read_clocks {
+            let millis =
+                if members.has_voter(self.id) || !has_majority_of_clocks || voters.is_empty() {
+                    correction(offsets(&self.statuses.clocks(), local_time), *previous)
+                } else {
+                    median(offsets(&voters, local_time), *previous)
+                };
+            if has_majority_of_clocks {
                 *previous = Some(millis);
             }
             millis
@@ -134,7 +135,7 @@ impl Cluster {
     }
 
     /// Returns whether this node has read enough clocks to detect its own clock skew.
-    pub(super) fn has_read_clocks(&self) -> bool {
+    pub(super) fn has_majority_of_clocks(&self) -> bool {
         let voters: Vec<_> = self.members().voter_ids().collect();
         is_majority(&voters, |id| {
             id == self.id || self.statuses.clock(id).is_some()

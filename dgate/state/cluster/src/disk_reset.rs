@@ -1,10 +1,7 @@
 //! Detects and handles a disk that was reset to an older copy, such as a restored volume snapshot.
 //! The `known_commit` module protects elections until the reset is detected.
 //!
-//! A node that has lost acknowledged entries may also have lost votes, so it stops participating
-//! permanently, even across restarts. With `cluster.expect`, it then rejoins as a new node with an
-//! empty volume would. The other voters commit that membership change, so it does not depend on the
-//! lost data.
+//! A node that has lost acknowledged Raft log entries may also have forgotten its votes, so it stops participating permanently, even across restarts. If membership is managed automatically (`cluster.expect`), the node then discards its storage and rejoins as a new node. The other voters commit that membership change, so it does not depend on the lost data.
 
 use super::types::Types;
 use super::{Cluster, start, tasks};
@@ -40,13 +37,13 @@ pub(super) enum LogDefect {
 pub(super) struct DefectState {
     defect: OnceLock<LogDefect>,
     detected: Notify,
-    conflict: Mutex<Option<Conflict>>,
+    conflict: Mutex<Option<AppendConflict>>,
 }
 
 /// An entry that the leader expects but this node is missing. Normally, the leader immediately
 /// retries from an earlier entry.
 #[derive(Clone, Copy)]
-struct Conflict {
+struct AppendConflict {
     leader: Vote<u64>,
     expected: LogId<u64>,
     first_seen: Instant,
@@ -75,7 +72,7 @@ impl DefectState {
 
 /// Returns whether two entries cannot belong to the same log. Within one log, leader IDs never
 /// decrease.
-fn contradict(a: LogId<u64>, b: LogId<u64>) -> bool {
+fn log_ids_conflict(a: LogId<u64>, b: LogId<u64>) -> bool {
     let precedes_with_later_leader =
         |a: LogId<u64>, b: LogId<u64>| a.index <= b.index && a.leader_id > b.leader_id;
     precedes_with_later_leader(a, b) || precedes_with_later_leader(b, a)
@@ -127,8 +124,8 @@ impl Cluster {
         let applied = self.machine.read_applied_state(|at| at.applied);
         let entries = request.entries.iter().map(|entry| entry.log_id);
         let mut leader_log_ids = request.prev_log_id.into_iter().chain(entries);
-        let has_diverged =
-            applied.is_some_and(|applied| leader_log_ids.any(|id| contradict(id, applied.into())));
+        let has_diverged = applied
+            .is_some_and(|applied| leader_log_ids.any(|id| log_ids_conflict(id, applied.into())));
         if !has_diverged && !known_commit.supersedes(&request.vote) {
             return Ok(());
         }
@@ -159,7 +156,7 @@ impl Cluster {
                 let now = Instant::now();
                 let repeated_conflict =
                     conflict.filter(|last| last.leader == leader && last.expected == expected);
-                *conflict = Some(Conflict {
+                *conflict = Some(AppendConflict {
                     leader,
                     expected,
                     first_seen: repeated_conflict.map_or(now, |last| last.first_seen),
@@ -189,7 +186,7 @@ impl Cluster {
         if let Err(error) = self.store_defect().await {
             tracing::error!(target: LOG_TARGET, %error, "cannot record that this storage is unusable: do not start it again");
         }
-        if !self.replaces_own_storage() {
+        if !self.should_rejoin_after_log_loss() {
             return;
         }
         // Without a majority, no new node can join, and the operator may need this storage for a
@@ -204,7 +201,7 @@ impl Cluster {
 
     /// Returns whether this node discards its storage and rejoins as a new node. This is safe after
     /// lost entries, because the leader has all of this node's changes.
-    pub(super) fn replaces_own_storage(&self) -> bool {
+    pub(super) fn should_rejoin_after_log_loss(&self) -> bool {
         self.config.expect.is_some() && self.has_lost_entries()
     }
 
@@ -233,10 +230,10 @@ mod tests {
             id(3, 3, 11),
             id(4, 1, 11),
         ] {
-            assert!(!contradict(compatible, applied), "{compatible}");
+            assert!(!log_ids_conflict(compatible, applied), "{compatible}");
         }
         for other in [id(4, 1, 4), id(3, 3, 10), id(3, 1, 10), id(2, 3, 11)] {
-            assert!(contradict(other, applied), "{other}");
+            assert!(log_ids_conflict(other, applied), "{other}");
         }
     }
 }

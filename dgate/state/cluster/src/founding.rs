@@ -86,7 +86,7 @@ impl Cluster {
         expect: u64,
         contacts: &[Contact],
     ) -> Result<(), String> {
-        let discovered = self.founders(expect, contacts);
+        let discovered = self.build_proposal(expect, contacts);
         self.founding.lock().await.discovered = discovered.clone();
         let proposal = discovered?;
         let ((founder_id, founder), others) = proposal
@@ -114,10 +114,17 @@ impl Cluster {
             return Err("another node is creating the cluster".to_owned());
         }
         let voters = proposal.nodes.into_iter().take(expect as usize).collect();
-        self.create(voters).await.map_err(|error| error.to_string())
+        self.create_cluster(voters)
+            .await
+            .map_err(|error| error.to_string())
     }
 
-    fn founders(&self, expect: u64, contacts: &[Contact]) -> Result<FoundingProposal, String> {
+    /// Builds the list of initial members from the discovered nodes, or explains why they cannot form a cluster yet.
+    fn build_proposal(
+        &self,
+        expect: u64,
+        contacts: &[Contact],
+    ) -> Result<FoundingProposal, String> {
         let mut nodes = BTreeMap::from([(self.id, self.me.clone())]);
         for Contact {
             address,
@@ -229,7 +236,7 @@ impl Cluster {
 
     /// Installs the initial state as if it were a leader's snapshot. This node then replicates it
     /// to the other voters.
-    async fn create(&self, voters: BTreeMap<u64, Member>) -> io::Result<()> {
+    async fn create_cluster(&self, voters: BTreeMap<u64, Member>) -> io::Result<()> {
         let position = Some(LogPosition::FIRST);
         let members = Members::new(vec![voters.keys().copied().collect()], voters);
         let applied_state = AppliedState {
@@ -239,8 +246,7 @@ impl Cluster {
             origin: ClusterOrigin::now(true),
             ..AppliedState::default()
         };
-        // Use node ID 0, which no node has, and a new term, because this node may have voted for a
-        // founder that has since lost its storage.
+        // The snapshot needs a nominal leader, so use the unassigned node ID 0. Start a new term, because this node may already have voted for a founder that has since lost its storage.
         let term = self.raft.metrics().borrow().current_term + 1;
         let head = wire::SnapshotHead {
             vote: Vote::new_committed(term, 0).into(),

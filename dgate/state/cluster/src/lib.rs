@@ -268,11 +268,11 @@ impl Cluster {
         cluster.spawn(cluster.clone().withdraw_on_defect());
         cluster.spawn(cluster.clone().maintain_membership());
         cluster.spawn(cluster.clone().monitor_members());
-        cluster.spawn(cluster.clone().count_leaders());
-        cluster.spawn(cluster.clone().become_current());
+        cluster.spawn(cluster.clone().track_leader_changes());
+        cluster.spawn(cluster.clone().run_catch_up_loop());
         cluster.spawn(cluster.clone().run_elections());
         cluster.spawn(cluster.clone().replicate_buckets());
-        cluster.limit_log();
+        cluster.spawn_log_purger();
         Ok(cluster)
     }
 

@@ -187,6 +187,13 @@ pub(super) async fn handle_message(
     let frames = wire::frames(body).map_err(malformed)?;
     let failed =
         |error: &dyn std::fmt::Display| (StatusCode::SERVICE_UNAVAILABLE, error.to_string());
+    // The message names are fixed by the wire protocol. The less obvious ones are:
+    // - `lost`: the leader reports that this node has lost acknowledged entries
+    // - `vocabulary`: requests the plugins and fields that this build supports
+    // - `found`: proposes the initial members of a new cluster
+    // - `figures`: requests rollout statistics
+    // - `standing`: asks whether this node would vote in an election
+    // - `claim`, `buckets`: request and replicate rate limit tokens
     Ok(match &*name {
         "append" => {
             let request = wire::read_append(&frames).map_err(malformed)?;

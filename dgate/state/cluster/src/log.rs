@@ -20,7 +20,7 @@ pub(super) const PURGED: &[u8] = b"raft/purged";
 
 /// The approximate size limit for the commands in one replication message. A larger command is sent
 /// alone.
-const MESSAGE_BYTES: usize = 256 << 10;
+const MAX_MESSAGE_BYTES: usize = 256 << 10;
 
 /// The maximum size of the unapplied commands held in memory. Further commands are read from disk
 /// when they are applied.
@@ -28,7 +28,7 @@ const MAX_BACKLOG_BYTES: u64 = 4 << 20;
 
 /// The approximate size of the entries deleted per batch. A larger batch might not fit into a full
 /// disk's reserved space.
-const REMOVAL_BYTES: usize = 512 << 10;
+const DELETE_BATCH_BYTES: usize = 512 << 10;
 
 /// Writes up to this size run inline, because they are faster than a thread switch.
 const INLINE_WRITE_BYTES: usize = 8 << 10;
@@ -47,7 +47,7 @@ pub(super) struct LogStore {
     /// The last vote saved since startup.
     vote: Vote<u64>,
     /// The index of the last appended entry that starts a term or changes the membership.
-    barrier: u64,
+    last_term_or_membership_index: u64,
 }
 
 type Result<T> = std::result::Result<T, StorageError>;
@@ -68,20 +68,20 @@ impl LogStore {
             id,
             strict: true,
             vote: Vote::default(),
-            barrier: u64::MAX,
+            last_term_or_membership_index: u64::MAX,
         }
     }
 
     /// Returns whether this node is the leader and needs another node's acknowledgement to commit
     /// an entry.
-    fn leads_others(&self) -> bool {
+    fn is_leader_with_other_voters(&self) -> bool {
         self.vote.is_committed()
             && self.vote.leader_id().node_id == self.id
             && self.machine.read_applied_state(|applied_state| {
-                // The applied membership is current only once the barrier has been applied.
+                // The applied membership is current only once the last term or membership change has been applied.
                 applied_state
                     .applied
-                    .is_some_and(|at| at.index >= self.barrier)
+                    .is_some_and(|at| at.index >= self.last_term_or_membership_index)
                     && applied_state
                         .roster
                         .voter_groups()
@@ -97,7 +97,7 @@ impl LogStore {
     }
 
     /// Runs a store mutation on a blocking thread.
-    async fn change(
+    async fn mutate_store(
         &self,
         work: impl FnOnce(&Disk, &dyn Store) -> std::result::Result<(), StoreError> + Send + 'static,
     ) -> Result<()> {
@@ -109,25 +109,30 @@ impl LogStore {
     /// Writes a batch, waiting while the disk is full or read-only. A waiting leader sends no
     /// heartbeats, so another node takes over.
     async fn write(&self, batch: Batch) -> Result<()> {
-        self.change(move |disk, store| disk.write(store, &batch))
+        self.mutate_store(move |disk, store| disk.write(store, &batch))
             .await
     }
 
     /// Like [`Self::write`], but waits until this write and all earlier writes are durable.
     async fn write_durably(&self, batch: Batch) -> Result<()> {
-        self.change(move |disk, store| disk.write(store, &batch).and_then(|()| store.sync()))
+        self.mutate_store(move |disk, store| disk.write(store, &batch).and_then(|()| store.sync()))
             .await
     }
 
     /// Reads the entries in `from..to`. A large read does not block the runtime.
-    async fn entries(&self, from: u64, to: u64, texts: CommandLoading) -> Result<Vec<LogEntry>> {
+    async fn entries(
+        &self,
+        from: u64,
+        to: u64,
+        command_loading: CommandLoading,
+    ) -> Result<Vec<LogEntry>> {
         let first = self
             .machine
             .entry_sizes()
             .bytes(from, from.saturating_add(1));
         let ledger = self.ledger.clone();
-        let read = move || records::read(&ledger, from, to, texts);
-        let entries = if texts == CommandLoading::Omitted || first > MAX_BACKLOG_BYTES {
+        let read = move || records::read(&ledger, from, to, command_loading);
+        let entries = if command_loading == CommandLoading::Omitted || first > MAX_BACKLOG_BYTES {
             tasks::blocking(read).await.map_err(read_error)?
         } else {
             read()
@@ -149,7 +154,7 @@ impl LogStore {
     /// Removes the entries in `from..to`, using several batches if needed. `first` is written with
     /// the first batch. Entries are deleted from the end, so that a crash leaves no gap.
     async fn remove(&self, from: u64, to: u64, first: Batch) -> Result<()> {
-        self.change(move |disk, store| {
+        self.mutate_store(move |disk, store| {
             let mut batch = first;
             let mut end = entry_key(to);
             loop {
@@ -159,10 +164,10 @@ impl LogStore {
                     batch.delete(key);
                     bytes += value.len();
                     next = key.to_vec();
-                    bytes < REMOVAL_BYTES
+                    bytes < DELETE_BATCH_BYTES
                 })?;
                 disk.write(store, &batch)?;
-                if bytes < REMOVAL_BYTES {
+                if bytes < DELETE_BATCH_BYTES {
                     return Ok(());
                 }
                 batch = Batch::new();
@@ -194,19 +199,19 @@ impl RaftLogReader<Types> for LogStore {
         let applied = self
             .machine
             .read_applied_state(|applied_state| applied_state.applied);
-        let oldest = from.min(applied.map_or(0, |place| place.index + 1));
+        let oldest = from.min(applied.map_or(0, |position| position.index + 1));
         let backlog = self.machine.entry_sizes().bytes(oldest, to);
-        let texts = if backlog > MAX_BACKLOG_BYTES {
+        let command_loading = if backlog > MAX_BACKLOG_BYTES {
             CommandLoading::Omitted
         } else {
             CommandLoading::UpTo(usize::MAX)
         };
-        self.entries(from, to, texts).await
+        self.entries(from, to, command_loading).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>> {
         let entries = self
-            .entries(start, end, CommandLoading::UpTo(MESSAGE_BYTES))
+            .entries(start, end, CommandLoading::UpTo(MAX_MESSAGE_BYTES))
             .await?;
         let first = entries.first().map(|entry| entry.log_id.index);
         if !self.strict || first.is_none_or(|first| first == start) {
@@ -226,7 +231,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn get_log_state(&mut self) -> Result<LogState<Types>> {
         let purged: Option<LogPosition> = self.get(PURGED)?;
         // Ignore entries left over from an interrupted purge.
-        let from = purged.map_or(0, |place| place.index + 1);
+        let from = purged.map_or(0, |position| position.index + 1);
         let last = records::last(&self.ledger, from).map_err(read_error)?;
         let last = last.or(purged);
         Ok(LogState {
@@ -274,20 +279,21 @@ impl RaftLogStorage<Types> for LogStore {
         for entry in &entries {
             first = first.min(entry.log_id.index);
             if !matches!(entry.payload, EntryPayload::Normal(_)) {
-                self.barrier = entry.log_id.index;
+                self.last_term_or_membership_index = entry.log_id.index;
             }
-            let (head, text) = EntryHead::from_entry(entry);
+            let (head, command) = EntryHead::from_entry(entry);
             let mut value = serde_json::to_vec(&head).map_err(write_error)?;
-            if let Some(text) = text {
+            if let Some(command) = command {
                 let ledger = self.ledger.clone();
-                let place = encryption_context(head.place.index);
-                let bytes = text.len();
-                let sealed =
-                    tasks::blocking_if_large(bytes, move || ledger.storage().1.seal(&place, &text))
-                        .await
-                        .map_err(write_error)?;
+                let context = encryption_context(head.place.index);
+                let bytes = command.len();
+                let encrypted = tasks::blocking_if_large(bytes, move || {
+                    ledger.storage().1.seal(&context, &command)
+                })
+                .await
+                .map_err(write_error)?;
                 value.push(b'\n');
-                value.extend(sealed.into_bytes());
+                value.extend(encrypted.into_bytes());
             }
             self.machine
                 .entry_sizes()
@@ -296,14 +302,15 @@ impl RaftLogStorage<Types> for LogStore {
         }
         // The commands are only parsed when the disk is almost full.
         let store = self.ledger.storage().0;
-        let room = store.check_room(batch.bytes() as u64, Priority::Low);
-        if room.is_err() && entries.iter().all(disk::is_urgent) {
+        let space_check = store.check_room(batch.bytes() as u64, Priority::Low);
+        if space_check.is_err() && entries.iter().all(disk::is_urgent) {
             batch.set_urgent();
         }
-        if self.leads_others() {
+        // A leader can sync while it replicates, because `LogSyncer` delays the followers' acknowledgements until the entries are durable. Any other node must sync first.
+        if self.is_leader_with_other_voters() {
             // When space is low, a write may be slow because the store reclaims space first.
-            let is_quick = room.is_ok() && batch.bytes() <= INLINE_WRITE_BYTES;
-            if !is_quick || store.write(batch.clone()).is_err() {
+            let can_write_inline = space_check.is_ok() && batch.bytes() <= INLINE_WRITE_BYTES;
+            if !can_write_inline || store.write(batch.clone()).is_err() {
                 self.write(batch).await?;
             }
             self.machine.log_syncer().defer(first);
@@ -330,8 +337,8 @@ impl RaftLogStorage<Types> for LogStore {
                 .map_err(write_error)?;
         }
         let mut batch = Batch::new();
-        let place = serde_json::to_vec(&LogPosition::from(log_id)).map_err(write_error)?;
-        batch.put(PURGED, place).set_urgent();
+        let position = serde_json::to_vec(&LogPosition::from(log_id)).map_err(write_error)?;
+        batch.put(PURGED, position).set_urgent();
         self.remove(0, log_id.index + 1, batch).await?;
         self.machine.entry_sizes().purge(log_id.index);
         Ok(())

@@ -1,5 +1,9 @@
-//! The lifecycle of this process as a cluster node. A node belongs to one [`Cluster`] at a time. It
-//! rejoins as a new node if an older cluster takes precedence, or if its storage has lost entries.
+//! The lifecycle of this process as a cluster node.
+//!
+//! A [`Cluster`] holds the node's Raft instance and background tasks. In two cases, the node stops that instance, resets its storage and rejoins under a new identity, without restarting the process:
+//!
+//! - Its disk was restored from an older copy, so it has lost log entries that it had acknowledged.
+//! - It accidentally created a duplicate cluster, and has now discovered the original one.
 
 use super::tls::PeerCredentials;
 use super::{AdminAccess, Cluster, start, tasks};
@@ -16,15 +20,18 @@ const LOG_TARGET: &str = "dgate::cluster::node";
 /// The parameters for starting a node.
 #[derive(Clone)]
 pub(super) struct Setup {
-    /// The `node.id` setting, which is ignored with `cluster.expect`.
+    /// The `node.id` setting. It is ignored with `cluster.expect`, which assigns IDs automatically.
     pub(super) id: u64,
     pub(super) config: ClusterConfig,
+    /// The host name of this machine or container.
     pub(super) host: String,
     /// The storage directory.
     pub(super) folder: PathBuf,
+    /// The control plane, to which committed log entries are applied.
     pub(super) control: Arc<Control>,
     /// The number of log entries retained after they are covered by a snapshot.
     pub(super) entries_to_keep: u64,
+    /// Whether this node's Admin API requires authentication.
     pub(super) admin_access: Arc<Mutex<AdminAccess>>,
 }
 
@@ -43,7 +50,7 @@ impl Node {
             setup,
             after_restart: OnceLock::new(),
         });
-        node.share_quota();
+        node.start_shared_rate_limits();
         tasks::spawn(node.clone().restart_on_leave());
         Ok(node)
     }
@@ -59,10 +66,11 @@ impl Node {
     }
 
     /// Registers a callback that runs after this node has left its cluster and restarted.
-    pub fn after_restart(&self, work: impl Fn() + Send + Sync + 'static) {
-        let _ = self.after_restart.set(Box::new(work));
+    pub fn after_restart(&self, callback: impl Fn() + Send + Sync + 'static) {
+        let _ = self.after_restart.set(Box::new(callback));
     }
 
+    /// Restarts the `Cluster` whenever it signals that this node must leave and rejoin.
     async fn restart_on_leave(self: Arc<Self>) {
         loop {
             let old = self.cluster();
@@ -71,27 +79,29 @@ impl Node {
                 tracing::error!(target: LOG_TARGET, %error, "this node cannot join the cluster as a new node: restart it");
                 return;
             }
-            if let Some(work) = self.after_restart.get() {
-                work();
+            if let Some(callback) = self.after_restart.get() {
+                callback();
             }
         }
     }
 
+    /// Stops `old`, resets the storage if that loses no data, and starts a new `Cluster`.
     async fn restart(&self, old: &Cluster) -> io::Result<()> {
         old.stop().await?;
-        let reason = if old.replaces_own_storage() {
+        let reset_reason = if old.should_rejoin_after_log_loss() {
             Some(
                 "this node ran with an older copy of its storage: it joins the cluster as a new node",
             )
-        } else if old.has_only_file_changes().await {
+        } else if old.is_reproducible_from_config_files().await {
+            // The duplicate cluster's data can be recreated from the configuration files.
             Some(
                 "this node had created a second cluster: it discards that cluster, and joins the older one",
             )
         } else {
-            // A write arrived after the decision to leave, so keep the data.
+            // The duplicate cluster accepted a write after this node decided to leave. A reset would lose that write, so restart with the existing storage.
             None
         };
-        if let Some(reason) = reason {
+        if let Some(reason) = reset_reason {
             tracing::warn!(target: LOG_TARGET, "{reason}");
             let ledger = old.control.ledger().clone();
             tasks::blocking(move || start::reset_storage(&ledger)).await??;

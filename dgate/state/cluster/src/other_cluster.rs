@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 pub(super) enum OtherCluster {
     /// An older cluster responds at this seed address.
     Older(String),
-    /// The cluster was recovered at this address, without the local node.
+    /// `dgate cluster recover` created a successor to this cluster at this address, without the local node.
     Recovered(String),
 }
 
@@ -60,7 +60,8 @@ impl<'a> Precedence<'a> {
         }
     }
 
-    fn replaces(self, other: Self) -> bool {
+    /// Returns whether this cluster was created by a disaster recovery of `other`.
+    fn was_recovered_from(self, other: Self) -> bool {
         self.origin.replaces.iter().any(|id| id == other.cluster)
     }
 
@@ -71,7 +72,7 @@ impl<'a> Precedence<'a> {
         self.origin.unwritten && (self.members == 1 || self.applied == 0)
     }
 
-    fn precedes(self, other: Self) -> bool {
+    fn takes_precedence_over(self, other: Self) -> bool {
         match (self.is_disposable(), other.is_disposable()) {
             (false, true) if self.members > 1 => true,
             (true, false) if other.members > 1 => false,
@@ -103,9 +104,9 @@ impl Cluster {
         let reported_addresses = self.reported_other_cluster_addresses();
         let new_conflict = contacts.iter().find_map(|contact| match &contact.response {
             ProbeResult::Foreign(other) => {
-                let is_configured =
+                let is_seed_address =
                     contact.is_seed || reported_addresses.contains(&contact.address);
-                self.as_other_cluster(&local_status, other, &contact.address, is_configured)
+                self.superseding_cluster(&local_status, other, &contact.address, is_seed_address)
             }
             _ => None,
         });
@@ -120,25 +121,25 @@ impl Cluster {
         let previous_conflict = self.membership.other_cluster().filter(is_unreachable);
         self.membership
             .set_other_cluster(new_conflict.or(previous_conflict));
-        if is_older && self.has_only_file_changes().await {
+        if is_older && self.is_reproducible_from_config_files().await {
             self.leave_signal.notify_one();
         }
     }
 
-    /// Returns the cluster of `other` if it takes precedence. `is_configured` indicates that
+    /// Returns the cluster of `other` if it takes precedence. `is_seed_address` indicates that
     /// `address` comes from a seed; any other address may have been reassigned to an unrelated
     /// node.
-    fn as_other_cluster(
+    fn superseding_cluster(
         &self,
         local_status: &NodeStatus,
         other: &NodeStatus,
         address: &str,
-        is_configured: bool,
+        is_seed_address: bool,
     ) -> Option<OtherCluster> {
         let ours = Precedence::from_status(local_status);
         let theirs = Precedence::from_status(other);
-        if theirs.replaces(ours) {
-            // Recovering a copy of a member that is still running must not stop a working cluster.
+        if theirs.was_recovered_from(ours) {
+            // The recovery may have run on a copy of a live member's storage. Yield only if that member is really unreachable or this cluster has no leader, so that a working cluster keeps running.
             let has_left = local_status
                 .members
                 .contains(&(other.id, other.member.storage_id.clone()))
@@ -147,14 +148,16 @@ impl Cluster {
                 .then(|| OtherCluster::Recovered(address.to_owned()));
         }
         // Clusters created by releases that recorded no creation time count as the oldest.
-        let is_older = ours.origin.created > 0 && theirs.precedes(ours) && !ours.replaces(theirs);
-        (is_configured && is_older && other.role != "removed")
+        let is_older = ours.origin.created > 0
+            && theirs.takes_precedence_over(ours)
+            && !ours.was_recovered_from(theirs);
+        (is_seed_address && is_older && other.role != "removed")
             .then(|| OtherCluster::Older(address.to_owned()))
     }
 
     /// Returns whether all changes in this cluster, including unapplied ones, came from
     /// configuration files.
-    pub(super) async fn has_only_file_changes(&self) -> bool {
+    pub(super) async fn is_reproducible_from_config_files(&self) -> bool {
         let applied_state = self.machine.current_applied_state();
         if !applied_state.origin.unwritten {
             return false;
@@ -206,7 +209,10 @@ mod tests {
             };
             let a = claim("a", 0, first.2);
             let b = claim("b", 1, second.2);
-            assert!(a.precedes(b) && !b.precedes(a), "{first:?} {second:?}");
+            assert!(
+                a.takes_precedence_over(b) && !b.takes_precedence_over(a),
+                "{first:?} {second:?}"
+            );
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Token buckets for rate limits with `scope: cluster`. The leader grants tokens from memory,
 //! bypassing the Raft log.
 //!
-//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to
-//! all nodes at each heartbeat, so that a new leader can take them over. A node without a leader
-//! grants its share of the limit from its local copy.
+//! A node requests tokens with a *claim* and receives a *grant*. Changed buckets are replicated to all nodes at each heartbeat, so that a new leader can take them over. A node without a leader grants its share of the limit from its local copy.
+//!
+//! Buckets are measured in nanoseconds, as in the generic cell rate algorithm (GCRA): `Claim::interval` is the time to refill one token, `Claim::capacity` the time to refill an empty bucket, and `Grant::full` the time until the bucket is full again.
 
 use super::peers::Recipient;
 use super::{Cluster, Node, tasks, wire};
@@ -26,7 +26,7 @@ type PendingClaim = (Claim, oneshot::Sender<Grant>);
 /// `started`.
 pub(super) struct Buckets {
     started: Instant,
-    full: HashMap<u128, u64>,
+    full_at: HashMap<u128, u64>,
     /// The buckets that have changed since they were last replicated.
     changed: HashSet<u128>,
 }
@@ -35,7 +35,7 @@ impl Buckets {
     pub(super) fn new() -> Self {
         Self {
             started: Instant::now(),
-            full: HashMap::new(),
+            full_at: HashMap::new(),
             changed: HashSet::new(),
         }
     }
@@ -50,8 +50,9 @@ impl Buckets {
     fn take(&mut self, claim: &Claim, requested_tokens: u64, cost_per_token: u64) -> Grant {
         let now = self.now();
         let interval = claim.interval.max(1);
+        // First credit any unused tokens that the node gives back.
         if let Some(returned) = claim.returned
-            && let Some(full) = self.full.get_mut(&claim.bucket)
+            && let Some(full) = self.full_at.get_mut(&claim.bucket)
         {
             *full = full.saturating_sub(
                 returned
@@ -59,15 +60,17 @@ impl Buckets {
                     .saturating_mul(cost_per_token),
             );
         }
-        let available =
-            |used: u64| (claim.capacity.saturating_sub(used) / interval).div_ceil(cost_per_token);
-        let used = self
-            .full
+        let available = |refill_time: u64| {
+            (claim.capacity.saturating_sub(refill_time) / interval).div_ceil(cost_per_token)
+        };
+        let refill_time = self
+            .full_at
             .get(&claim.bucket)
             .map_or(0, |full| full.saturating_sub(now));
         let mut grant = Grant::default();
-        grant.tokens = available(used).min(requested_tokens);
-        grant.full = used.saturating_add((grant.tokens * interval).saturating_mul(cost_per_token));
+        grant.tokens = available(refill_time).min(requested_tokens);
+        grant.full =
+            refill_time.saturating_add((grant.tokens * interval).saturating_mul(cost_per_token));
         grant.remaining = available(grant.full);
         grant.wait = grant
             .full
@@ -85,25 +88,25 @@ impl Buckets {
 
     /// Postpones the time at which a bucket is full, unless it is already later.
     fn postpone_full_time(&mut self, bucket: u128, full: u64) {
-        if self.full.len() >= MAX_BUCKETS {
+        if self.full_at.len() >= MAX_BUCKETS {
             // Evict at least the quarter of the buckets that will be full soonest.
-            let mut times: Vec<u64> = self.full.values().copied().collect();
+            let mut times: Vec<u64> = self.full_at.values().copied().collect();
             let limit = self
                 .now()
                 .max(*times.select_nth_unstable(MAX_BUCKETS / 4).1);
-            self.full.retain(|_, full| *full > limit);
+            self.full_at.retain(|_, full| *full > limit);
         }
-        let previous = self.full.entry(bucket).or_default();
+        let previous = self.full_at.entry(bucket).or_default();
         *previous = full.max(*previous);
     }
 
     /// The buckets that have changed since the last call, with the time until each is full.
-    fn changes(&mut self) -> Vec<(u128, u64)> {
+    fn take_changes(&mut self) -> Vec<(u128, u64)> {
         let now = self.now();
         let changed = std::mem::take(&mut self.changed);
         changed
             .into_iter()
-            .filter_map(|bucket| Some((bucket, self.full.get(&bucket)?.checked_sub(now)?)))
+            .filter_map(|bucket| Some((bucket, self.full_at.get(&bucket)?.checked_sub(now)?)))
             .collect()
     }
 
@@ -140,7 +143,7 @@ impl Source for ClaimQueue {
 
 impl Node {
     /// Connects this node's plugins to the cluster-wide buckets.
-    pub(super) fn share_quota(self: &Arc<Self>) {
+    pub(super) fn start_shared_rate_limits(self: &Arc<Self>) {
         let (sender, receiver) = mpsc::channel(MAX_CLAIMS);
         let cluster = self.cluster();
         let node = cluster.id;
@@ -148,6 +151,7 @@ impl Node {
         tasks::spawn(self.clone().serve_claims(receiver));
     }
 
+    /// Sends queued claims to the leader in batches, falling back to this node's local share.
     async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<PendingClaim>) {
         let mut waiting = Vec::new();
         // An unresponsive leader and the task that probes it. Claims bypass that leader until the
@@ -164,7 +168,7 @@ impl Node {
                         .as_ref()
                         .is_none_or(|(previous, _)| *previous != id) =>
                 {
-                    let grants = cluster.claim_at(&address, &claims).await;
+                    let grants = cluster.send_claims(&address, &claims).await;
                     unresponsive_leader = grants
                         .is_none()
                         .then(|| (id, tasks::spawn_owned(cluster.clone().probe())));
@@ -181,7 +185,7 @@ impl Node {
 }
 
 impl Cluster {
-    fn size(&self) -> u64 {
+    fn cluster_size(&self) -> u64 {
         self.node_count().max(1) as u64
     }
 
@@ -190,7 +194,7 @@ impl Cluster {
         if !self.is_leader() || !self.has_quorum() {
             return None;
         }
-        let nodes = self.size();
+        let nodes = self.cluster_size();
         let mut buckets = self.buckets.lock();
         let grant = |claim: &Claim| {
             buckets.take(claim, claim.needed.saturating_add(claim.spare / nodes), 1)
@@ -198,8 +202,9 @@ impl Cluster {
         Some(claims.iter().map(grant).collect())
     }
 
+    /// Grants tokens from this node's equal share of each limit, while no leader is reachable.
     fn grant_local_share(&self, claims: &[Claim]) -> Vec<Grant> {
-        let nodes = self.size();
+        let nodes = self.cluster_size();
         let mut buckets = self.buckets.lock();
         claims
             .iter()
@@ -207,7 +212,7 @@ impl Cluster {
             .collect()
     }
 
-    async fn claim_at(&self, address: &str, claims: &[Claim]) -> Option<Vec<Grant>> {
+    async fn send_claims(&self, address: &str, claims: &[Claim]) -> Option<Vec<Grant>> {
         let time_limit = self.config.election_timeout[0].get();
         let to = Recipient::any(address);
         let message = wire::message(&claims);
@@ -219,7 +224,7 @@ impl Cluster {
     async fn probe(self: Arc<Self>) {
         while !self.is_stopped() {
             if let Some((_, address)) = self.leader()
-                && self.claim_at(&address, &[]).await.is_some()
+                && self.send_claims(&address, &[]).await.is_some()
             {
                 return;
             }
@@ -230,7 +235,7 @@ impl Cluster {
     pub(super) async fn replicate_buckets(self: Arc<Self>) {
         loop {
             sleep(self.config.heartbeat.get()).await;
-            let changes = self.buckets.lock().changes();
+            let changes = self.buckets.lock().take_changes();
             if changes.is_empty() {
                 continue;
             }

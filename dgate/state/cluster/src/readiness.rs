@@ -21,7 +21,7 @@ pub(super) struct StartupProgress {
     /// Whether the last discovery found a leader, or `None` before the first discovery.
     found_leader: Mutex<Option<bool>>,
     is_file_processed: AtomicBool,
-    is_current: AtomicBool,
+    is_caught_up: AtomicBool,
 }
 
 impl Cluster {
@@ -35,8 +35,8 @@ impl Cluster {
         *self.progress.found_leader.lock() = Some(found_leader);
     }
 
-    pub(super) fn is_current(&self) -> bool {
-        self.progress.is_current.load(Relaxed)
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.progress.is_caught_up.load(Relaxed)
     }
 
     /// Returns whether this node has any cluster state, even if it is outdated.
@@ -57,7 +57,7 @@ impl Cluster {
                 Some(reason) => format!("waiting for the cluster to form: {reason}"),
                 None => "waiting for the state of the cluster".to_owned(),
             }
-        } else if self.is_cut_off() || !self.is_current() {
+        } else if self.is_cut_off() || !self.is_caught_up() {
             "catching up with the cluster".to_owned()
         } else if self.lacks_routes() {
             "this node cannot compile the configuration of the cluster".to_owned()
@@ -82,15 +82,15 @@ impl Cluster {
     }
 
     /// Catches up after startup, and again whenever this node rejoins after being dropped.
-    pub(super) async fn become_current(self: Arc<Self>) {
+    pub(super) async fn run_catch_up_loop(self: Arc<Self>) {
         let progress = &self.progress;
         loop {
-            let is_current = !self.membership.is_removed()
-                && (self.is_current() || self.try_become_current().await);
-            if is_current && !self.is_current() {
-                self.agree_on_time().await;
+            let is_caught_up =
+                !self.membership.is_removed() && (self.is_caught_up() || self.try_catch_up().await);
+            if is_caught_up && !self.is_caught_up() {
+                self.synchronize_clock().await;
             }
-            if is_current && self.membership.is_new() {
+            if is_caught_up && self.membership.is_new() {
                 let store = self.control.ledger().storage().0.clone();
                 let mut batch = Batch::new();
                 batch.delete(start::NEW_NODE_KEY);
@@ -99,13 +99,14 @@ impl Cluster {
                     tasks::blocking(move || store.write(batch).and_then(|()| store.sync())).await;
                 self.membership.mark_ready();
             }
-            progress.is_current.store(is_current, Relaxed);
-            let settled = is_current || self.membership.is_removed();
+            progress.is_caught_up.store(is_caught_up, Relaxed);
+            let settled = is_caught_up || self.membership.is_removed();
             tokio::time::sleep(Duration::from_millis(if settled { 1000 } else { 50 })).await;
         }
     }
 
-    async fn try_become_current(&self) -> bool {
+    /// Attempts to catch up with the leader. Returns whether this node's state is recent enough to serve traffic.
+    async fn try_catch_up(&self) -> bool {
         let found = *self.progress.found_leader.lock();
         let Some(found_leader) = found else {
             return false;

@@ -1,5 +1,6 @@
-//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot
-//! parse, so the leader proposes only commands that all members support.
+//! Compatibility checks for clusters with mixed releases. A node halts on a command that it cannot parse, so the leader proposes only commands that all members support.
+//!
+//! Each command has a *kind*: a letter that identifies the newest feature it uses. `Member::commands` lists the kinds that a node supports. Each build also has a *vocabulary*: the plugins and configuration fields that it supports.
 
 use super::Cluster;
 use super::peers::Recipient;
@@ -23,19 +24,19 @@ pub(super) fn check_members_support_kind(
     members: &Members,
     command: &Command,
 ) -> Result<(), String> {
-    let older = members
+    let outdated_member = members
         .nodes()
         .find(|(_, member)| !member.commands.contains(command.kind()));
-    let Some((id, _)) = older else {
+    let Some((id, _)) = outdated_member else {
         return Ok(());
     };
-    let value = match command.read() {
-        Ok((_, CommandAction::Change(entry))) => {
-            entry.newest_value().map(|value| value.description)
-        }
+    let requirement = match command.read() {
+        Ok((_, CommandAction::Change(entry))) => entry
+            .newest_value()
+            .map(|requirement| requirement.description),
         _ => None,
     };
-    let unknown = value.as_deref().unwrap_or("this kind of change");
+    let unknown = requirement.as_deref().unwrap_or("this kind of change");
     Err(format!(
         "{OlderNode} {id} does not know {unknown}: upgrade or remove that node"
     ))
@@ -62,7 +63,7 @@ fn unsupported_module_feature<'a>(
     }
     specs
         .filter_map(newest_value_in_code)
-        .find(|value| !member.commands.contains(value.kind))
+        .find(|requirement| !member.commands.contains(requirement.kind))
 }
 
 /// One representative member, running or not, for each build that differs from this node's build.
@@ -85,10 +86,10 @@ impl OtherBuilds {
                     .get(&spec.key())
                     .is_none_or(|stored| stored.spec != **spec)
             });
-            if let Some(value) = unsupported_module_feature(member, changed) {
+            if let Some(requirement) = unsupported_module_feature(member, changed) {
                 let reason = format!(
                     "{OlderNode} {id} does not know {}: upgrade or remove that node",
-                    value.description
+                    requirement.description
                 );
                 return Err(Rejection::invalid("", reason));
             }
@@ -112,6 +113,7 @@ impl Cluster {
             return Ok(());
         }
         let state = self.control.state();
+        // After a backup from another gateway is restored, the state contains that gateway's keys too.
         if state.keys().has_others() && !member.commands.contains(Entry::RESTORE) {
             return Err(format!(
                 "{OlderNode} {id} does not know the keys of a restored backup: upgrade that node first"
@@ -121,14 +123,15 @@ impl Cluster {
         let vocabularies = self.vocabularies.clone();
         let member = member.clone();
         let checked = tasks::blocking(move || {
-            let mut values = resources(&state).filter_map(newest_value);
-            let unknown = values.find(|value| !member.commands.contains(value.kind));
-            if let Some(value) =
+            let mut requirements = resources(&state).filter_map(newest_value);
+            let unknown =
+                requirements.find(|requirement| !member.commands.contains(requirement.kind));
+            if let Some(requirement) =
                 unknown.or_else(|| unsupported_module_feature(&member, resources(&state)))
             {
                 return Err(format!(
                     "{OlderNode} {id} does not know {}: upgrade that node first",
-                    value.description
+                    requirement.description
                 ));
             }
             vocabularies.check((id, &member), resources(&state), None)

@@ -133,7 +133,7 @@ impl Log for ClusterLog {
         let cluster = self.0.cluster();
         let (leader, _) = cluster.leader()?;
         // Decisions of a leader depend on the time.
-        if !cluster.has_leader() || !cluster.has_read_clocks() {
+        if !cluster.has_leader() || !cluster.has_majority_of_clocks() {
             return None;
         }
         Some(leader == cluster.id)
@@ -218,7 +218,7 @@ impl Cluster {
     }
 
     /// Whether this node applies new entries of the log.
-    fn follows(&self) -> bool {
+    fn is_applying_entries(&self) -> bool {
         self.membership.is_valid() && !self.is_halted()
     }
 
@@ -231,7 +231,7 @@ impl Cluster {
 
     fn check_accepts_writes(&self) -> Result<(), Rejection> {
         // The leader would commit the change, and this node could never confirm it.
-        if !self.follows() || self.is_stalled() || !self.machine.has_state() {
+        if !self.is_applying_entries() || self.is_stalled() || !self.machine.has_state() {
             let reason = self
                 .problem()
                 .unwrap_or_else(|| "this node has not joined the cluster yet".to_owned());
@@ -264,15 +264,15 @@ impl Cluster {
         entry: Entry,
     ) -> Result<Applied, Rejection> {
         let mut result = self.machine.wait_for(id);
-        let written = self.submit(command.clone()).await;
+        let outcome = self.submit(command.clone()).await;
         let earliest_timeout = Instant::now() + READ_TIMEOUT;
-        match written {
+        match outcome {
             WriteOutcome::Committed => {
-                let may_arrive = || {
-                    let is_following = self.follows() && self.leader().is_some();
+                let may_still_apply = || {
+                    let is_following = self.is_applying_entries() && self.leader().is_some();
                     is_following || Instant::now() < earliest_timeout
                 };
-                match run_while(step_timeout(&command), may_arrive, &mut result).await {
+                match run_while(step_timeout(&command), may_still_apply, &mut result).await {
                     Some(Ok(result)) => result,
                     _ => Err(Rejection::Unconfirmed),
                 }
@@ -312,7 +312,7 @@ impl Cluster {
                     match self.propose_as_leader(command.clone()).await {
                         // A busy quorum may respond late without being lost.
                         WriteOutcome::NotLeader { .. } | WriteOutcome::NoQuorum => {}
-                        written => return written,
+                        outcome => return outcome,
                     }
                 }
                 Some((id, address)) => {
@@ -332,7 +332,7 @@ impl Cluster {
                     };
                     match response {
                         Ok(WriteOutcome::NotLeader { .. } | WriteOutcome::NoQuorum) => {}
-                        Ok(written) => return written,
+                        Ok(outcome) => return outcome,
                         Err(super::peers::CallError::Lost(..)) => return WriteOutcome::Unconfirmed,
                         Err(error) => {
                             tracing::debug!(target: LOG_TARGET, %error, "cannot forward a change to the leader")
@@ -362,8 +362,8 @@ impl Cluster {
             };
         }
         let bytes = command.0.len();
-        let unread = command.clone();
-        let read = move || unread.read().map(|(id, work)| (id.to_owned(), work));
+        let unparsed = command.clone();
+        let read = move || unparsed.read().map(|(id, work)| (id.to_owned(), work));
         let read = tasks::blocking_if_large(bytes, read).await;
         let (id, work) = match read.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(read) => read,
@@ -375,7 +375,7 @@ impl Cluster {
         let CommandAction::Change(mut entry) = work else {
             return self.write(command).await;
         };
-        if !self.agree_on_time().await {
+        if !self.synchronize_clock().await {
             return WriteOutcome::NoQuorum;
         }
         entry.stamp();
@@ -462,11 +462,11 @@ impl Cluster {
         }
         // If this write fails or is cancelled, the next change waits until it is applied.
         *caught_up_term = 0;
-        let written = self.write(command).await;
-        if matches!(written, WriteOutcome::Committed) {
+        let outcome = self.write(command).await;
+        if matches!(outcome, WriteOutcome::Committed) {
             *caught_up_term = current_term;
         }
-        written
+        outcome
     }
 
     /// Checks that a quorum is reachable, so that a newly partitioned leader rejects a
@@ -546,10 +546,10 @@ impl Cluster {
             let peers = self.peers.clone();
             let machine = self.machine.clone();
             let metrics = self.raft.metrics();
-            let leads =
+            let is_still_leader =
                 move || metrics.borrow().vote == vote && machine.disk().write_error().is_none();
             tasks.push(tasks::spawn_owned(async move {
-                while Instant::now() < deadline && leads() {
+                while Instant::now() < deadline && is_still_leader() {
                     peers.send_heartbeat(&to, vote).await;
                     sleep(interval).await;
                 }
@@ -624,8 +624,8 @@ impl Cluster {
         let index = self.committed_index().await?;
         let deadline = Instant::now() + APPLY_TIMEOUT;
         while let Err(error) = self.wait_until_applied(index).await {
-            let may_arrive = self.check_accepts_writes().is_ok() && self.leader().is_some();
-            if !may_arrive || Instant::now() >= deadline {
+            let may_still_apply = self.check_accepts_writes().is_ok() && self.leader().is_some();
+            if !may_still_apply || Instant::now() >= deadline {
                 return Err(error);
             }
             sleep(RETRY_DELAY).await;
@@ -644,13 +644,15 @@ impl Cluster {
             let from = match self.leader() {
                 Some((id, _)) if id == self.id => self.read_index().await,
                 Some((id, address)) => {
-                    let leads = || self.leader().is_some_and(|(leader, _)| leader == id);
+                    let is_still_leader = || self.leader().is_some_and(|(leader, _)| leader == id);
                     let to = Recipient::any(&address);
                     let time_limit = self.leader_timeout();
                     let request = self
                         .peers
                         .query(&to, "read", wire::message(&()), time_limit);
-                    match timeout_at(deadline, run_while(APPLY_TIMEOUT, leads, request)).await {
+                    match timeout_at(deadline, run_while(APPLY_TIMEOUT, is_still_leader, request))
+                        .await
+                    {
                         Ok(Some(Ok(from))) => from,
                         _ => ReadIndexResponse::NotLeader { leader: None },
                     }

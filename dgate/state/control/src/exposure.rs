@@ -1,5 +1,6 @@
-//! Warns when a change exposes a protected destination to unauthenticated clients. `dgate-snapshot`
-//! performs the analysis, and its findings never reject a change.
+//! Warns when a configuration change lets unauthenticated clients reach something that required authentication, for example through a new public route to a protected service.
+//!
+//! `dgate-snapshot` finds these exposures (its API calls them *openings*) by comparing the compiled configurations before and after the change. They never cause the change to be rejected.
 
 use super::log;
 use super::writer::{CompileOutcome, Writer};
@@ -10,46 +11,47 @@ use dgate_snapshot::{ExposureFindings, Snapshot};
 /// The maximum number of exposure warnings in a change's result or in the startup log.
 const MAX_EXPOSURE_WARNINGS: usize = 100;
 
-/// Adds the warnings for a compiled change.
+/// Adds warnings to `planned` for the exposures that the change introduces.
 pub(super) fn warn(writer: &Writer, planned: &mut Planned, outcome: &CompileOutcome) {
     // The first snapshot has no predecessor to compare with. Its bypasses are logged at startup.
     if let CompileOutcome::Compiled(snapshot, _) = outcome
         && writer.has_compiled
     {
-        let mut openings = snapshot.openings_since(&writer.compiled);
-        // Other teams' findings must not displace the author's own, or be included in the count.
-        openings.all.retain(|opening| {
-            let mut namespaces = opening
+        let mut exposures = snapshot.openings_since(&writer.compiled);
+        // Drop exposures in namespaces that the change's author cannot access, so that they neither count towards the warning limit nor appear in the total.
+        exposures.all.retain(|exposure| {
+            let mut namespaces = exposure
                 .other_namespace()
                 .into_iter()
-                .chain([&*opening.warning.key.namespace]);
+                .chain([&*exposure.warning.key.namespace]);
             namespaces.all(|namespace| planned.may_access(namespace))
         });
-        openings
+        exposures
             .notes
             .retain(|note| planned.may_access(&note.key.namespace));
-        planned.warnings.extend(first_warnings(&openings));
-        openings.all.truncate(MAX_EXPOSURE_WARNINGS);
-        planned.openings = openings.all;
+        planned.warnings.extend(capped_warnings(&exposures));
+        exposures.all.truncate(MAX_EXPOSURE_WARNINGS);
+        planned.openings = exposures.all;
     }
 }
 
+/// Logs all authentication bypasses in a compiled configuration. Called at startup.
 pub(super) fn log_auth_bypasses(snapshot: &Snapshot) {
-    log::possible_errors(&first_warnings(snapshot.side_doors()));
+    log::possible_errors(&capped_warnings(snapshot.side_doors()));
 }
 
 /// Returns warnings for the first findings, a summary of the remaining findings, and the analysis
 /// notes.
-fn first_warnings(openings: &ExposureFindings) -> Vec<Warning> {
-    let first = openings.all.iter().take(MAX_EXPOSURE_WARNINGS);
-    let mut warnings: Vec<_> = first.map(|opening| opening.warning.clone()).collect();
-    if let Some(next) = openings.all.get(MAX_EXPOSURE_WARNINGS) {
-        let bound = if openings.is_complete {
+fn capped_warnings(exposures: &ExposureFindings) -> Vec<Warning> {
+    let first = exposures.all.iter().take(MAX_EXPOSURE_WARNINGS);
+    let mut warnings: Vec<_> = first.map(|exposure| exposure.warning.clone()).collect();
+    if let Some(next) = exposures.all.get(MAX_EXPOSURE_WARNINGS) {
+        let bound = if exposures.is_complete {
             ""
         } else {
             "at least "
         };
-        let count = openings.all.len() - MAX_EXPOSURE_WARNINGS;
+        let count = exposures.all.len() - MAX_EXPOSURE_WARNINGS;
         warnings.push(Warning {
             key: next.warning.key.clone(),
             detail: format!(
@@ -57,6 +59,6 @@ fn first_warnings(openings: &ExposureFindings) -> Vec<Warning> {
             ),
         });
     }
-    warnings.extend_from_slice(&openings.notes);
+    warnings.extend_from_slice(&exposures.notes);
     warnings
 }

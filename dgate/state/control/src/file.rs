@@ -5,9 +5,9 @@
 //! resources whose digest has changed, so changes made through the Admin API are preserved.
 //! Resources that the file no longer declares are deleted unless others depend on them.
 //!
-//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file
-//! would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong
-//! to a rollout.
+//! Two kinds of edits are skipped: [`outdated`](super::outdated) finds edits by which an old file would undo newer changes in a cluster, and [`withheld`](super::withheld) finds edits that belong to a rollout (a canary release).
+//!
+//! A *bundle* is the parsed list of resources in the file. A `FileDigest` has two parts: `sensitive` covers credentials and secret data, and `fields` covers everything else. A *legacy file* was applied by a release that stored one digest for the whole file.
 
 use super::drift::FileComparison;
 use super::file_resource::{AUTHOR, FileResource, put_spec};
@@ -96,8 +96,7 @@ impl Control {
         let mut items = Vec::with_capacity(resources.len());
         for (mut spec, pointer) in resources {
             let key = spec.key();
-            // Comparisons need the stored values. Masks without one are left in place, so that the
-            // write reports them.
+            // Replace masks (placeholders for redacted values) with the stored values before comparing. A mask without a stored value is left in place, so that the write reports it.
             if let Ok(Some(filled)) = self.without_masks(&spec, &pointer, state)
                 && filled.missing.is_empty()
             {
@@ -111,7 +110,7 @@ impl Control {
                 pointer,
             });
         }
-        let withheld = self.withhold(state, &mut items)?;
+        let withheld = self.withhold_rollout_edits(state, &mut items)?;
         Ok(FileContent {
             items,
             withheld,
@@ -179,7 +178,7 @@ impl Control {
             let legacy_file = self.ledger.former_file();
             let mut outdated = match log {
                 Some(_) if legacy_file.is_none() => {
-                    self.outdated(&current, &items, globals.is_none() && !dry_run)?
+                    self.find_outdated(&current, &items, globals.is_none() && !dry_run)?
                 }
                 _ => Outdated::default(),
             };
@@ -320,7 +319,7 @@ impl Control {
                 Some(stored_digest) => {
                     let stored = current.get(&key).map(|stored| &stored.spec);
                     let last_applied: Vec<_> = stored_digest.iter().chain(local_digest).collect();
-                    ops.extend(item.changed_since(&last_applied, outdated_parts, stored));
+                    ops.extend(item.put_if_changed(&last_applied, outdated_parts, stored));
                 }
             }
         }
@@ -337,7 +336,7 @@ impl Control {
         }
         while let Some(key) = dependencies.pop() {
             if let Some(item) = deleted.remove(&key) {
-                outdated.release(&key);
+                outdated.allow_recreation(&key);
                 dependencies.extend(references_among(&item.spec, |key| {
                     deleted.contains_key(key)
                 }));
@@ -413,7 +412,7 @@ impl FileResource {
     /// Credentials and secret data are compared separately, so that editing a consumer's groups
     /// does not restore a rotated key. `last_applied` contains the digests last applied by any node
     /// and by this node. The parts in `outdated_parts` are not written.
-    fn changed_since(
+    fn put_if_changed(
         &self,
         last_applied: &[&FileDigest],
         outdated_parts: OutdatedParts,

@@ -20,7 +20,7 @@ pub(super) struct FileResource {
 impl FileResource {
     /// Returns the resource as it would be stored, keeping the stored credentials or secret data if
     /// the file omits them.
-    pub(super) fn complete(&self, current: &State) -> Spec {
+    pub(super) fn with_stored_credentials(&self, current: &State) -> Spec {
         let mut spec = self.spec.clone();
         if let Some(stored) = current.get(&self.key) {
             spec.keep_sensitive(&stored.spec);
@@ -30,7 +30,7 @@ impl FileResource {
 }
 
 /// Returns the keys of all `Put` operations.
-pub(super) fn written(ops: &[Op]) -> BTreeSet<Key> {
+pub(super) fn written_keys(ops: &[Op]) -> BTreeSet<Key> {
     ops.iter().filter_map(put_spec).map(Spec::key).collect()
 }
 

@@ -1,10 +1,8 @@
-//! Computes an entry's *findings*: facts that the planner needs for ownership, `unchanged_since`
-//! and upgrade checks, but that depend on node-local data such as the revision history or plugin
-//! schemas.
+//! Adds node-local facts to a change before it is replicated.
 //!
-//! The node that receives a change stores the findings in the log entry, so all nodes reach the
-//! same decision regardless of how many revisions they retain. An *owner* is the configuration file
-//! or a pipeline (`dgate apply --owner`) that manages a resource.
+//! Every cluster node runs the *planner*, which computes the next state from a log entry, and all nodes must reach the same result. Some checks need data that differs between nodes, such as the retained revision history or plugin schemas. The node that receives a change therefore evaluates that data once and stores the results in `entry.options.findings`.
+//!
+//! A resource's *owner* is the configuration file or deployment pipeline (`dgate apply --owner`) that manages it.
 
 use super::{Control, Op, Options, Rejection};
 use dgate_core::Registry;
@@ -16,9 +14,8 @@ use dgate_model::resource::{Key, Kind, Spec, State, is_plugin_record};
 const OWNERSHIP_ENTRY_KIND: char = 'w';
 
 impl Control {
-    /// Records digests of the `credentials` and `data` in an owner's files. This must precede
-    /// password hashing, because hashes use random salts.
-    pub(super) fn find_declarations(&self, entry: &mut Entry) {
+    /// Records digests of the consumer credentials and secret data that an owner declares, so that the planner can skip unchanged values. This must precede password hashing, because hashes use random salts.
+    pub(super) fn record_credential_digests(&self, entry: &mut Entry) {
         if entry.options.owner.is_none() {
             return;
         }
@@ -42,7 +39,7 @@ impl Control {
 
     /// Records whether a plugin's configuration contains a `null` that an earlier release would
     /// reject. This requires the plugin's schema.
-    pub(super) fn find_nulls(&self, entry: &mut Entry) {
+    pub(super) fn record_null_plugin_settings(&self, entry: &mut Entry) {
         if self
             .ledger
             .log()
@@ -56,7 +53,7 @@ impl Control {
 
     /// For a restore, records whether this gateway contains data that did not come from its
     /// configuration file.
-    pub(super) fn find_own_documents(&self, entry: &mut Entry) {
+    pub(super) fn record_user_data_presence(&self, entry: &mut Entry) {
         if entry.options.identity.is_some() {
             entry.options.findings.has_own_documents = has_own_writes(&self.ledger);
         }
@@ -64,7 +61,7 @@ impl Control {
 
     /// Checks that the resources that an entry creates have been absent since revision
     /// `unchanged_since`, and records them. The planner checks existing resources.
-    pub(super) fn find_missing(&self, entry: &mut Entry) -> Result<(), Rejection> {
+    pub(super) fn record_absent_resources(&self, entry: &mut Entry) -> Result<(), Rejection> {
         let Some(since) = entry.options.unchanged_since else {
             return Ok(());
         };
@@ -125,7 +122,7 @@ impl Control {
         let stored = current.get(key);
         let current_owner = stored.map(|stored| stored.ownership()).unwrap_or_default();
         let mut earlier_owner = match earlier_owner {
-            // The file no longer declares the resource, so it would never prune it.
+            // Leave the resource unowned: the file no longer declares it, so a reload would never delete it.
             Ownership::File(_) if !self.ledger.file().contains_key(key) => Ownership::Nobody,
             earlier_owner => earlier_owner,
         };
@@ -145,8 +142,7 @@ impl Control {
                 .ledger
                 .log()
                 .is_none_or(|log| log.all_members_support(OWNERSHIP_ENTRY_KIND)),
-            // The file can gain or lose resources without a revision, so the history is
-            // inconclusive.
+            // Keep the current owner. The file can gain or lose resources without a revision, so the history does not reliably show whether it owned this one.
             _ => false,
         };
         let owner_changes = should_restore && earlier_owner.name() != current_owner.name();
@@ -173,11 +169,12 @@ pub fn has_own_writes(ledger: &Ledger) -> bool {
     let is_from_startup = (1..=newest).all(|id| {
         matches!(ledger.revision(id), Ok(Some(revision)) if authors.contains(&&*revision.author))
     });
-    // If in doubt, treat the gateway as in use, so that it keeps its key.
-    !is_from_startup || has_own_documents(ledger).unwrap_or(true)
+    // On a read error, assume that there is user data, so that a restore does not replace the gateway's key with the backup's.
+    !is_from_startup || has_user_documents(ledger).unwrap_or(true)
 }
 
-fn has_own_documents(ledger: &Ledger) -> Result<bool, BackupError> {
+/// Returns whether any document was written by a user or module, rather than by the configuration file or a plugin.
+fn has_user_documents(ledger: &Ledger) -> Result<bool, BackupError> {
     let is_user_data = |document: &BackupDocument| {
         let is_as_declared =
             matches!(document.ownership, Ownership::File(_)) && document.stored.version == 1;

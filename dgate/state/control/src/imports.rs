@@ -63,7 +63,7 @@ pub fn newest_value_in_code(_: &Spec) -> Option<ReleaseRequirement> {
 impl Control {
     /// Records the prunable modules that other modules mention but do not import, so that they can
     /// be deleted.
-    pub(super) fn find_unimported(&self, entry: &mut Entry) {
+    pub(super) fn record_unimported_modules(&self, entry: &mut Entry) {
         let Some(owner) = entry.applying_owner() else {
             return;
         };

@@ -200,18 +200,18 @@ impl Control {
         globals: Option<Globals>,
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
-        self.find_declarations(&mut entry);
+        self.record_credential_digests(&mut entry);
         self.protect_global_secrets(&mut entry)?;
-        self.find_nulls(&mut entry);
-        self.find_unimported(&mut entry);
-        self.find_own_documents(&mut entry);
-        self.find_missing(&mut entry)?;
+        self.record_null_plugin_settings(&mut entry);
+        self.record_unimported_modules(&mut entry);
+        self.record_user_data_presence(&mut entry);
+        self.record_absent_resources(&mut entry)?;
         // Hash passwords before locking, because hashing is slow. It must also precede recording
         // the changeset, so that all replicas get the same random salts.
         #[cfg(feature = "seal")]
         self.passwords.hash(&mut entry.change, &self.committed())?;
         entry.stamp();
-        self.allow_completion(&mut entry);
+        self.enable_rollout_completion(&mut entry);
         let author = entry.change.author.clone();
         let deletes = entry.change.single_deleted_key();
         let dry_run = entry.options.dry_run;

@@ -1,14 +1,12 @@
 //! Prevents one node's outdated configuration file from undoing changes that newer files have made
 //! to the cluster.
 //!
-//! Files are not versioned, so the revision history determines what is outdated:
+//! Files are not versioned, so the revision history determines what is outdated. Suppose a file changed a resource from value A to B, and this node's file now declares A:
 //!
-//! - A file may write any value that no file has declared before.
-//! - It may restore a replaced value only if the same node's previous file declared the current
-//!   value, and the node was running after the replacement. This holds for a deliberate revert, but
-//!   not for a new node or one that missed a deployment.
-//! - A resource's absence counts as a value. To restore a removed consumer or secret, the previous
-//!   file must have been applied after the removal.
+//! - If this node's previous file declared B, and the node was running after the change to B, the operator has deliberately reverted the file, so A is written.
+//! - Otherwise the node is new or has missed a deployment, so A is outdated and is skipped.
+//!
+//! A value that no file has declared before is always written. Deleting a resource counts as changing its value. Recreating a deleted consumer or secret also requires that the previous file was applied after the deletion.
 //!
 //! The proposing node makes the decision and the entry contains only the result, so nodes of every
 //! release apply it identically.
@@ -28,10 +26,12 @@ const MAX_REPLACED: usize = 32;
 /// The length to which the digests of replaced declarations are truncated.
 const SHORT_DIGEST_LENGTH: usize = 16;
 
-/// The parts of a declaration that must not be written.
+/// The parts of a resource's declaration that are outdated and must not be written.
 #[derive(Clone, Copy, Default)]
 pub(super) struct OutdatedParts {
+    /// Everything except credentials and secret data.
     pub(super) fields: bool,
+    /// A consumer's credentials or a secret's data.
     pub(super) sensitive: bool,
 }
 
@@ -93,8 +93,7 @@ impl PreviousFile {
                 (Some(previous_digest), Some(current_digest)) => {
                     same_part(previous_digest, current_digest)
                 }
-                // A file without the resource may either predate its creation or follow its
-                // removal.
+                // The previous file omitted the deleted resource, but may simply predate its creation. Count that as declaring the deletion only if the file was up to date.
                 (None, None) => self.last_change.was_up_to_date,
                 _ => false,
             };
@@ -116,7 +115,7 @@ impl PreviousFile {
 impl Control {
     /// Finds the outdated parts of this node's file. `current` must include all acknowledged
     /// changes.
-    pub(super) fn outdated(
+    pub(super) fn find_outdated(
         &self,
         current: &State,
         items: &[FileResource],
@@ -195,7 +194,7 @@ impl Control {
     }
 
     /// Finds outdated documents. Documents have no revision history, so each records its replaced
-    /// declarations instead (see [`with_replaced`]).
+    /// declarations instead (see [`with_replaced_digests`]).
     fn check_documents(
         &self,
         previous: &PreviousFile,
@@ -209,7 +208,7 @@ impl Control {
                 None if previous_digest != Some(&item.digest) => missing.push(&item.key),
                 Some(Some(current_digest))
                     if current_digest.fields != item.digest.fields
-                        && replaced(&current_digest)
+                        && replaced_digests(&current_digest)
                             .any(|prefix| item.digest.fields.starts_with(prefix))
                         && previous_digest.is_none_or(|previous_digest| {
                             previous_digest.fields != current_digest.fields
@@ -244,7 +243,7 @@ impl Control {
         outdated: &Outdated,
     ) -> Result<FileDeclarations, LedgerError> {
         let previous_digests = self.ledger.file();
-        let written = super::file_resource::written(ops);
+        let written = super::file_resource::written_keys(ops);
         let mut declares = BTreeMap::new();
         for (key, digest) in file.declares.iter() {
             let previous_digest = previous_digests.get(key);
@@ -265,7 +264,7 @@ impl Control {
                     }
                 }
                 None if written.contains(key) && key.kind == Kind::Document => {
-                    digest = with_replaced(digest, self.document_digest(key)?.flatten());
+                    digest = with_replaced_digests(digest, self.document_digest(key)?.flatten());
                 }
                 None if written.contains(key) => {}
                 None => continue,
@@ -295,7 +294,7 @@ impl Outdated {
     }
 
     /// Allows a deleted resource to be recreated, because a new declaration depends on it.
-    pub(super) fn release(&mut self, key: &Key) {
+    pub(super) fn allow_recreation(&mut self, key: &Key) {
         self.parts.remove(key);
         self.warning_keys.remove(key);
     }
@@ -330,7 +329,7 @@ impl Outdated {
 }
 
 /// Returns the truncated digests of a document's replaced declarations, newest first.
-fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
+fn replaced_digests(digest: &FileDigest) -> impl Iterator<Item = &str> {
     digest
         .sensitive
         .iter()
@@ -339,13 +338,13 @@ fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
 
 /// Adds the replaced declarations to a document's new digest. They are stored in the `sensitive`
 /// field, which documents do not otherwise use and which every release treats as opaque.
-fn with_replaced(mut new: FileDigest, current_digest: Option<FileDigest>) -> FileDigest {
+fn with_replaced_digests(mut new: FileDigest, current_digest: Option<FileDigest>) -> FileDigest {
     if let Some(current_digest) = current_digest {
         let all = current_digest
             .fields
             .get(..SHORT_DIGEST_LENGTH)
             .into_iter()
-            .chain(replaced(&current_digest));
+            .chain(replaced_digests(&current_digest));
         let others = all.filter(|prefix| !new.fields.starts_with(prefix));
         new.sensitive = Some(
             others

@@ -48,7 +48,9 @@ impl Hasher {
                     && basic.password.is_some()
                 {
                     let stored = match stored {
-                        Some(Spec::Consumer(stored)) => hash_of(stored, &basic.username),
+                        Some(Spec::Consumer(stored)) => {
+                            stored_password_hash(stored, &basic.username)
+                        }
                         _ => None,
                     };
                     work.push((basic, stored));
@@ -90,29 +92,29 @@ impl Hasher {
     fn replace(&self, basic: &mut BasicCredential, stored: Option<&str>) -> Option<()> {
         let password = basic.password.take()?;
         if let Some(hash) = stored {
-            let tag = self.digests.of(&[hash, &password]);
-            let remembered = self.verified.lock().contains(&tag);
-            if remembered || fits(&password, hash) {
-                self.remember(tag);
+            let cache_key = self.digests.of(&[hash, &password]);
+            let is_cached = self.verified.lock().contains(&cache_key);
+            if is_cached || fits(&password, hash) {
+                self.cache_verification(cache_key);
                 basic.password_hash = Some(hash.to_owned());
                 return Some(());
             }
         }
         let hash = password::hash(&password)?;
-        self.remember(self.digests.of(&[&hash, &password]));
+        self.cache_verification(self.digests.of(&[&hash, &password]));
         basic.password_hash = Some(hash);
         Some(())
     }
 
-    fn remember(&self, tag: [u8; 32]) {
+    fn cache_verification(&self, cache_key: [u8; 32]) {
         let mut verified = self.verified.lock();
         if verified.len() < MAX_CACHED {
-            verified.insert(tag);
+            verified.insert(cache_key);
         }
     }
 }
 
-fn hash_of<'a>(consumer: &'a Consumer, username: &str) -> Option<&'a str> {
+fn stored_password_hash<'a>(consumer: &'a Consumer, username: &str) -> Option<&'a str> {
     let all = consumer.credentials.iter().flatten();
     let mut hashes = all.filter_map(|credential| match credential {
         Credential::Basic(basic) if basic.username == username => basic.password_hash.as_deref(),

@@ -1,6 +1,6 @@
-//! Warns about changes that appear to target the site created by `dgate serve --domain` but do not
-//! affect it. An authentication plugin added to the wrong resource would leave the site
-//! unprotected.
+//! Warns about changes that appear to target the *site*, the resources that `dgate serve --domain` creates, but do not affect it. An authentication plugin added to the wrong resource would leave the site unprotected.
+//!
+//! The site has one resource of each kind in `KINDS`, all called `NAME`. They are either in a namespace that is also called `NAME`, or in the default namespace, where `NAME/NAME` can serve as an alias for them.
 
 use dgate_ledger::Planned;
 use dgate_model::problem::Warning;
@@ -8,13 +8,18 @@ use dgate_model::resource::{Key, Kind, State};
 use dgate_model::site::{self, DEFAULT, KINDS, NAME};
 
 /// Adds the warnings to a plan. `deleted` is set if the change consists of a single deletion.
-pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, deleted: Option<&Key>) {
+pub(super) fn warn_if_site_unaffected(
+    planned: &mut Planned,
+    current: &State,
+    deleted: Option<&Key>,
+) {
     let Some(next) = planned.configuration() else {
         return;
     };
     let mut warnings = Vec::new();
     let is_in_input = |key: &Key| planned.input_pointers.contains_key(key) || deleted == Some(key);
     let site_key = |kind| Key::new(kind, NAME, NAME);
+    // The site has its own namespace, but the change targets the default namespace.
     if KINDS
         .iter()
         .all(|&kind| next.get(&site_key(kind)).is_some())
@@ -29,6 +34,7 @@ pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, delete
             }
         }
     }
+    // The site is in the default namespace, but an unrelated namespace has its name.
     let key = Key::namespace(NAME);
     let misses_site = next.get(&key).is_some()
         && site::in_default(next, Kind::Domain).is_some()
@@ -40,6 +46,7 @@ pub(super) fn warn_of_missed_site(planned: &mut Planned, current: &State, delete
         );
         warnings.push(Warning { key, detail });
     }
+    // The change deletes the route that serves the site.
     let key = Key::new(Kind::Route, DEFAULT, NAME);
     if site::in_default(current, Kind::Route).is_some()
         && next.get(&key).is_none()

@@ -1,4 +1,4 @@
-//! Prevents a reload or restart from deploying a rollout's changes to all traffic.
+//! Prevents a reload or restart from deploying the changes of a rollout (a canary release) to all traffic.
 //!
 //! If a user edits the configuration file and rolls it out, the next reload would normally apply
 //! the same edit directly. Instead, the rollout's resources are treated as unchanged in the file.
@@ -25,7 +25,7 @@ type Edits<'a> = BTreeMap<&'a Key, Option<&'a FileResource>>;
 
 impl Control {
     /// Removes the edits that belong to rollouts from `items`, and returns them.
-    pub(super) fn withhold(
+    pub(super) fn withhold_rollout_edits(
         &self,
         current: &State,
         items: &mut Vec<FileResource>,
@@ -41,7 +41,8 @@ impl Control {
             .collect();
         for item in items.iter() {
             let is_live = current.get(&item.key).is_some_and(|stored| {
-                stored.file.as_ref() == Some(&item.digest) || stored.spec == item.complete(current)
+                stored.file.as_ref() == Some(&item.digest)
+                    || stored.spec == item.with_stored_credentials(current)
             });
             if is_live || previous_digests.get(&item.key) == Some(&item.digest) {
                 edits.remove(&item.key);
@@ -80,7 +81,7 @@ impl Control {
         if edits.is_empty() {
             return Ok(Vec::new());
         }
-        // If several rollouts contain the same version, the newest one wins.
+        // Index the rollouts by the digests of the resource versions that they deploy, and by the keys that they delete. If several rollouts match, the newest one wins.
         let mut versions = BTreeMap::new();
         let mut deletions = BTreeMap::new();
         for rollout in current.rollouts().values() {
@@ -93,29 +94,31 @@ impl Control {
             deletions.extend(rollout.deletes().map(|key| (key, rollout)));
         }
         let mut rollouts = Vec::new();
-        let mut declared = Vec::new();
-        let mut dropped = Vec::new();
+        let mut matching_writes = Vec::new();
+        let mut matching_deletions = Vec::new();
         for (key, item) in edits {
             match item {
                 Some(item) => {
-                    // A restored rollout's digests were computed with the backup's key.
-                    let spec = item.complete(current);
+                    // Try the digests under all known keys, because a rollout restored from a backup was digested with the backup's key.
+                    let spec = item.with_stored_credentials(current);
                     let found = current
                         .keys()
                         .versions(&spec)
                         .find_map(|version| versions.get(&version));
-                    declared.extend(found.map(|rollout| (*item, *rollout)));
+                    matching_writes.extend(found.map(|rollout| (*item, *rollout)));
                 }
-                None => dropped.extend(deletions.get(*key).map(|rollout| (*key, *rollout))),
+                None => {
+                    matching_deletions.extend(deletions.get(*key).map(|rollout| (*key, *rollout)))
+                }
             }
         }
-        if let Some(since) = dropped
+        if let Some(since) = matching_deletions
             .iter()
             .map(|(_, rollout)| last_revision(rollout))
             .min()
         {
             let last_writes = self.last_writes_by_files(since)?;
-            for (key, rollout) in dropped {
+            for (key, rollout) in matching_deletions {
                 // If a file wrote the resource after the rollout, this deletion is unrelated to the
                 // rollout's.
                 if last_writes
@@ -126,9 +129,9 @@ impl Control {
                 }
             }
         }
-        let keys = declared.iter().map(|(item, _)| &item.key).collect();
+        let keys = matching_writes.iter().map(|(item, _)| &item.key).collect();
         let histories = self.ledger.declarations(&keys)?;
-        for (item, rollout) in declared {
+        for (item, rollout) in matching_writes {
             // A declaration that was in effect after the rollout is no longer withheld.
             let mut history = histories
                 .get(&item.key)

@@ -102,7 +102,7 @@ impl Writer {
         }
         check_modules_have_hooks(planned, &snapshot, new_rollout)?;
         add_warnings(planned, &snapshot, new_rollout);
-        super::site::warn_of_missed_site(planned, current, deleted.as_ref());
+        super::site::warn_if_site_unaffected(planned, current, deleted.as_ref());
         Ok(CompileOutcome::Compiled(
             Arc::new(snapshot),
             new_compiler.map(Box::new),

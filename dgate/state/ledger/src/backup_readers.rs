@@ -93,7 +93,7 @@ impl Readers {
         }
         let mut replaced = Vec::new();
         for key in keys().filter(|key| layout::is_document(key)) {
-            if readers.values().any(|reader| reader.is_before(key))
+            if readers.values().any(|reader| reader.has_not_reached(key))
                 && let Some(old) = store.get(key)?
             {
                 replaced.push((key.to_vec(), old));
@@ -140,13 +140,13 @@ impl Readers {
 
 impl Reader {
     /// Whether the scan has yet to reach a key.
-    fn is_before(&self, key: &[u8]) -> bool {
+    fn has_not_reached(&self, key: &[u8]) -> bool {
         self.next.as_deref().is_some_and(|next| next <= key)
     }
 
     /// Queues a replaced document, if the reader needs it.
     fn queue_old_version(&mut self, record: &Record) {
-        if !self.is_before(&record.0) || is_newer_than(record, self.applied) {
+        if !self.has_not_reached(&record.0) || is_newer_than(record, self.applied) {
             return;
         }
         self.queue_bytes += size(record);

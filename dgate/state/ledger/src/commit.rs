@@ -1,4 +1,6 @@
-//! Writes a changeset as one batch: resources, documents, its revision, and the counters.
+//! Commits a planned change by writing its resources, documents, revision and the ledger's metadata in one atomic batch.
+//!
+//! Every changeset gets a sequence number, but only one that modifies configuration resources creates a *revision* in the history. Each commit also deletes some expired documents.
 
 use super::dry_run::DryRun;
 use super::record::{Record, millis};
@@ -34,6 +36,7 @@ impl Ledger {
         self.commit_with(planned, NoOpPolicy::Skip)
     }
 
+    /// Like `commit`, but `on_no_op` decides whether an entry that changes nothing is written.
     pub(super) fn commit_with(
         &self,
         planned: Planned,
@@ -48,15 +51,17 @@ impl Ledger {
         let before = self.committed();
         let index = entry.index.unwrap_or(inner.meta.applied + 1);
         let after = planned.next_state.map_or_else(|| before.clone(), Arc::new);
-        // Each cluster node has its own configuration file, which `set_file` records instead.
+        // Determine the new digests of the configuration file's declarations, if they change. Each cluster node has its own file, so there `set_file` records them instead.
         let is_replicated = entry.position.is_some();
         let file = match entry.command.file() {
             Some(declaration) if !is_replicated => Some(declaration.declares.clone()),
+            // A restore has replaced the digest key. Adopt the backup's deleted declarations.
             _ if after.keys().current() != before.keys().current() => {
                 entry.with_deleted_declarations(&inner.file)
             }
             _ => None,
         };
+        // Validate the document operations and build the result, without writing anything yet.
         let writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
         let mut writes = writes.apply(planned.documents, &planned.deleted_containers)?;
         warnings.append(&mut writes.retention_warnings);

@@ -1,8 +1,6 @@
-//! Tracks what this node's configuration file declares, in order to detect changes since it was
-//! last applied.
+//! Records a digest of each resource in this node's configuration file, so that a reload can detect which declarations have changed.
 //!
-//! The digests in this list are local to the node. Resources also store a file digest, which is
-//! replicated.
+//! These digests are local, because each cluster node has its own file. Separately, each stored resource carries the replicated digest of the declaration that last wrote it.
 
 use super::{Ledger, LedgerError, Unreadable, layout, to_bytes};
 use dgate_model::resource::{FileDigest, Key};
@@ -67,8 +65,7 @@ impl Ledger {
             return Ok(serde_json::from_slice(&bytes)
                 .map_err(|error| Unreadable::new("mark of the configuration file", error))?);
         }
-        // Single nodes and earlier releases do not store this record, so their file counts as the
-        // newest.
+        // Standalone gateways and earlier releases do not store this record. If they had a file, `u64::MAX` makes it count as newer than every revision.
         let had_file = !self.file().is_empty() || self.store.get(layout::HAD_FILE)?.is_some();
         Ok(LastFileChange {
             revision: if had_file { u64::MAX } else { 0 },
@@ -76,21 +73,21 @@ impl Ledger {
         })
     }
 
-    /// Records the declarations of this cluster node's configuration file. `mark` is only stored if
+    /// Records the declarations of this cluster node's configuration file. `last_change` is only stored if
     /// they have changed, or if the file has no such record yet.
     pub fn set_file(
         &self,
         declares: Arc<BTreeMap<Key, FileDigest>>,
-        mark: LastFileChange,
+        last_change: LastFileChange,
     ) -> Result<(), LedgerError> {
-        let is_unmarked = self.last_file_change()?.revision == u64::MAX;
+        let lacks_last_change = self.last_file_change()?.revision == u64::MAX;
         let mut inner = self.inner.lock();
         let mut batch = Batch::new();
         write(&mut batch, &inner.file, &declares);
-        if !batch.is_empty() || is_unmarked {
+        if !batch.is_empty() || lacks_last_change {
             batch
                 .put(layout::HAD_FILE, "")
-                .put(LAST_CHANGE_KEY, to_bytes(&mark));
+                .put(LAST_CHANGE_KEY, to_bytes(&last_change));
         }
         if inner.meta.former_file.take().is_some() {
             batch.put(layout::META, to_bytes(&inner.meta));

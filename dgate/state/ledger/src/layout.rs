@@ -41,7 +41,7 @@ pub(super) fn source(hash: &str) -> Vec<u8> {
 }
 
 /// The key of a source's reference count.
-pub(super) fn source_records(hash: &str) -> Vec<u8> {
+pub(super) fn source_ref_count(hash: &str) -> Vec<u8> {
     [SOURCE_RECORDS, hash].concat().into_bytes()
 }
 
@@ -172,7 +172,7 @@ pub(super) fn expiries_until(at: u64) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Extracts the document key from an expiry index key.
-pub(super) fn expiring(text: &[u8]) -> Option<Key> {
+pub(super) fn document_key_from_expiry(text: &[u8]) -> Option<Key> {
     document_key(text.get(EXPIRIES.len() + 8..)?)
 }
 

@@ -91,7 +91,7 @@ impl<'a> Sources<'a> {
     /// Adds new sources and reference counts to the batch, and deletes unreferenced sources.
     pub(super) fn write(self, batch: &mut Batch) -> Result<(), LedgerError> {
         for (hash, change) in self.changes {
-            let before = count(self.store.get(&layout::source_records(&hash))?)?;
+            let before = count(self.store.get(&layout::source_ref_count(&hash))?)?;
             let after = before.saturating_add_signed(change.reference_delta);
             let is_new = before == 0 && after > 0;
             if is_new && let Some(text) = change.text {
@@ -102,9 +102,9 @@ impl<'a> Sources<'a> {
             }
             if after == 0 {
                 batch.delete(layout::source(&hash));
-                batch.delete(layout::source_records(&hash));
+                batch.delete(layout::source_ref_count(&hash));
             } else if after != before {
-                batch.put(layout::source_records(&hash), after.to_be_bytes());
+                batch.put(layout::source_ref_count(&hash), after.to_be_bytes());
             }
         }
         Ok(())

@@ -19,8 +19,7 @@ const MAX_DELETIONS: usize = 256;
 /// would never catch up.
 const MAX_DELAY_MILLIS: u64 = 25 * 60 * 60 * 1000;
 
-/// Delays sweeps after startup. A gateway cannot distinguish an hour of downtime from a clock that
-/// is an hour fast, so it advances the previous cutoff by its uptime until the clock has settled.
+/// Protects documents from a wrong clock at startup. A gateway cannot distinguish an hour of downtime from a clock that is an hour fast, which would delete documents early. Until `SETTLE_TIME` has passed, the sweep therefore uses the last stored cutoff plus the uptime instead of the wall clock.
 pub(super) struct SweepDelay {
     /// The cutoff of the last sweep before startup.
     last_cutoff: Option<u64>,
@@ -53,8 +52,7 @@ impl SweepDelay {
 }
 
 impl Ledger {
-    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that
-    /// exceed the batch size and need a tombstone instead.
+    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that do not fit in the batch. The caller hides them with tombstones until a background thread deletes them.
     pub(super) fn sweep(
         &self,
         batch: &mut Batch,
@@ -68,7 +66,7 @@ impl Ledger {
         let mut batch_size = RemovalBatch::default();
         let mut tombstoned = Vec::new();
         for store_key in expired_keys {
-            if let Some(key) = layout::expiring(&store_key) {
+            if let Some(key) = layout::document_key_from_expiry(&store_key) {
                 // A document's write already removes its old expiry index entry.
                 if writes.contains(&key) {
                     continue;
@@ -106,7 +104,7 @@ impl Ledger {
         let mut batch_size = RemovalBatch::default();
         for (expiry, key) in expired_keys
             .iter()
-            .filter_map(|store_key| Some((store_key, layout::expiring(store_key)?)))
+            .filter_map(|store_key| Some((store_key, layout::document_key_from_expiry(store_key)?)))
         {
             let store_key = layout::document(&key);
             if !batch_size.is_full()

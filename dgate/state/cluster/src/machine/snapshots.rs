@@ -28,7 +28,7 @@ const LOG_TARGET: &str = "dgate::cluster::machine::snapshots";
 pub(super) struct Snapshots {
     folder: PathBuf,
     /// The position of the last snapshot reported to openraft.
-    announced: Mutex<Option<AppliedState>>,
+    latest_position: Mutex<Option<AppliedState>>,
     /// The most recent outgoing file, shared while transfers use it. Locked while a file is being
     /// written.
     written: Mutex<Weak<Spool>>,
@@ -40,7 +40,7 @@ impl Snapshots {
     pub(super) fn new(folder: &Path) -> Self {
         Self {
             folder: folder.to_owned(),
-            announced: Mutex::default(),
+            latest_position: Mutex::default(),
             written: Mutex::default(),
             progress: Mutex::default(),
             space: SnapshotSpace::default(),
@@ -60,10 +60,12 @@ pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
     tracing::info!(target: LOG_TARGET, file = name, "finishing the installation of a snapshot");
     let finish = || -> io::Result<()> {
         let file = Spool::open(control.ledger().clone(), folder, &name)?;
-        let applied_state = applied_state_in(&file)?.to_bytes();
+        let applied_state = read_applied_state_header(&file)?.to_bytes();
         let replaced = control.replace(&mut file.lines().skip(1), applied_state);
         replaced.map_err(io::Error::other)?;
-        let synced = store.write(installing(None)).and_then(|()| store.sync());
+        let synced = store
+            .write(install_marker_batch(None))
+            .and_then(|()| store.sync());
         synced.map_err(io::Error::other)?;
         file.keep(false);
         Ok(())
@@ -78,7 +80,7 @@ pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
 }
 
 /// Returns a batch that records the file being installed, or clears the record for `None`.
-fn installing(file: Option<&Spool>) -> Batch {
+fn install_marker_batch(file: Option<&Spool>) -> Batch {
     let mut batch = Batch::new();
     match file {
         Some(file) => batch.put(INSTALLING, file.name()),
@@ -88,7 +90,7 @@ fn installing(file: Option<&Spool>) -> Batch {
 }
 
 /// Reads the applied state from the first line of a snapshot file.
-fn applied_state_in(file: &Arc<Spool>) -> io::Result<AppliedState> {
+fn read_applied_state_header(file: &Arc<Spool>) -> io::Result<AppliedState> {
     let first = file.lines().next().ok_or(io::ErrorKind::UnexpectedEof)?;
     Ok(serde_json::from_str(&first?)?)
 }
@@ -114,13 +116,13 @@ impl StateMachine {
 
     /// Records the current position as the latest snapshot, without writing a file.
     pub(super) fn mark_snapshot(&self) -> Snapshot<Types> {
-        let mut announced = self.0.snapshots.announced.lock();
-        self.snapshot_at(announced.insert(self.current_applied_state()))
+        let mut latest_position = self.0.snapshots.latest_position.lock();
+        self.snapshot_at(latest_position.insert(self.current_applied_state()))
     }
 
     pub(super) fn marked_snapshot(&self) -> Option<Snapshot<Types>> {
-        let announced = self.0.snapshots.announced.lock();
-        announced.as_ref().map(|at| self.snapshot_at(at))
+        let latest_position = self.0.snapshots.latest_position.lock();
+        latest_position.as_ref().map(|at| self.snapshot_at(at))
     }
 
     fn snapshot_at(&self, applied_state: &AppliedState) -> Snapshot<Types> {
@@ -147,21 +149,25 @@ impl StateMachine {
         tasks::blocking(move || this.write_file(last, &|| waiting.strong_count() > 0)).await?
     }
 
+    /// Writes the state to a snapshot file, or reuses a file that covers the log up to `last`. Aborts when `should_continue` returns `false`.
     fn write_file(
         &self,
         last: Option<LogId<u64>>,
-        is_wanted: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> io::Result<Arc<Spool>> {
         let mut last_file = self.0.snapshots.written.lock();
         if let Some(file) = last_file.upgrade()
-            && applied_state_in(&file)?.applied.map(LogId::<u64>::from) >= last
+            && read_applied_state_header(&file)?
+                .applied
+                .map(LogId::<u64>::from)
+                >= last
         {
             return Ok(file);
         }
         let mut lines = self.new_file()?;
         let mut result = Ok(());
         let copied = self.0.control.ledger().copy(&mut |line| {
-            result = if is_wanted() {
+            result = if should_continue() {
                 lines.write(line)
             } else {
                 Err(io::ErrorKind::Interrupted.into())
@@ -186,10 +192,10 @@ impl StateMachine {
             SnapshotFile::Received(file) => file,
             SnapshotFile::Unwritten(write) => write()?,
         };
-        let applied_state = applied_state_in(&file)?;
+        let applied_state = read_applied_state_header(&file)?;
         let store = &**self.0.control.ledger().storage().0;
         let record_installing = |file: Option<&Spool>| {
-            let written = self.disk().write(store, &installing(file));
+            let written = self.disk().write(store, &install_marker_batch(file));
             let synced = written.and_then(|()| store.sync());
             synced.map_err(io::Error::other)
         };

@@ -301,7 +301,7 @@ impl Cluster {
             self.poll_active_members_for(self.timeouts.poll_timeout)
                 .await;
             let _guard = self.lock_as_leader().await?;
-            self.release_vote(id).await?;
+            self.replace_stopping_voter(id).await?;
         }
         let members = self.members();
         let Some(member) = members.get_node(&id) else {

@@ -1,5 +1,6 @@
-//! Joins the cluster through the seeds, registers this node's address and supported command kinds
-//! at each startup, and periodically searches for members and conflicting clusters.
+//! The background loop that makes this node a cluster member and keeps it one.
+//!
+//! After each startup, the node finds the leader through its seeds (the peer addresses in `cluster.seeds`) and sends a join request with its address and supported log commands. It then probes its peers periodically to detect address changes and duplicate clusters.
 
 use crate::Cluster;
 use crate::discovery::{Contact, ProbeResult};
@@ -38,12 +39,13 @@ impl Cluster {
         }
         self.peers.known_commit().finish_initial_poll();
         loop {
-            let is_due = last_discovery.is_none_or(|at| at.elapsed() >= DISCOVERY_INTERVAL);
-            if membership.is_dropped() || is_due && self.members().is_stopped(self.id) {
+            let is_discovery_due =
+                last_discovery.is_none_or(|at| at.elapsed() >= DISCOVERY_INTERVAL);
+            if membership.is_dropped() || is_discovery_due && self.members().is_stopped(self.id) {
                 membership.set_joined(false);
             }
             let mut min_delay = Duration::ZERO;
-            if !membership.has_joined() || self.needs_frequent_discovery() || is_due {
+            if !membership.has_joined() || self.needs_frequent_discovery() || is_discovery_due {
                 let contacts = self.discover().await;
                 last_discovery = Some(Instant::now());
                 self.compare_clusters(&contacts).await;
@@ -53,10 +55,10 @@ impl Cluster {
                     membership.set_joined(self.try_join(&contacts).await);
                 }
                 min_delay = DELAY_PER_CONTACT * contacts.len() as u32;
-                // Retry quickly while a join is in progress, and otherwise check once per second.
             }
+            // Retry quickly while a join is in progress, and otherwise check once per second.
             let is_joining =
-                !membership.has_joined() && !self.machine.has_state() || self.wants_vote();
+                !membership.has_joined() && !self.machine.has_state() || self.needs_promotion();
             let is_rejected = self.membership.join_rejection.lock().is_some();
             let delay_millis = if is_joining && !is_rejected {
                 200
@@ -90,7 +92,8 @@ impl Cluster {
         false
     }
 
-    fn wants_vote(&self) -> bool {
+    /// Returns whether this node joined as a learner and still needs to be promoted to a voter.
+    fn needs_promotion(&self) -> bool {
         !self.me.never_votes
             && matches!(
                 self.control.ledger().storage().0.get(JOINING_KEY),
@@ -108,7 +111,7 @@ impl Cluster {
                 .iter()
                 .any(|(id, _)| self.statuses.is_unreachable(*id))
             || !self.reported_other_cluster_addresses().is_empty()
-            || !self.is_current() && !self.membership.is_removed()
+            || !self.is_caught_up() && !self.membership.is_removed()
     }
 
     /// Logs the seeds that reject this node, so that the operator sees the misconfiguration even if
@@ -150,11 +153,11 @@ impl Cluster {
         }
         self.stop_founding().await;
         *self.membership.founding_blocker.lock() = None;
-        let wants_vote = self.wants_vote();
+        let needs_promotion = self.needs_promotion();
         let change = MembershipChange::Join {
             id: self.id,
             member: self.me.clone(),
-            vote: wants_vote && has_state,
+            vote: needs_promotion && has_state,
         };
         let response = self.send_to_leader(contacts, &change).await;
         *self.membership.join_rejection.lock() = match &response {
@@ -176,11 +179,11 @@ impl Cluster {
                  recover` on a node that has its data".to_owned())
             }
         };
-        if !matches!(response, Some(MembershipOutcome::Done { voter }) if has_state && (voter || !wants_vote))
-        {
+        let is_join_complete = matches!(response, Some(MembershipOutcome::Done { voter }) if has_state && (voter || !needs_promotion));
+        if !is_join_complete {
             return false;
         }
-        // With `expect`, the leader demotes this node automatically.
+        // A voter configured with `voter: false` must request its own demotion, unless the leader chooses the voters (`cluster.expect`).
         if self.me.never_votes
             && self.config.expect.is_none()
             && matches!(response, Some(MembershipOutcome::Done { voter: true }))
@@ -190,7 +193,7 @@ impl Cluster {
                 .await;
             return false;
         }
-        if wants_vote {
+        if needs_promotion {
             let mut batch = Batch::new();
             batch.delete(JOINING_KEY);
             let _ = self.control.ledger().storage().0.write(batch);

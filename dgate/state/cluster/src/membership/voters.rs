@@ -226,7 +226,7 @@ impl Cluster {
     }
 
     /// Replaces a stopping voter with a learner. Runs on the leader.
-    pub(crate) async fn release_vote(&self, id: u64) -> Result<(), MembershipOutcome> {
+    pub(crate) async fn replace_stopping_voter(&self, id: u64) -> Result<(), MembershipOutcome> {
         let member_states = self.member_states();
         let step = plan_replacement(id, &member_states);
         if step.is_none() && should_wait_for_successor(id, &member_states) {

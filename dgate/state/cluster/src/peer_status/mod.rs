@@ -42,24 +42,31 @@ impl PeerView {
         self.status.as_deref()
     }
 
-    fn record_response(&mut self, status: NodeStatus, clock: PeerClock, time: Duration) {
-        if time < POLL_INTERVAL || self.clock.is_none() {
+    /// Records a status response that took `elapsed` to arrive.
+    fn record_response(&mut self, status: NodeStatus, clock: PeerClock, elapsed: Duration) {
+        // A slow response gives an imprecise clock reading, so prefer the previous reading.
+        if elapsed < POLL_INTERVAL || self.clock.is_none() {
             self.clock = Some(clock);
         }
         // Adopt a lower round-trip time immediately, because one fast response proves that the peer
         // is nearby. A slow response may be due to load, so increases are smoothed with a weight of
         // 1/8, as in TCP.
         self.round_trip = Some(match self.round_trip {
-            Some(smoothed) if smoothed < time => (7 * smoothed + time) / 8,
-            _ => time,
+            Some(smoothed) if smoothed < elapsed => (7 * smoothed + elapsed) / 8,
+            _ => elapsed,
         });
         let has_moved = self
             .status
             .as_ref()
             .is_some_and(|last| last.member.address != status.member.address);
-        if has_moved || self.min_round_trip.is_none_or(|shortest| time < shortest) {
-            self.min_round_trip = Some(time);
+        if has_moved
+            || self
+                .min_round_trip
+                .is_none_or(|shortest| elapsed < shortest)
+        {
+            self.min_round_trip = Some(elapsed);
         }
+        // `asker_error` is the error that the peer gets when it calls this node.
         if status.asker_error.is_some() {
             self.calls_failing_since.get_or_insert_with(Instant::now);
         } else {
@@ -83,7 +90,7 @@ pub(crate) struct PeerStatuses {
     timeouts: Timeouts,
     views: Mutex<BTreeMap<u64, PeerView>>,
     /// When the leader first reported that it cannot reach this node, and the leader's error.
-    unreached_since: Mutex<Option<(Instant, String)>>,
+    unreachable_from_leader: Mutex<Option<(Instant, String)>>,
     commit_index: AtomicU64,
     admin_warning: Mutex<Option<String>>,
 }
@@ -93,7 +100,7 @@ impl PeerStatuses {
         Self {
             timeouts,
             views: Mutex::default(),
-            unreached_since: Mutex::default(),
+            unreachable_from_leader: Mutex::default(),
             commit_index: AtomicU64::new(0),
             admin_warning: Mutex::default(),
         }
@@ -194,7 +201,7 @@ impl PeerStatuses {
     /// Returns the leader's error if it cannot reach this node although this node can reach the
     /// leader.
     pub(crate) fn leader_connection_error(&self) -> Option<String> {
-        let (since, reason) = self.unreached_since.lock().clone()?;
+        let (since, reason) = self.unreachable_from_leader.lock().clone()?;
         if since.elapsed() <= self.timeouts.grace_period() {
             return None;
         }
@@ -211,13 +218,14 @@ impl PeerStatuses {
         })
     }
 
+    /// Records whether the leader lists this node among the members that it cannot reach.
     fn update_leader_reachability(&self, own_id: u64) {
         let views = self.views.lock();
         let statuses = views.values().filter_map(PeerView::last_status);
         let report = statuses
             .flat_map(|status| &status.unreached)
             .find(|(id, _)| *id == own_id);
-        let mut last_report = self.unreached_since.lock();
+        let mut last_report = self.unreachable_from_leader.lock();
         let since = last_report
             .as_ref()
             .map_or_else(Instant::now, |(since, _)| *since);

@@ -135,13 +135,13 @@ impl Cluster {
 
     /// Corrects the clock before a time-dependent decision. A newly started node polls its peers
     /// first. Returns `false` if too few peers have responded.
-    pub(crate) async fn agree_on_time(&self) -> bool {
-        if !self.has_read_clocks() {
+    pub(crate) async fn synchronize_clock(&self) -> bool {
+        if !self.has_majority_of_clocks() {
             self.poll_members(self.timeouts.poll_timeout).await;
         }
-        let has_read_clocks = self.has_read_clocks();
+        let has_majority_of_clocks = self.has_majority_of_clocks();
         self.correct_clock();
-        has_read_clocks
+        has_majority_of_clocks
     }
 
     async fn poll_status(&self, id: u64, to: Recipient, time_limit: Duration) -> (u64, PeerView) {
@@ -237,7 +237,7 @@ impl Cluster {
     }
 
     /// Logs and counts leader changes.
-    pub(crate) async fn count_leaders(self: Arc<Self>) {
+    pub(crate) async fn track_leader_changes(self: Arc<Self>) {
         let mut metrics = self.raft.server_metrics();
         let mut previous = None;
         loop {

@@ -34,7 +34,7 @@ impl Hold {
 
 impl LogHolds {
     /// Retains the entries starting at `first_index` until the returned guard is dropped.
-    pub(crate) fn during_transfer(&self, node: u64, first_index: u64) -> Arc<()> {
+    pub(crate) fn retain_during_transfer(&self, node: u64, first_index: u64) -> Arc<()> {
         let transfer = Arc::new(());
         let hold = Hold::new(first_index, Arc::downgrade(&transfer));
         self.0.lock().insert(node, hold);
@@ -42,7 +42,7 @@ impl LogHolds {
     }
 
     /// Records the size of the snapshot being sent to a node.
-    pub(crate) fn set_snapshot(&self, node: u64, bytes: u64) {
+    pub(crate) fn set_snapshot_size(&self, node: u64, bytes: u64) {
         if let Some(hold) = self.0.lock().get_mut(&node) {
             hold.snapshot_bytes = bytes;
         }

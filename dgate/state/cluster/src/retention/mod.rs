@@ -56,7 +56,9 @@ pub(super) fn settings(
 
 /// Decides which entries are removed.
 pub(super) struct Retention {
+    /// The number of recent entries that a purge retains.
     entries_to_keep: u64,
+    /// The number of additional entries that triggers a purge.
     snapshot_after: u64,
     max_bytes: u64,
     /// The first entry to retain once the current series of purges is complete.
@@ -129,7 +131,7 @@ impl LogBounds {
 
 impl Cluster {
     /// Spawns the task that purges old log entries.
-    pub(super) fn limit_log(self: &Arc<Self>) {
+    pub(super) fn spawn_log_purger(self: &Arc<Self>) {
         let raft = self.raft.clone();
         let machine = self.machine.clone();
         let mut retention = Retention::new(&self.config, raft.config().max_in_snapshot_log_to_keep);

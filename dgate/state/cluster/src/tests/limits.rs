@@ -40,7 +40,7 @@ fn the_log_is_limited_by_entries_and_by_bytes() {
 async fn the_log_waits_for_a_node_only_while_it_makes_progress() {
     let holds = LogHolds::default();
     let minute = Duration::from_secs(60);
-    let transfer = holds.during_transfer(2, 7);
+    let transfer = holds.retain_during_transfer(2, 7);
     tokio::time::advance(100 * minute).await;
     assert_eq!(first_kept(5000, 100, &holds), 7);
     holds.renew(2, 300, minute);
@@ -48,15 +48,15 @@ async fn the_log_waits_for_a_node_only_while_it_makes_progress() {
     assert_eq!(first_kept(5000, 100, &holds), 300);
     tokio::time::advance(minute).await;
     assert_eq!(first_kept(5000, 100, &holds), 4950);
-    drop(holds.during_transfer(2, 7));
+    drop(holds.retain_during_transfer(2, 7));
     assert_eq!(first_kept(5000, 100, &holds), 4950);
 }
 
 #[tokio::test]
 async fn the_log_grows_for_a_node_up_to_a_limit() {
     let holds = LogHolds::default();
-    let _transfer = holds.during_transfer(2, 0);
-    holds.set_snapshot(2, 15 * MB as u64);
+    let _transfer = holds.retain_during_transfer(2, 0);
+    holds.set_snapshot_size(2, 15 * MB as u64);
     assert_eq!(first_kept(55, MB, &holds), 0);
     assert_eq!(first_kept(56, MB, &holds), 51);
 }

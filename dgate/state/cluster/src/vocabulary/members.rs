@@ -66,7 +66,7 @@ impl Vocabularies {
     /// Fetches a member's vocabulary, unless it is cached or the member's release does not support
     /// the query.
     pub(crate) async fn fetch(&self, peers: &Peers, id: u64, member: &Member) {
-        let Some(digest) = digest_of(member) else {
+        let Some(digest) = vocabulary_digest(member) else {
             return;
         };
         if digest == self.own_digest || self.by_digest.lock().contains_key(&digest) {
@@ -95,11 +95,11 @@ impl Vocabularies {
         resources: impl Iterator<Item = &'a Spec>,
         accepted: Option<&State>,
     ) -> Result<(), String> {
-        if digest_of(member) == Some(self.own_digest) {
+        if vocabulary_digest(member) == Some(self.own_digest) {
             return Ok(());
         }
         if let Some(member_vocabulary) = self.cached_vocabulary(member) {
-            return match self.first_unknown(&member_vocabulary, resources) {
+            return match self.first_unsupported_term(&member_vocabulary, resources) {
                 Some(unknown) => Err(format!(
                     "{OlderNode} {id} does not know {unknown}: upgrade or remove that node"
                 )),
@@ -113,7 +113,7 @@ impl Vocabularies {
                 .0
                 .extend(used.into_iter().map(str::to_owned));
         }
-        match self.first_unknown(&confirmed_terms, resources) {
+        match self.first_unsupported_term(&confirmed_terms, resources) {
             Some(unknown) => Err(format!(
                 "node {id} runs a different build and does not respond, so it may not know {unknown}: start or remove that node"
             )),
@@ -122,7 +122,7 @@ impl Vocabularies {
     }
 
     fn cached_vocabulary(&self, member: &Member) -> Option<Arc<Vocabulary>> {
-        if let Some(digest) = digest_of(member) {
+        if let Some(digest) = vocabulary_digest(member) {
             return self.by_digest.lock().get(&digest).cloned();
         }
         // Nodes before 3.2 cannot report their custom plugins. Assume that they match this node's,
@@ -132,7 +132,7 @@ impl Vocabularies {
         Some(Arc::new(known))
     }
 
-    fn first_unknown<'a>(
+    fn first_unsupported_term<'a>(
         &self,
         member_vocabulary: &Vocabulary,
         mut resources: impl Iterator<Item = &'a Spec>,
@@ -148,6 +148,6 @@ impl Vocabularies {
 }
 
 /// Returns a member's vocabulary digest, or `None` for a release before 3.2.
-fn digest_of(member: &Member) -> Option<u64> {
+fn vocabulary_digest(member: &Member) -> Option<u64> {
     member.commands.split_once(SEPARATOR)?.1.parse().ok()
 }

@@ -55,7 +55,7 @@ struct Attempt<'a> {
     files: &'a Files,
     outcome: &'a mut Outcome,
     /// Whether the attempt fails if another writer commits a revision concurrently.
-    is_exclusive: bool,
+    checks_revision: bool,
 }
 
 impl Control {
@@ -78,7 +78,7 @@ impl Control {
                 outcome: &mut *outcome,
                 // The last attempt drops the precondition, so that concurrent writers cannot starve
                 // it.
-                is_exclusive: attempts < MAX_ATTEMPTS,
+                checks_revision: attempts < MAX_ATTEMPTS,
             };
             match attempt.run() {
                 Err(
@@ -109,6 +109,7 @@ fn services_for_streams(bundle: &Bundle) -> BTreeSet<Key> {
 }
 
 impl Attempt<'_> {
+    /// Computes the changes, commits the direct ones, starts the new rollouts and aborts the superseded ones.
     fn run(&mut self) -> Result<(), Rejection> {
         let files = self.files;
         let options = Options {
@@ -137,7 +138,7 @@ impl Attempt<'_> {
                 Some(matching_rollout) if edit.is_candidate_of(matching_rollout) => {
                     matching_rollouts.push(matching_rollout)
                 }
-                older => planned_rollouts.push(self.prepare(namespace, edit, older)),
+                older => planned_rollouts.push(self.plan_rollout(namespace, edit, older)),
             }
         }
         self.check(current, &direct, &planned_rollouts)?;
@@ -146,8 +147,8 @@ impl Attempt<'_> {
             self.commit(direct, false)?;
         }
         for matching_rollout in matching_rollouts {
-            self.follow(current, matching_rollout.id);
-            self.compare_webhook(matching_rollout);
+            self.add_to_outcome(current, matching_rollout.id);
+            self.warn_if_webhook_differs(matching_rollout);
         }
         planned_rollouts
             .into_iter()
@@ -189,7 +190,7 @@ impl Attempt<'_> {
     ) -> Result<(Vec<Op>, BTreeMap<String, NamespaceChanges>), Rejection> {
         let current = &dry_run.state;
         let stream_services = services_for_streams(&self.files.bundle);
-        let is_gradual = |key: &Key| {
+        let can_roll_out = |key: &Key| {
             let serves_streams = current.serves_streams(key) || stream_services.contains(key);
             // A new namespace has no live version.
             let is_live = current.get(&Key::namespace(&key.namespace)).is_some();
@@ -207,8 +208,8 @@ impl Attempt<'_> {
                 Some(filled) => filled.spec,
                 None => spec.clone(),
             };
-            check_plugins(current, &spec, pointer)?;
-            if is_gradual(&key) {
+            reject_namespace_plugin_change(current, &spec, pointer)?;
+            if can_roll_out(&key) {
                 if let Some(stored) = current.get(&key) {
                     spec.keep_sensitive(&stored.spec);
                 }
@@ -224,7 +225,7 @@ impl Attempt<'_> {
             .filter(|change| change.op == "delete");
         let (rollout_deletes, immediate_deletes): (Vec<_>, Vec<_>) = deleted
             .map(|change| change.key.clone())
-            .partition(is_gradual);
+            .partition(can_roll_out);
         for key in rollout_deletes {
             let edit = edits.entry(key.namespace.clone()).or_default();
             edit.deletes.insert(key);
@@ -240,7 +241,7 @@ impl Attempt<'_> {
         Ok((direct, edits))
     }
 
-    fn prepare<'r>(
+    fn plan_rollout<'r>(
         &self,
         namespace: String,
         edit: NamespaceChanges,
@@ -273,14 +274,14 @@ impl Attempt<'_> {
     fn start(&mut self, start: PlannedRollout<'_>) -> Result<(), Rejection> {
         let namespace = start.namespace;
         let older = start.older;
-        match self.send(start.ops, Some(start.command), false) {
+        match self.submit(start.ops, Some(start.command), false) {
             Ok(Applied { state, .. }) => {
                 let rollouts = state.rollouts();
                 let replaced = older.and_then(|older| rollouts.get(&older.id));
                 self.outcome.aborted.extend(replaced.cloned());
                 if let Some(id) = rollouts.keys().next_back() {
                     self.outcome.started.push(*id);
-                    self.follow(&state, *id);
+                    self.add_to_outcome(&state, *id);
                 }
                 Ok(())
             }
@@ -297,7 +298,7 @@ impl Attempt<'_> {
     }
 
     /// Adds a rollout to the outcome, so that the client follows its progress.
-    fn follow(&mut self, state: &State, id: u64) {
+    fn add_to_outcome(&mut self, state: &State, id: u64) {
         if let Some(rollout) = state.rollouts().get(&id) {
             self.outcome.rollouts.insert(id, rollout.clone());
         }
@@ -305,7 +306,7 @@ impl Attempt<'_> {
 
     /// Warns if a rollout in progress does not notify the given webhook. Clients cannot read that
     /// setting.
-    fn compare_webhook(&mut self, rollout: &Rollout) {
+    fn warn_if_webhook_differs(&mut self, rollout: &Rollout) {
         let Some(notify) = &self.files.settings.notify else {
             return;
         };
@@ -364,13 +365,13 @@ impl Attempt<'_> {
 
     /// Commits changes directly, without a rollout.
     fn commit(&mut self, ops: Vec<Op>, prune: bool) -> Result<(), Rejection> {
-        let applied = self.send(ops, None, prune)?;
+        let applied = self.submit(ops, None, prune)?;
         self.outcome.applied.revision = applied.revision;
         self.outcome.applied.changes.extend(applied.changes);
         Ok(())
     }
 
-    fn send(
+    fn submit(
         &self,
         ops: Vec<Op>,
         command: Option<RolloutCommand>,
@@ -391,7 +392,9 @@ impl Attempt<'_> {
     fn options(&self, prune: bool) -> Options {
         Options {
             prune,
-            expected_revision: self.is_exclusive.then_some(self.outcome.applied.revision),
+            expected_revision: self
+                .checks_revision
+                .then_some(self.outcome.applied.revision),
             scope: self.files.scope.clone(),
             ..Options::default()
         }
@@ -426,7 +429,11 @@ impl NamespaceChanges {
 
 /// Rejects plugin changes on a namespace that has routes, because they would affect all traffic
 /// immediately and without a guard.
-fn check_plugins(current: &State, spec: &Spec, pointer: &str) -> Result<(), Rejection> {
+fn reject_namespace_plugin_change(
+    current: &State,
+    spec: &Spec,
+    pointer: &str,
+) -> Result<(), Rejection> {
     let key = spec.key();
     let stored = current.get(&key).map(|stored| &stored.spec);
     let mut routes = current.of_kind(Kind::Route);

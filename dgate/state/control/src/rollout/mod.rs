@@ -40,7 +40,8 @@ impl RolloutStatsMap {
     pub fn report(&self, rollout: &Rollout) -> serde_json::Value {
         let figures = self.for_rollout(rollout);
         let mut json = rollout.to_json(figures.to_json());
-        let wait = || stage::current(rollout, &stage::baseline(rollout), true).waits_for(&figures);
+        let wait =
+            || stage::step_context(rollout, &stage::baseline(rollout), true).wait_reason(&figures);
         json["waiting_for"] = serde_json::json!(rollout.is_active().then(wait));
         json
     }

@@ -1,4 +1,4 @@
-//! Converts between a stored rollout and the input of the [`guard`].
+//! Converts a stored rollout (a canary release) to the input of the [`guard`], the analysis that decides whether the rollout advances to its next traffic step.
 
 use super::guard::{self, Baseline, EndCondition, StepContext};
 use dgate_model::resource::rollout::{Rollout, Status, Step};
@@ -6,7 +6,7 @@ use dgate_model::rollout_stats::RolloutStats;
 use std::sync::Arc;
 
 /// Describes the rollout's current step for the guard.
-pub(super) fn current<'a>(
+pub(super) fn step_context<'a>(
     rollout: &'a Rollout,
     baseline: &'a Baseline,
     has_new_endpoints: bool,
@@ -31,7 +31,7 @@ pub(super) fn current<'a>(
         },
         warm_up: guard::warm_up(settings.interval.get(), has_new_endpoints),
         baseline,
-        questioned: &rollout.questioned,
+        reviewed_routes: &rollout.questioned,
     }
 }
 

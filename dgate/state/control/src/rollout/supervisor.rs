@@ -1,5 +1,6 @@
-//! The background thread that advances or rolls back rollouts. It runs only while a rollout is
-//! active, and exits with its [`Control`].
+//! The background thread that advances or rolls back rollouts (canary releases). It runs only while a rollout is active, and exits with its [`Control`].
+//!
+//! A `Split` divides a rollout's traffic between the live version and the new version, the *candidate*. A *round* is a period during which their statistics accumulate without being reset.
 //!
 //! In a cluster, only the leader makes decisions. A node without a leader evaluates its local
 //! statistics, and stops serving a candidate that fails.
@@ -34,9 +35,8 @@ struct Supervisor {
     leader_presence: Option<(bool, Instant)>,
     /// The monitors, keyed by rollout ID and round.
     monitors: BTreeMap<(u64, u64), RoundMonitor>,
-    /// The routes that have paused each rollout, tracked in memory while older nodes prevent
-    /// storing them.
-    questioned: BTreeMap<u64, Vec<String>>,
+    /// For each rollout, the routes whose 4xx responses have already paused it for an operator's review. They are tracked here only while older nodes prevent storing them with the rollout.
+    reviewed_routes: BTreeMap<u64, Vec<String>>,
 }
 
 /// The supervisor's state for one round of a rollout.
@@ -44,7 +44,7 @@ struct RoundMonitor {
     baseline: Baseline,
     analysis: RoundAnalysis,
     /// The routes that have already paused the rollout, whether stored or tracked in memory.
-    questioned: Vec<String>,
+    reviewed_routes: Vec<String>,
     /// Whether this node stopped serving the candidate while it had no leader.
     stopped: bool,
 }
@@ -108,7 +108,7 @@ impl Supervisor {
         self.monitors.retain(|key, _| is_current(key));
         if let Some(log) = control.ledger.log() {
             let leads = log.leadership();
-            self.guard_locally(&snapshot, leads.is_some());
+            self.evaluate_locally(&snapshot, leads.is_some());
             if leads != Some(true) {
                 return TICK;
             }
@@ -135,12 +135,12 @@ impl Supervisor {
             if let Some(action) = self.monitor(&split.rollout).decide(split, &stats) {
                 let failed = matches!(action, Action::Fail { .. });
                 let action = match action {
-                    // Older releases cannot record the route.
+                    // `Question` pauses the rollout for a review of one route. Older releases do not support it, so use a plain pause and remember the route locally.
                     Action::Question { route, reason, .. }
                         if !control.all_support_new_rollout_commands() =>
                     {
                         tracing::warn!(target: LOG_TARGET, namespace = &*split.rollout.settings.namespace, rollout = split.rollout.id, reason, "pausing a rollout");
-                        self.questioned
+                        self.reviewed_routes
                             .entry(split.rollout.id)
                             .or_default()
                             .push(route);
@@ -159,17 +159,17 @@ impl Supervisor {
 
     /// Evaluates candidates locally while the cluster has no leader, to protect this node's
     /// clients.
-    fn guard_locally(&mut self, snapshot: &Snapshot, has_leader: bool) {
+    fn evaluate_locally(&mut self, snapshot: &Snapshot, has_leader: bool) {
         let since = match self.leader_presence {
             Some((had_leader, since)) if had_leader == has_leader => since,
             _ => Instant::now(),
         };
         self.leader_presence = Some((has_leader, since));
-        let is_settled = since.elapsed() >= LEADER_GRACE_PERIOD;
+        let grace_period_elapsed = since.elapsed() >= LEADER_GRACE_PERIOD;
         for split in snapshot.splits() {
             let rollout = split.rollout.id;
             let monitor = self.monitor(&split.rollout);
-            if monitor.stopped && has_leader && is_settled {
+            if monitor.stopped && has_leader && grace_period_elapsed {
                 // By now, the leader has evaluated this node's statistics along with the other
                 // nodes'.
                 monitor.stopped = false;
@@ -178,7 +178,7 @@ impl Supervisor {
                 // Repeat the stop, because every new snapshot re-enables the candidate.
                 split.stop(true);
             } else if has_leader
-                || !is_settled
+                || !grace_period_elapsed
                 || split.rollout.settings.on_failure == OnFailure::Pause
             {
                 split.counters.collect();
@@ -202,9 +202,11 @@ impl Supervisor {
             .or_insert_with(|| RoundMonitor {
                 baseline: stage::baseline(rollout),
                 analysis: RoundAnalysis::default(),
-                questioned: [
+                reviewed_routes: [
                     &rollout.questioned[..],
-                    self.questioned.get(&rollout.id).map_or(&[], Vec::as_slice),
+                    self.reviewed_routes
+                        .get(&rollout.id)
+                        .map_or(&[], Vec::as_slice),
                 ]
                 .concat(),
                 stopped: false,
@@ -216,31 +218,32 @@ impl RoundMonitor {
     fn evaluate(&mut self, split: &Split, stats: &RolloutStats) -> Verdict {
         let stage = StepContext {
             observed: split.counters.age(),
-            questioned: &self.questioned,
-            ..stage::current(&split.rollout, &self.baseline, split.has_new_endpoints())
+            reviewed_routes: &self.reviewed_routes,
+            ..stage::step_context(&split.rollout, &self.baseline, split.has_new_endpoints())
         };
         self.analysis.evaluate(&stage, stats)
     }
 
+    /// Evaluates the statistics, and returns the action to apply to the rollout, if any.
     fn decide(&mut self, split: &Split, stats: &RolloutStats) -> Option<Action> {
         let rollout = &split.rollout;
         let round = split.rollout.round;
         let verdict = self.evaluate(split, stats);
         // A failure that only pauses the rollout is reported once.
         let is_reported = rollout.failed_round == Some(round);
-        let is_late = rollout
+        let is_past_deadline = rollout
             .deadline_at()
             .is_some_and(|at| at <= dgate_ledger::clock::now());
         match (verdict, rollout.settings.deadline) {
             (Verdict::Fail(reason), _) if !is_reported => Some(Action::Fail { round, reason }),
-            (verdict, Some(deadline)) if is_late => {
+            (verdict, Some(deadline)) if is_past_deadline => {
                 let mut reason = format!("the deadline of {deadline} has passed");
                 if let Verdict::Wait(wait) = verdict {
                     reason += &format!(" while the rollout waited for {}", wait.detail);
                 }
                 Some(Action::Expire { reason })
             }
-            (Verdict::Question { route, reason }, _) => Some(Action::Question {
+            (Verdict::PauseForReview { route, reason }, _) => Some(Action::Question {
                 round,
                 route,
                 reason,

@@ -1,4 +1,4 @@
-//! Tracks configuration drift: manual changes to resources that have an owner.
+//! Tracks configuration drift: manual changes to resources that have an *owner*, meaning the configuration file or deployment pipeline that manages them.
 //!
 //! The author of a manual change gets a warning, and the change is recorded on the resource until
 //! the owner's next `apply` reverts or adopts it. These records outlive the revision history. They
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The fields that an owner only overwrites when their declared value changes, so that they can be
 /// rotated manually.
-const ROTATED_FIELDS: [&str; 2] = ["credentials", "data"];
+const ROTATABLE_FIELDS: [&str; 2] = ["credentials", "data"];
 
 /// The drift information reported to the author of an entry.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Plan<'_> {
                 continue;
             }
             let fields = changed_fields(&before.spec, &after.spec);
-            if !fields.iter().all(|field| is_rotated(field)) {
+            if !fields.iter().all(|field| is_rotatable(field)) {
                 warnings.push(revert_warning(key, owner));
             } else if key.kind == Kind::Secret && owner != Ownership::FILE {
                 warnings.push(secret_warning(key, owner));
@@ -93,7 +93,7 @@ impl Plan<'_> {
             let reverted = filter_fields(&before.manual_changes, is_changed);
             let has_owner = after.owner().is_some();
             let is_still_manual =
-                |field: &str| has_owner && is_rotated(field) && !is_changed(field);
+                |field: &str| has_owner && is_rotatable(field) && !is_changed(field);
             let remaining = filter_fields(&before.manual_changes, is_still_manual);
             if self.next.set_manual_changes(&key, remaining) {
                 self.redeclared.push(key.clone());
@@ -106,8 +106,8 @@ impl Plan<'_> {
     }
 }
 
-fn is_rotated(field: &str) -> bool {
-    ROTATED_FIELDS.contains(&field)
+fn is_rotatable(field: &str) -> bool {
+    ROTATABLE_FIELDS.contains(&field)
 }
 
 /// Filters the fields of each change, dropping changes with no fields left.
@@ -125,8 +125,8 @@ fn changed_fields(before: &Spec, after: &Spec) -> Vec<String> {
     if before == after {
         return Vec::new();
     }
-    let before = comparable(before);
-    let after = comparable(after);
+    let before = to_comparable_json(before);
+    let after = to_comparable_json(after);
     let versions = before.as_object().into_iter().chain(after.as_object());
     let names: BTreeSet<&String> = versions.flat_map(|fields| fields.keys()).collect();
     names
@@ -138,7 +138,7 @@ fn changed_fields(before: &Spec, after: &Spec) -> Vec<String> {
 
 /// Serializes a resource for comparison, attaching its sensitive value to the enclosing top-level
 /// field.
-fn comparable(spec: &Spec) -> Json {
+fn to_comparable_json(spec: &Spec) -> Json {
     let mut json = spec.to_json();
     if let Some((pointer, value)) = spec.sensitive()
         && let Some(field) = pointer.split('/').nth(1)

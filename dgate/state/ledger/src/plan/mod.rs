@@ -1,4 +1,6 @@
-//! Computes the result of a changeset, and checks its operations against the state and each other.
+//! The planner, which computes the next configuration state from a changeset without writing anything.
+//!
+//! It applies the operations to a copy of the state, deletes the resources that their *owner* (the configuration file or a deployment pipeline) no longer declares, checks permissions and preconditions, and collects warnings. Document operations are only collected, and are validated at commit.
 
 mod conditions;
 mod consumer_routes;
@@ -140,7 +142,7 @@ pub(super) fn plan(
     deletions: Deletions,
     has_documents: HasDocuments<'_>,
 ) -> Result<Planned, Rejection> {
-    // Document writes bypass the compiler, so they cannot change the keys.
+    // A restore can replace the gateway's secret keys, which requires a recompilation. Entries that contain only documents are not compiled, so they must leave the keys unchanged.
     let may_change_keys = !entry.only_documents();
     let ops = std::mem::take(&mut entry.change.ops);
     let is_single_put = matches!(ops.as_slice(), [Op::Put(..)]);
@@ -171,7 +173,7 @@ pub(super) fn plan(
         ownership_conflicts: Vec::new(),
     };
     let mut touched_namespaces = BTreeSet::new();
-    let mut withdrawn = Vec::new();
+    let mut explicit_deletions = Vec::new();
     for op in ops {
         match op {
             Op::Put(spec, pointer) => match *spec {
@@ -193,7 +195,7 @@ pub(super) fn plan(
                 plan.put_resource(*spec, String::new(), ownership.cloned())?;
             }
             Op::Write(document) => plan.put_document(document, String::new(), WriteMode::Always),
-            Op::Delete(key) if options.part == Some(Part::Changes) => withdrawn.push(key),
+            Op::Delete(key) if options.part == Some(Part::Changes) => explicit_deletions.push(key),
             Op::Delete(key) => plan.delete_requested(key, deletions)?,
         }
     }
@@ -203,7 +205,7 @@ pub(super) fn plan(
     if let Some(declaration) = entry.command.file() {
         plan.reconcile_file(declaration)?;
     }
-    plan.reconcile_owner(withdrawn)?;
+    plan.reconcile_owner(explicit_deletions)?;
     let identity = options.identity.as_ref().filter(|_| may_change_keys);
     if let Some(identity) = identity {
         plan.restore_identity(identity)?;
@@ -293,7 +295,7 @@ impl Plan<'_> {
             self.input_pointers.insert(key, pointer);
             return Ok(());
         }
-        let ownership = self.claim(&key, &mut spec, &pointer);
+        let ownership = self.claim_ownership(&key, &mut spec, &pointer);
         let ownership = ownership.or_else(|| self.restored_ownership(&key));
         if let Some(identity) = &self.options.identity {
             identity.restore_creation_times(&mut spec);

@@ -1,5 +1,4 @@
-//! Plans ownership changes for `apply --owner`. A deployment pipeline takes ownership of the
-//! resources that it declares, and the resources that it stops declaring are deleted.
+//! Plans ownership changes for `dgate apply --owner`. A deployment pipeline takes ownership of the resources that it declares, and the resources that it stops declaring are deleted. Declaring another owner's resource is a conflict unless the `take` option is set.
 
 use super::Plan;
 use super::undeclared::SecretPolicy;
@@ -17,8 +16,7 @@ pub fn is_reference(spec: &Spec) -> bool {
 }
 
 impl Plan<'_> {
-    /// Returns whether a bundle item merely references an existing namespace that the author cannot
-    /// write or does not own.
+    /// Returns whether a namespace in a bundle (a list of resources) only refers to an existing namespace that the author cannot write or does not own. Such an item is skipped instead of being rejected.
     pub(super) fn is_namespace_reference(&self, spec: &Spec, pointer: &str) -> bool {
         let Spec::Namespace(namespace) = spec else {
             return false;
@@ -50,7 +48,12 @@ impl Plan<'_> {
     ///
     /// Removes `credentials` or `data` from `spec` if their declaration is unchanged, so that a
     /// manually rotated value is preserved.
-    pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec, pointer: &str) -> Option<Ownership> {
+    pub(super) fn claim_ownership(
+        &mut self,
+        key: &Key,
+        spec: &mut Spec,
+        pointer: &str,
+    ) -> Option<Ownership> {
         let options = self.options;
         let name = options.owner.as_deref()?;
         let ownership = self.current.get(key).map(|stored| stored.ownership());
@@ -113,8 +116,11 @@ impl Plan<'_> {
     }
 
     /// Deletes the resources that the owner no longer declares. A complete changeset implies them
-    /// by omission, and a partial one lists them in `withdrawn`.
-    pub(super) fn reconcile_owner(&mut self, withdrawn: Vec<Key>) -> Result<(), Rejection> {
+    /// by omission, and a partial one lists them in `explicit_deletions`.
+    pub(super) fn reconcile_owner(
+        &mut self,
+        explicit_deletions: Vec<Key>,
+    ) -> Result<(), Rejection> {
         if !self.ownership_conflicts.is_empty() {
             return Err(Rejection::owned(&self.ownership_conflicts));
         }
@@ -124,11 +130,11 @@ impl Plan<'_> {
             return Ok(());
         };
         if options.pruning_owner().is_some() {
-            let dropped = self.missing_in_files(name)?;
-            return self.drop_owned(name, dropped, SecretPolicy::Keep);
+            let dropped = self.omitted_resources(name)?;
+            return self.delete_or_disown(name, dropped, SecretPolicy::Keep);
         }
         let mut dropped = Vec::new();
-        for (index, key) in withdrawn.into_iter().enumerate() {
+        for (index, key) in explicit_deletions.into_iter().enumerate() {
             let belongs_to_owner =
                 self.current.get(&key).and_then(|stored| stored.owner()) == Some(name);
             if belongs_to_owner && !self.input_pointers.contains_key(&key) {
@@ -137,12 +143,12 @@ impl Plan<'_> {
                 dropped.push(key);
             }
         }
-        self.drop_owned(name, dropped, SecretPolicy::Delete)
+        self.delete_or_disown(name, dropped, SecretPolicy::Delete)
     }
 
     /// Returns the owner's resources that the changeset omits. Omitting all of them is rejected as
     /// a likely mistake.
-    fn missing_in_files(&self, name: &str) -> Result<Vec<Key>, Rejection> {
+    fn omitted_resources(&self, name: &str) -> Result<Vec<Key>, Rejection> {
         let owned_resources = self
             .current
             .all()
@@ -170,7 +176,7 @@ impl Plan<'_> {
     }
 
     /// Deletes an owner's resources. Resources that are still needed become unowned instead.
-    fn drop_owned(
+    fn delete_or_disown(
         &mut self,
         name: &str,
         dropped: Vec<Key>,

@@ -1,5 +1,4 @@
-//! Deletes resources that are no longer declared. Used by `prune`, configuration file reloads and
-//! `apply --owner`.
+//! Deletes resources that are no longer declared, for the `prune` option, configuration file reloads and `dgate apply --owner`. Resources that are still needed are retained with a warning.
 
 use super::{DocumentOp, Plan};
 use crate::change::{Change, MAX_LISTED};
@@ -108,8 +107,7 @@ impl Plan<'_> {
         if dropped.is_empty() {
             return Ok(Vec::new());
         }
-        // The referrers of each resource. A resource is kept only if a remaining one needs it,
-        // directly or indirectly.
+        // First retain the resources that have a surviving dependent, are secrets or contain documents. Then retain everything that those depend on, transitively.
         let mut referrers_by_key = referrers_by_key(&self.next, dropped, &self.options.findings);
         let mut retained_keys = BTreeSet::new();
         let mut to_keep = Vec::new();
@@ -191,11 +189,12 @@ impl Plan<'_> {
 
     /// Whether a collection contains documents, now or after the changeset.
     fn holds_documents(&self, key: &Key) -> Result<bool, Rejection> {
-        Ok(key.kind == Kind::Collection && (self.puts_into(key) || (self.has_documents)(key)?))
+        Ok(key.kind == Kind::Collection
+            && (self.writes_document_to(key) || (self.has_documents)(key)?))
     }
 
     /// Whether the changeset writes a document to a collection.
-    fn puts_into(&self, collection: &Key) -> bool {
+    fn writes_document_to(&self, collection: &Key) -> bool {
         self.documents.iter().any(|op| match op {
             DocumentOp::Put { document, .. } => {
                 document.namespace == collection.namespace && document.collection == collection.name

@@ -33,7 +33,7 @@ pub(super) fn plan(
         };
         let mut ended = Rollout::clone(rollout);
         let revision = next.revision();
-        if may_complete && next.get(&namespace).is_some() && is_live(rollout, next) {
+        if may_complete && next.get(&namespace).is_some() && is_fully_applied(rollout, next) {
             let author = &planned.entry.change.author;
             ended.status = Status::Completed;
             ended.revision = Some(revision);
@@ -58,7 +58,7 @@ pub(super) fn plan(
 }
 
 /// Returns whether `state` already contains all of a rollout's changes.
-fn is_live(rollout: &Rollout, state: &State) -> bool {
+fn is_fully_applied(rollout: &Rollout, state: &State) -> bool {
     let mut specs = rollout.candidate.0.iter();
     specs.all(|spec| state.get(&spec.key()).is_some_and(|s| s.spec == *spec))
         && rollout.deletes().all(|key| state.get(&key).is_none())

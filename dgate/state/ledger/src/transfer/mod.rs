@@ -219,7 +219,8 @@ impl Ledger {
             }
             Section::Sources => {
                 let hash = text(&key[layout::SOURCES.len()..]);
-                let count = Pages::new(records, layout::source_records(&hash)).next_if(|_| true)?;
+                let count =
+                    Pages::new(records, layout::source_ref_count(&hash)).next_if(|_| true)?;
                 Line::Source {
                     hash,
                     text: text(value),

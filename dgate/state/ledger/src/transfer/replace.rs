@@ -142,7 +142,7 @@ impl Ledger {
                 text,
                 records,
             } => {
-                let count = layout::source_records(&hash);
+                let count = layout::source_ref_count(&hash);
                 merge.final_batch.put(count, records.to_be_bytes());
                 Some(text.into_bytes())
             }

@@ -129,7 +129,7 @@ impl<'a> Writes<'a> {
     }
 
     /// Like [`Self::versions`], but also checks the changeset's preconditions.
-    fn writable(&self, key: &Key) -> Result<Versions, Rejection> {
+    fn checked_versions(&self, key: &Key) -> Result<Versions, Rejection> {
         let versions = self.versions(key)?;
         let version = versions
             .current
@@ -159,7 +159,7 @@ impl<'a> Writes<'a> {
             // An export that is applied later may contain documents that have expired since then.
             return Ok(());
         }
-        let versions = self.writable(&key)?;
+        let versions = self.checked_versions(&key)?;
         let head = versions.current.as_ref().map(|existing| &existing.head);
         if self.entry.command.file().is_some() && head.is_some_and(|head| head.owner.is_some()) {
             return Ok(());
@@ -199,7 +199,7 @@ impl<'a> Writes<'a> {
     /// Adds to a counter. Only a new document gets an expiry, so that steady increments do not
     /// extend a time window.
     fn increment(&mut self, key: &Key, increment: &Increment) -> Result<(), Rejection> {
-        let versions = self.writable(key)?;
+        let versions = self.checked_versions(key)?;
         let (data, value) = increment
             .apply(versions.current.as_ref().map(|existing| &*existing.data))
             .map_err(|error| Rejection::Invalid(vec![error]))?;
@@ -265,7 +265,7 @@ impl<'a> Writes<'a> {
         &mut versions.current.insert(record).head
     }
 
-    /// Validates a document. Returns the `ttl` of its collection, or records the errors.
+    /// Validates a document. Returns `Some` with its collection's optional TTL if it is valid. Otherwise records the errors and returns `None`.
     fn validate(
         &mut self,
         document: &Document,
@@ -335,7 +335,7 @@ impl<'a> Writes<'a> {
     }
 
     fn delete(&mut self, key: Key) -> Result<(), Rejection> {
-        let versions = self.writable(&key)?;
+        let versions = self.checked_versions(&key)?;
         if versions.current.is_none() {
             // A restore deletes documents that the configuration file may or may not have created.
             if self.entry.options.identity.is_some() {

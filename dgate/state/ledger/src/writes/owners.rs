@@ -1,4 +1,4 @@
-//! Document ownership for `apply --owner`.
+//! Tracks which deployment pipeline owns a document. A pipeline owns the documents that it declares in `dgate apply --owner`.
 //!
 //! An owner only overwrites a document when its declared data changes. A document that is no longer
 //! declared becomes unowned, and is never deleted.
@@ -45,21 +45,21 @@ impl Writes<'_> {
                 .push(OwnershipConflict::new(key, other, pointer));
         }
         let mut json = json!(document);
-        let last = ownership.declared(Kind::Document);
-        let declared = self.state.declaration(&json, last);
-        // The configuration file's digest covers the document as written, which may omit the
-        // default namespace.
+        let previous_digest = ownership.declared(Kind::Document);
+        let declared = self.state.declaration(&json, previous_digest);
+        // The previous digest may come from the configuration file, which can omit the default namespace, so also compare the digest without that field.
         let mut without_namespace = || {
             if key.namespace == "default"
                 && let Json::Object(fields) = &mut json
             {
                 fields.remove("namespace");
             }
-            self.state.declaration(&json, last)
+            self.state.declaration(&json, previous_digest)
         };
         Some(Claim {
-            is_unchanged: last
-                .is_some_and(|last| *last == *declared || *last == *without_namespace()),
+            is_unchanged: previous_digest.is_some_and(|previous_digest| {
+                *previous_digest == *declared || *previous_digest == *without_namespace()
+            }),
             owner: Owner {
                 name: name.into(),
                 declared: Some(declared),

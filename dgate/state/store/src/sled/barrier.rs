@@ -1,4 +1,4 @@
-//! Write barriers for sled's log.
+//! Adds the `fdatasync` calls (write barriers) that sled's log needs to survive a power failure. The log consists of fixed-size *segments*, and a *position* counts all bytes ever written to it.
 //!
 //! On Linux, sled considers data durable after `sync_file_range`, which flushes neither the file
 //! size nor the drive's cache. It acts on that assumption in two ways:
@@ -9,11 +9,9 @@
 //! - After writing such a header, sled reuses earlier segments. Without the header, they look like
 //!   the end of the log.
 //!
-//! Both depend on whole segments only. It is therefore enough to call `fdatasync` whenever the log
-//! has crossed a segment boundary, before sled writes again. A batch may span many segments,
-//! because sled's position stands still until the batch is complete.
+//! Both assumptions concern whole segments, so it is enough to call `fdatasync` whenever the log has crossed a segment boundary, before sled writes again. A batch that spans many segments needs no syncs in between, because sled does not advance its stable position until the batch is complete.
 
-use super::log::segment_of;
+use super::log::segment_start;
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io;
@@ -59,7 +57,7 @@ impl Barrier {
 
     pub(super) fn has_crossed_boundary(&self, position: u64) -> bool {
         let durable = self.durable_position.load(Ordering::Acquire);
-        position > durable && segment_of(position) >= durable
+        position > durable && segment_start(position) >= durable
     }
 
     fn sync_locked(&self, failure: &mut Option<io::Error>, position: u64) -> io::Result<()> {

@@ -31,7 +31,7 @@ impl Checksum {
 /// The hash of a record, which is part of the storage format. The store's own metadata does not
 /// count.
 fn hash(sled_key: &[u8], value: &[u8]) -> u64 {
-    let content = if record::key_of(sled_key).is_some() {
+    let content = if record::to_store_key(sled_key).is_some() {
         record::stored_checksum(value)
     } else if record::is_chunk(sled_key) {
         // A chunk is never overwritten, so its key identifies its content.
@@ -73,7 +73,7 @@ impl StoredChecksum {
     pub(super) fn verify(self, stored: Option<Self>, synced: SyncPoint) -> Result<(), OpenFailure> {
         let is_valid = match stored {
             Some(stored) if stored.batch >= self.batch => stored == self,
-            // Either an earlier release has written since, or the newest checksum is itself lost.
+            // The stored checksum predates the last batch. That is valid if an older release wrote the later batches, but not if the last sync is known to have stored a newer checksum.
             Some(stored) => !synced.has_checksum || stored.batch >= synced.batches,
             None => !synced.has_checksum,
         };

@@ -19,19 +19,19 @@ const CLOCK_STEP: Duration = Duration::from_millis(10);
 
 /// Writes the marker. The log must be durable. The marker is not synced, because losing it only
 /// causes a full verification.
-pub(super) fn mark(state: &Path, log: &File, live_segments: &[u64]) -> io::Result<()> {
+pub(super) fn mark(state_dir: &Path, log: &File, live_segments: &[u64]) -> io::Result<()> {
     let positions: Vec<_> = live_segments.iter().map(u64::to_string).collect();
     let mark = format!("{}{}\n", fingerprint(log)?, positions.join(" "));
-    fs::write(state.join(FILE), mark)?;
+    fs::write(state_dir.join(FILE), mark)?;
     // Ensure that the next write to the log changes its modification time.
     std::thread::sleep(CLOCK_STEP);
     Ok(())
 }
 
 /// Removes the marker, and returns the positions of the live segments if it matches the log.
-pub(super) fn take_mark(state: &Path, log: &File) -> io::Result<Option<Vec<u64>>> {
-    let mark = read_whole(&state.join(FILE)).unwrap_or_default();
-    if_exists(fs::remove_file(state.join(FILE)))?;
+pub(super) fn take_mark(state_dir: &Path, log: &File) -> io::Result<Option<Vec<u64>>> {
+    let mark = read_whole(&state_dir.join(FILE)).unwrap_or_default();
+    if_exists(fs::remove_file(state_dir.join(FILE)))?;
     let mark = String::from_utf8_lossy(&mark);
     Ok(mark
         .strip_prefix(&fingerprint(log)?)

@@ -26,9 +26,9 @@ struct FlushProgress {
 #[derive(Debug)]
 pub(super) enum Failure<E> {
     /// This call's own flush failed.
-    Now(E),
+    ThisFlush(E),
     /// An earlier flush or another thread's flush failed.
-    Before(String),
+    EarlierFlush(String),
 }
 
 impl GroupCommit {
@@ -77,7 +77,7 @@ impl GroupCommit {
         let mut progress = self.progress.lock();
         loop {
             if let Some(reason) = &progress.failed {
-                return Err(Failure::Before(reason.clone()));
+                return Err(Failure::EarlierFlush(reason.clone()));
             }
             if progress.durable >= target {
                 return Ok(());
@@ -99,7 +99,7 @@ impl GroupCommit {
             Err(error) => self.fail(error.to_string()),
         }
         drop(flushing);
-        result.map_err(Failure::Now)
+        result.map_err(Failure::ThisFlush)
     }
 }
 
@@ -166,9 +166,9 @@ mod tests {
         let commit = GroupCommit::default();
         commit.set_written(1);
         let failed = commit.sync(|_| Err("no disk"));
-        assert!(matches!(failed, Err(Failure::Now("no disk"))));
+        assert!(matches!(failed, Err(Failure::ThisFlush("no disk"))));
         let after = commit.sync(|_| -> Result<(), &str> { panic!("proves nothing") });
-        assert!(matches!(after, Err(Failure::Before(reason)) if reason == "no disk"));
+        assert!(matches!(after, Err(Failure::EarlierFlush(reason)) if reason == "no disk"));
         assert_eq!(commit.failed().as_deref(), Some("no disk"));
     }
 

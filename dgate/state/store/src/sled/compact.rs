@@ -1,15 +1,12 @@
 //! Offline compaction: returns unused space to the file system by copying sled's live pages to a
 //! new log.
 //!
-//! The new log's positions continue after the old log's. The old page table therefore stays valid,
-//! because replaying the new log replaces every page in it. A single rename switches logs, so a
-//! crash leaves either one intact. Copying the entries through sled instead would write each of
-//! them three times and leave most of that garbage in the file.
+//! sled's log consists of fixed-size segments, and its *page table* maps each page to *positions* (log sequence numbers). The new log's positions continue after the old log's, so replaying it on top of the old page table replaces every page. A single rename therefore switches logs, and a crash leaves either one intact. Copying the entries through sled instead would write each of them three times and leave most of that garbage in the file.
 
 use super::failure::OpenFailure;
 use super::files::{TEMPORARY_FILE, create_like, size_of_folder, sync_folder};
 use super::log::{
-    HEADER_SIZE, Log, MAX_MESSAGE_HEADER, Message, SEGMENT, SegmentHeader, kind, segment_of,
+    HEADER_SIZE, Log, MAX_MESSAGE_HEADER, Message, SEGMENT, SegmentHeader, kind, segment_start,
 };
 use super::open::{self, ReadAll, SPACE_TO_OPEN, failure, lock_log};
 use super::pages::{Page, PageTable};
@@ -37,36 +34,36 @@ pub(super) fn compact(
     lock_timeout: Duration,
     space: &SpaceProbe,
 ) -> Result<Compacted, StoreError> {
-    let state = path.join("state");
+    let state_dir = path.join("state");
     let lock = open::lock(path, lock_timeout, space)?;
-    let before = size_of_folder(&state);
+    let before = size_of_folder(&state_dir);
     // Checks every entry. Reading them also merges the pages that deletions have emptied.
-    let check = || {
+    let open_and_verify = || {
         open::make_room_to_open(path, space)?;
         open::open(path, &lock, lock_timeout, space, ReadAll::Always).map(|(inner, _)| inner)
     };
-    check()?;
+    open_and_verify()?;
 
     let failed = |cause| failure(path, cause, lock_timeout, space);
-    let log = lock_log(&state, lock_timeout).map_err(failed)?;
+    let log = lock_log(&state_dir, lock_timeout).map_err(failed)?;
     reserve::release(&log).map_err(|error| failed(error.into()))?;
-    let pages = recover(&state, &log).map_err(failed)?;
+    let pages = recover(&state_dir, &log).map_err(failed)?;
     let parts = pages.all.iter().flat_map(Page::parts);
     let used: u64 = parts
         .map(|part| part.location.size + MAX_MESSAGE_HEADER)
         .sum();
     // A page that does not fit into the rest of a segment starts the next one.
     make_room(path, &log, &pages, used + used / 8 + SPACE_TO_OPEN, space)?;
-    let replaced = replace_log(&state, &log, &pages);
+    let replaced = replace_log(&state_dir, &log, &pages);
     // Ignore errors, because the next startup also deletes this file.
-    let _ = fs::remove_file(state.join(TEMPORARY_FILE));
+    let _ = fs::remove_file(state_dir.join(TEMPORARY_FILE));
     replaced.map_err(failed)?;
     drop((log, pages));
 
     // The clean shutdown marker is optional, so ignore a failure to write it.
-    let _ = check()?.close_cleanly(path);
+    let _ = open_and_verify()?.close_cleanly(path);
     set_owner_and_gitignore(path);
-    let after = size_of_folder(&state);
+    let after = size_of_folder(&state_dir);
     Ok(Compacted { before, after })
 }
 
@@ -89,7 +86,7 @@ fn make_room(
         .len();
     let parts = pages.all.iter().flat_map(Page::parts);
     let offsets = parts.map(|part| part.location.offset).chain(pages.active);
-    let in_use: HashSet<u64> = offsets.map(segment_of).collect();
+    let in_use: HashSet<u64> = offsets.map(segment_start).collect();
     let segments = (0..length / SEGMENT).map(|index| index * SEGMENT);
     let unused: Vec<u64> = segments.filter(|offset| !in_use.contains(offset)).collect();
     if free + unused.len() as u64 * SEGMENT >= needed {
@@ -100,29 +97,30 @@ fn make_room(
     space.check_room(path, needed)
 }
 
-fn replace_log(state: &Path, old: &File, pages: &PageTable) -> Result<(), OpenFailure> {
+/// Writes and verifies a compacted log, then renames it over the old log. Keeps the old log if the copy is not smaller.
+fn replace_log(state_dir: &Path, old: &File, pages: &PageTable) -> Result<(), OpenFailure> {
     let old_metadata = old.metadata()?;
-    let new = create_like(&state.join(TEMPORARY_FILE), &old_metadata)?;
+    let new = create_like(&state_dir.join(TEMPORARY_FILE), &old_metadata)?;
     let start = pages.end.next_multiple_of(SEGMENT);
-    let end = copy(&Log::scan(old, pages.end)?, pages, &new, start)?;
+    let end = copy_live_pages(&Log::scan(old, pages.end)?, pages, &new, start)?;
     if end - start >= old_metadata.len() {
         return Ok(());
     }
     new.sync_all()?;
 
     let mut copied = PageTable::default();
-    replay(state, &Log::scan(&new, start)?, &mut copied, start, end)?;
+    replay(state_dir, &Log::scan(&new, start)?, &mut copied, start, end)?;
     let part_counts =
         |pages: &PageTable| Vec::from_iter(pages.all.iter().map(|page| page.parts().len()));
     if part_counts(&copied) != part_counts(pages) {
         return Err(io::Error::other("the new log differs from what was written").into());
     }
-    fs::rename(state.join(TEMPORARY_FILE), state.join("db"))?;
-    Ok(sync_folder(state)?)
+    fs::rename(state_dir.join(TEMPORARY_FILE), state_dir.join("db"))?;
+    Ok(sync_folder(state_dir)?)
 }
 
 /// Writes a log that begins at position `start`, and returns the position of its end.
-fn copy(old: &Log<'_>, pages: &PageTable, new: &File, start: u64) -> io::Result<u64> {
+fn copy_live_pages(old: &Log<'_>, pages: &PageTable, new: &File, start: u64) -> io::Result<u64> {
     let mut writer = Writer {
         file: BufWriter::with_capacity(SEGMENT as usize, new),
         position: start,
@@ -167,11 +165,12 @@ impl Writer<'_> {
         self.write(&message.encode(self.position))
     }
 
+    /// Pads the `remaining` bytes of the current segment, and writes the next segment's header.
     fn next_segment(&mut self, remaining: u64) -> io::Result<()> {
         let mut rest = Vec::new();
         if let Some(empty) = remaining.checked_sub(MAX_MESSAGE_HEADER) {
             let cap = Message {
-                kind: kind::CAP,
+                kind: kind::SEGMENT_END,
                 page: u64::MAX,
                 payload: &vec![0; empty as usize],
             };

@@ -44,8 +44,8 @@ pub(super) fn check_files(path: &Path) -> io::Result<()> {
 }
 
 /// Fails if a marked store's files contain no pages.
-pub(super) fn check_content(state: &Path, pages: &PageTable) -> Result<(), OpenFailure> {
-    if pages.all.is_empty() && parent(state).join(CREATED_MARK).try_exists()? {
+pub(super) fn check_content(state_dir: &Path, pages: &PageTable) -> Result<(), OpenFailure> {
+    if pages.all.is_empty() && parent(state_dir).join(CREATED_MARK).try_exists()? {
         return Err(OpenFailure::Damaged(
             "the database files have lost their content".to_owned(),
         ));

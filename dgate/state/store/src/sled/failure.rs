@@ -43,7 +43,7 @@ impl From<engine::Error> for OpenFailure {
 }
 
 /// Formats a checksum error. It includes only the entry's key, because the value may be secret.
-pub(super) fn mismatch(stored: &[u8]) -> String {
+pub(super) fn checksum_error_message(stored: &[u8]) -> String {
     let key = stored.get(1..).unwrap_or_default().escape_ascii();
     format!("the checksum of `{key}` does not match")
 }

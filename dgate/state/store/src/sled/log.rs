@@ -32,15 +32,15 @@ pub(super) mod kind {
     /// Space that was reserved and not used.
     pub(in super::super) const CANCELED: u8 = 1;
     /// The rest of the segment is empty.
-    pub(in super::super) const CAP: u8 = 2;
+    pub(in super::super) const SEGMENT_END: u8 = 2;
     /// A batch starts. The payload is the position of its last byte.
     pub(in super::super) const BATCH: u8 = 3;
     /// The page is no longer used.
     pub(in super::super) const FREE: u8 = 4;
     /// A whole page.
-    pub(in super::super) const WHOLE: [u8; 5] = [5, 6, 7, 8, 9];
+    pub(in super::super) const FULL_PAGE: [u8; 5] = [5, 6, 7, 8, 9];
     /// An incremental update to a page.
-    pub(in super::super) const CHANGE: [u8; 2] = [10, 11];
+    pub(in super::super) const PAGE_UPDATE: [u8; 2] = [10, 11];
     /// The payload is the name of a file in `blobs`.
     pub(in super::super) const BLOB: [u8; 3] = [7, 9, 11];
 }
@@ -138,7 +138,7 @@ fn checksum(parts: &[&[u8]]) -> [u8; 4] {
 }
 
 /// The position at which the segment of `position` starts.
-pub(super) fn segment_of(position: u64) -> u64 {
+pub(super) fn segment_start(position: u64) -> u64 {
     position - position % SEGMENT
 }
 
@@ -159,14 +159,14 @@ pub(super) struct Log<'a> {
     pub(super) segments: BTreeMap<u64, u64>,
     /// Segments before this position may have been reused, so a gap there is not the end of the
     /// log.
-    pub(super) settled: u64,
+    pub(super) stable_until: u64,
 }
 
 /// The result of [`Log::walk`].
 pub(super) struct WalkResult {
     /// The position after the last accepted message.
     pub(super) end: u64,
-    /// The invalid messages in settled segments. The rest of such a segment was skipped.
+    /// The invalid messages before `Log::stable_until`. The rest of each one's segment was skipped.
     pub(super) invalid: Vec<MessageRange>,
 }
 
@@ -177,14 +177,14 @@ impl<'a> Log<'a> {
             file,
             length: file.metadata()?.len(),
             segments: BTreeMap::new(),
-            settled: segment_of(from),
+            stable_until: segment_start(from),
         };
         for offset in (0..log.length).step_by(record::SEGMENT) {
             let head = SegmentHeader::decode(&log.read(offset, HEADER_SIZE)?);
-            let Some(head) = head.filter(|head| head.position >= segment_of(from)) else {
+            let Some(head) = head.filter(|head| head.position >= segment_start(from)) else {
                 continue;
             };
-            log.settled = log.settled.max(segment_of(head.complete));
+            log.stable_until = log.stable_until.max(segment_start(head.complete));
             if log.segments.insert(head.position, offset).is_some() {
                 let reason = format!("two segments of the log have position {}", head.position);
                 return Err(OpenFailure::Damaged(reason));
@@ -204,7 +204,7 @@ impl<'a> Log<'a> {
 
     /// Overwrites a segment with zeros from `offset` to its end.
     pub(super) fn erase(&self, offset: u64) -> io::Result<()> {
-        let end = self.length.min(segment_of(offset) + SEGMENT);
+        let end = self.length.min(segment_start(offset) + SEGMENT);
         let zeros = vec![0; end.saturating_sub(offset) as usize];
         if self.read(offset, zeros.len() as u64)? == zeros {
             Ok(())
@@ -222,13 +222,13 @@ impl<'a> Log<'a> {
         let mut end = from;
         let mut invalid = Vec::new();
         loop {
-            let start = segment_of(end);
+            let start = segment_start(end);
             let Some(&offset) = self.segments.get(&start) else {
-                if start >= self.settled {
+                if start >= self.stable_until {
                     return Ok(WalkResult { end, invalid });
                 }
-                let next = self.segments.range(start..self.settled).next();
-                end = next.map_or(self.settled, |(position, _)| *position);
+                let next = self.segments.range(start..self.stable_until).next();
+                end = next.map_or(self.stable_until, |(position, _)| *position);
                 continue;
             };
             let bytes = self.read(offset, SEGMENT)?;
@@ -240,9 +240,9 @@ impl<'a> Log<'a> {
                     size,
                 };
                 match Message::decode(&bytes[(end - start) as usize..], end) {
-                    Some((message, _)) if message.kind == kind::CAP => break,
+                    Some((message, _)) if message.kind == kind::SEGMENT_END => break,
                     Some((message, size)) if visit(&message, location(size))? => end += size,
-                    None if start < self.settled => {
+                    None if start < self.stable_until => {
                         invalid.push(location(0));
                         break;
                     }

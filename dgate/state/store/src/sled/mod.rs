@@ -317,7 +317,7 @@ impl SledStore {
         };
         while let Some(entry) = inner.db.read(&mut next_entry) {
             let (sled_key, value) = entry.map_err(|error| self.error(error))?;
-            let Some(key) = record::key_of(&sled_key) else {
+            let Some(key) = record::to_store_key(&sled_key) else {
                 continue;
             };
             let mut replaced = false;
@@ -411,7 +411,7 @@ impl SledStore {
 
     fn damaged(&self, sled_key: &[u8]) -> StoreError {
         self.is_suspect.store(true, Relaxed);
-        open::damaged(&self.path, failure::mismatch(sled_key))
+        open::damaged(&self.path, failure::checksum_error_message(sled_key))
     }
 
     /// The sled operations for a batch.
@@ -562,8 +562,8 @@ impl Store for SledStore {
             Ok(())
         };
         self.commit.sync(flush).map_err(|failure| match failure {
-            Failure::Now(error) => error,
-            Failure::Before(reason) => self.failed(reason),
+            Failure::ThisFlush(error) => error,
+            Failure::EarlierFlush(reason) => self.failed(reason),
         })
     }
 

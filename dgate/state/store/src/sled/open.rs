@@ -2,9 +2,9 @@
 //! store aside.
 
 use super::checksum::{Checksum, StoredChecksum};
-use super::failure::{OpenFailure, mismatch};
+use super::failure::{OpenFailure, checksum_error_message};
 use super::files::{if_exists, open_or_create, read_whole, sync_folder};
-use super::log::{SEGMENT, segment_of};
+use super::log::{SEGMENT, segment_start};
 use super::read_only::ReadOnlyStore;
 use super::record::{self, Chunked, Record};
 use super::recover::{Inspection, TailBackup, begin_recovery, finish_recovery};
@@ -54,7 +54,7 @@ impl Inner {
         self.db.flush()?;
         // Exclude the padding at the end of a segment, because recovery may remove it.
         let position = match self.db.position() {
-            full if full == segment_of(full) => segment_of(full.saturating_sub(1)),
+            full if full == segment_start(full) => segment_start(full.saturating_sub(1)),
             within => within,
         };
         self.db.sync()?;
@@ -107,7 +107,7 @@ impl Inner {
         // another process is waiting, because it would gain nothing and could time out.
         if !is_wanted(path) {
             let inspection = begin_recovery(&state, &log)?;
-            if !inspection.covers(&live_segments) {
+            if !inspection.has_intact_segments(&live_segments) {
                 let reason = "a segment of the log or the page table is invalid";
                 return Err(OpenFailure::Damaged(reason.to_owned()));
             }
@@ -145,7 +145,7 @@ impl Inner {
                 None => false,
             };
             if !is_valid {
-                return Err(OpenFailure::Damaged(mismatch(&stored)));
+                return Err(OpenFailure::Damaged(checksum_error_message(&stored)));
             }
             checksum.add(&stored, &value);
         }
@@ -161,7 +161,7 @@ impl Inner {
 
     /// Verifies a computed checksum. Stores it if the store is new, or was last written by an
     /// earlier release.
-    fn adopt_checksum(
+    fn verify_and_store_checksum(
         &self,
         computed: StoredChecksum,
         synced: SyncPoint,
@@ -224,12 +224,12 @@ pub(super) fn open(
             );
         }
     }
-    let attempt = || catch_panic(|| Ok(attempt(path, &state, lock, lock_timeout, read_all)))?;
-    let mut opened = attempt();
+    let try_open = || catch_panic(|| Ok(try_open(path, &state, lock, lock_timeout, read_all)))?;
+    let mut opened = try_open();
     // Retry once, because sled reports a short read as corruption. Real corruption is detected
     // again.
     if matches!(opened, Err(OpenFailure::Damaged(_))) {
-        opened = attempt();
+        opened = try_open();
     }
     if opened.is_ok() {
         created::mark(path);
@@ -241,7 +241,8 @@ pub(super) fn open(
     })
 }
 
-fn attempt(
+/// Recovers the log, starts sled and verifies the data. Returns the database and its batch count.
+fn try_open(
     path: &Path,
     state: &Path,
     lock: &File,
@@ -252,7 +253,7 @@ fn attempt(
     let inspection = begin_recovery(state, &log)?;
     created::check_content(state, &inspection.pages)?;
     let synced = inspection.synced;
-    let verdict = check_before_start(state, &log, &inspection)?;
+    let verification = check_before_start(state, &log, &inspection)?;
     let pages = finish_recovery(state, &log, inspection)?;
     let tail = TailBackup::save(state, &log, &pages)?;
     drop(pages);
@@ -290,7 +291,7 @@ fn attempt(
             "the file `synced` is missing or damaged, so lost writes cannot be detected: check that `dgate revisions` lists your latest changes"
         );
     }
-    let checksum = match (verdict, read_all) {
+    let checksum = match (verification, read_all) {
         (Verification::Clean, ReadAll::IfSuspect) => return Ok((inner, sequence)),
         (Verification::Verified(checksum), ReadAll::IfSuspect) => checksum,
         (Verification::Suspect, _) | (_, ReadAll::Always) => inner.check_entries()?,
@@ -299,7 +300,7 @@ fn attempt(
         batch: sequence,
         checksum,
     };
-    inner.adopt_checksum(computed, synced)?;
+    inner.verify_and_store_checksum(computed, synced)?;
     Ok((inner, sequence))
 }
 
@@ -322,7 +323,7 @@ fn check_before_start(
     inspection: &Inspection<'_>,
 ) -> Result<Verification, OpenFailure> {
     let live_segments = clean::take_mark(state, log)?;
-    if live_segments.is_some_and(|segments| inspection.covers(&segments)) {
+    if live_segments.is_some_and(|segments| inspection.has_intact_segments(&segments)) {
         return Ok(Verification::Clean);
     }
     match ReadOnlyStore::check(state, inspection) {
@@ -404,7 +405,9 @@ fn check_format(db: &OpenDatabase) -> Result<(), OpenFailure> {
         Some(value) => match number(record::FORMAT_KEY, &value).map(u32::from_le_bytes) {
             Some(record::FORMAT) => Ok(()),
             Some(other) => Err(OpenFailure::Version(other.to_string())),
-            None => Err(OpenFailure::Damaged(mismatch(record::FORMAT_KEY))),
+            None => Err(OpenFailure::Damaged(checksum_error_message(
+                record::FORMAT_KEY,
+            ))),
         },
         None if db.first()?.is_none() => {
             let format = record::inline(record::FORMAT_KEY, &record::FORMAT.to_le_bytes());

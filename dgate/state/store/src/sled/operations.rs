@@ -10,7 +10,7 @@
 //! at several points, and compares this crate's recovery with sled's.
 
 use super::engine::{self, BatchManifest, DiskPtr, IVec, Log, LogKind, Lsn};
-use super::log::{BATCH_PAGE, segment_of};
+use super::log::{BATCH_PAGE, segment_start};
 use super::record::CHUNK;
 use super::running::OpenDatabase;
 use std::collections::HashMap;
@@ -83,10 +83,10 @@ pub(super) fn atomically(
     log.flush()?;
     let unfinished = BatchManifest::default();
     let manifest = log.reserve(LogKind::Skip, BATCH_PAGE, &unfinished, &engine::pin())?;
-    let first_segment = segment_of(manifest.lsn() as u64);
+    let first_segment = segment_start(manifest.lsn() as u64);
     let (position, pointer) = loop {
         let (position, pointer) = pad(log, CHUNK)?;
-        if segment_of(position as u64) != first_segment {
+        if segment_start(position as u64) != first_segment {
             break (position, pointer);
         }
     };

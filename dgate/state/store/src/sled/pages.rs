@@ -52,8 +52,8 @@ pub(super) struct PageTable {
 impl PageTable {
     /// Loads the newest page table. If there is none, returns an empty table so that the whole log
     /// is replayed.
-    pub(super) fn load(state: &Path) -> Result<Self, OpenFailure> {
-        let Some(file) = table_files(state)?
+    pub(super) fn load(state_dir: &Path) -> Result<Self, OpenFailure> {
+        let Some(file) = table_files(state_dir)?
             .into_iter()
             .filter(|f| is_complete(f))
             .max()
@@ -71,23 +71,23 @@ impl PageTable {
     }
 
     /// Writes the table durably, with the owner and permissions of `log`.
-    pub(super) fn save(&self, state: &Path, log: &Metadata) -> io::Result<()> {
+    pub(super) fn save(&self, state_dir: &Path, log: &Metadata) -> io::Result<()> {
         let mut bytes = self.encode()?;
         let checksum = crc32fast::hash(&bytes);
         bytes.extend((bytes.len() as u64).to_le_bytes());
         bytes.extend(checksum.to_le_bytes());
-        replace(&self.file(state), &bytes, log)
+        replace(&self.file(state_dir), &bytes, log)
     }
 
     /// Deletes all other page tables, because an incomplete one would prevent sled from starting.
-    pub(super) fn delete_others(&self, state: &Path) -> io::Result<()> {
-        let mut others = table_files(state)?;
-        others.retain(|file| *file != self.file(state));
+    pub(super) fn delete_others(&self, state_dir: &Path) -> io::Result<()> {
+        let mut others = table_files(state_dir)?;
+        others.retain(|file| *file != self.file(state_dir));
         others.iter().try_for_each(fs::remove_file)
     }
 
-    fn file(&self, state: &Path) -> PathBuf {
-        state.join(format!("{PREFIX}{:016X}", self.end))
+    fn file(&self, state_dir: &Path) -> PathBuf {
+        state_dir.join(format!("{PREFIX}{:016X}", self.end))
     }
 
     /// Updates the table for a log message.
@@ -97,8 +97,8 @@ impl PageTable {
         let page = message.page as usize;
         let new = match message.kind {
             kind::FREE => Page::Free(part),
-            whole if kind::WHOLE.contains(&whole) => Page::Used(vec![part]),
-            change if kind::CHANGE.contains(&change) => {
+            whole if kind::FULL_PAGE.contains(&whole) => Page::Used(vec![part]),
+            change if kind::PAGE_UPDATE.contains(&change) => {
                 // If the base page was in a reused segment, a later message contains the full page.
                 if let Some(Page::Used(parts)) = self.all.get_mut(page) {
                     parts.push(part);
@@ -178,9 +178,9 @@ fn is_complete(file: &Path) -> bool {
     file.extension().is_some_and(|end| end != "generating")
 }
 
-fn table_files(state: &Path) -> io::Result<Vec<PathBuf>> {
+fn table_files(state_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(state)? {
+    for entry in fs::read_dir(state_dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(PREFIX) {
             found.push(entry.path());

@@ -10,7 +10,7 @@
 
 use super::checksum::{Checksum, StoredChecksum};
 use super::engine::Serialize;
-use super::failure::{OpenFailure, mismatch};
+use super::failure::{OpenFailure, checksum_error_message};
 use super::files::read_whole;
 use super::log::{MAX_MESSAGE_HEADER, Message};
 use super::pages::{Page, PageFragment, PageTable};
@@ -163,7 +163,7 @@ impl ReadOnlyStore {
                     Some(Record::Chunked(chunks)) => missing_chunks += i64::from(chunks.count),
                     Some(Record::Inline(_)) if record::is_chunk(key) => missing_chunks -= 1,
                     Some(Record::Inline(_)) => {}
-                    None => return Err(OpenFailure::Damaged(mismatch(key))),
+                    None => return Err(OpenFailure::Damaged(checksum_error_message(key))),
                 }
                 self.checksum.add(key, value);
             }
@@ -255,7 +255,7 @@ impl ReadOnlyStore {
 
     /// Decodes a record, reassembling a large value from its chunks.
     fn decode_value(&self, sled_key: &[u8], found: &[u8]) -> Result<Vec<u8>> {
-        let damaged = || OpenFailure::Damaged(mismatch(sled_key));
+        let damaged = || OpenFailure::Damaged(checksum_error_message(sled_key));
         match record::decode(sled_key, found).ok_or_else(damaged)? {
             Record::Inline(value) => Ok(value.to_vec()),
             Record::Chunked(chunks) => chunks.keys().try_fold(Vec::new(), |mut full_value, key| {
@@ -284,7 +284,7 @@ impl ReadOnlyStore {
             let leaf = self.leaf(*page)?;
             let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
             for (sled_key, found) in in_order(leaf.entries.range::<[u8], _>(range), is_ascending) {
-                if let Some(key) = record::key_of(sled_key)
+                if let Some(key) = record::to_store_key(sled_key)
                     && !visit(key, &self.decode_value(sled_key, found)?)
                 {
                     return Ok(());

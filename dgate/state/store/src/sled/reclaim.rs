@@ -4,7 +4,7 @@
 //! each time it replaces another. A store that rejects writes would therefore never free any space.
 //! This module drives relocation by repeatedly rewriting a tiny page in a dummy tree.
 
-use super::log::{SEGMENT, segment_of};
+use super::log::{SEGMENT, segment_start};
 use super::open::Inner;
 use super::{SledStore, catch_panic, engine};
 use crate::{Priority, Store};
@@ -68,13 +68,13 @@ impl SledStore {
 
     /// Writes until a new segment starts. Returns `false` if the disk is full or has failed.
     fn fill_segment(&self, inner: &Inner) -> bool {
-        let segment = segment_of(inner.db.position());
+        let segment = segment_start(inner.db.position());
         loop {
             let _write_guard = self.writing.lock();
             if self.commit.failed().is_some() || self.check_room(0, Priority::Urgent).is_err() {
                 return false;
             }
-            match catch_panic(|| step(inner, segment)) {
+            match catch_panic(|| relocate_pages(inner, segment)) {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => {
@@ -87,7 +87,7 @@ impl SledStore {
 }
 
 /// Makes sled relocate some pages. Returns whether the log has advanced past `segment`.
-fn step(inner: &Inner, segment: u64) -> engine::Result<bool> {
+fn relocate_pages(inner: &Inner, segment: u64) -> engine::Result<bool> {
     inner.db.sync_at_boundary()?;
     let tree = inner.db.open_tree(TREE)?;
     for number in 0..WRITES_PER_STEP {
@@ -96,7 +96,7 @@ fn step(inner: &Inner, segment: u64) -> engine::Result<bool> {
         tree.insert(b"page", vec![number; 100])?;
     }
     inner.db.free_replaced(WRITES_PER_STEP.into());
-    if segment_of(inner.db.position()) == segment {
+    if segment_start(inner.db.position()) == segment {
         return Ok(false);
     }
     // Relocated pages must be durable before sled overwrites their old locations.

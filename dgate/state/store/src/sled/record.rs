@@ -70,7 +70,7 @@ pub(super) fn entry(key: &[u8]) -> Vec<u8> {
 }
 
 /// The store key for a sled key, if it belongs to an entry.
-pub(super) fn key_of(sled_key: &[u8]) -> Option<&[u8]> {
+pub(super) fn to_store_key(sled_key: &[u8]) -> Option<&[u8]> {
     sled_key.strip_prefix(&[ENTRY_PREFIX])
 }
 

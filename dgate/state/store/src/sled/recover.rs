@@ -5,14 +5,14 @@
 //! - It skips a damaged message in the middle of the log, and then returns old values.
 //! - It fails to start after an incomplete write of its page table or its `conf` file.
 //!
-//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the
-//! page table, so that sled has nothing to replay. sled still reads the last segment, so
-//! [`TailBackup`] backs that segment up.
+//! [`recover`] changes nothing until it has read the whole log successfully. It then writes the *page table*, the index from pages to log messages, so that sled has nothing to replay. sled still reads the last segment, so [`TailBackup`] backs that segment up.
+//!
+//! The log consists of fixed-size *segments*, which sled reuses. A *position* is a log sequence number, and an *offset* is a location in the file. A `SyncPoint` records the position up to which writes were acknowledged as durable.
 
 use super::failure::OpenFailure;
 use super::files::{TEMPORARY_FILE, if_exists, read_whole, replace, sync_folder};
 use super::log::{
-    BATCH_PAGE, HEADER_SIZE, Log, MAX_MESSAGE_HEADER, SEGMENT, SegmentHeader, kind, segment_of,
+    BATCH_PAGE, HEADER_SIZE, Log, MAX_MESSAGE_HEADER, SEGMENT, SegmentHeader, kind, segment_start,
 };
 use super::pages::{Page, PageTable};
 use super::synced::{SyncPoint, SyncedFile};
@@ -23,35 +23,35 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "dgate::store::sled::recover";
 
-/// Recovers the files in `state` to the end of the last complete batch. The caller must have locked
+/// Recovers the files in `state_dir` to the end of the last complete batch. The caller must have locked
 /// the log, `file`. Recovery can safely be repeated after an error or crash at any step.
-pub(super) fn recover(state: &Path, file: &File) -> Result<PageTable, OpenFailure> {
-    finish_recovery(state, file, begin_recovery(state, file)?)
+pub(super) fn recover(state_dir: &Path, file: &File) -> Result<PageTable, OpenFailure> {
+    finish_recovery(state_dir, file, begin_recovery(state_dir, file)?)
 }
 
 /// The first half of [`recover`]. It discards nothing, so the caller can still reject the result.
 pub(super) fn begin_recovery<'a>(
-    state: &Path,
+    state_dir: &Path,
     file: &'a File,
 ) -> Result<Inspection<'a>, OpenFailure> {
-    if_exists(fs::remove_file(state.join(TEMPORARY_FILE)))?;
-    if let Some(tail) = TailBackup::load(state)? {
+    if_exists(fs::remove_file(state_dir.join(TEMPORARY_FILE)))?;
+    if let Some(tail) = TailBackup::load(state_dir)? {
         tail.restore(file)?;
     }
     // The last process may have ended before its sync, and the table must not refer to data that is
     // not durable.
     file.sync_data()?;
-    sync_folder(state)?;
+    sync_folder(state_dir)?;
     // After a failed sync, the page cache still returns data that never reached the disk. Evict the
     // cached pages, so that only durable data is read.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
-    inspect_files(state, file)
+    inspect_files(state_dir, file)
 }
 
 /// The second half of [`recover`]: saves the page table, and erases incomplete batches.
 pub(super) fn finish_recovery(
-    state: &Path,
+    state_dir: &Path,
     file: &File,
     inspection: Inspection<'_>,
 ) -> Result<PageTable, OpenFailure> {
@@ -59,34 +59,35 @@ pub(super) fn finish_recovery(
         pages,
         synced,
         stored,
-        has_lost_table,
+        is_table_invalid,
         log,
         end,
         batches_end,
         segment_offset,
         ..
     } = inspection;
-    if has_lost_table {
+    if is_table_invalid {
         // A replay that ends early would erase the rest of the log below.
-        if batches_end < segment_of(synced.position) {
+        if batches_end < segment_start(synced.position) {
             let reason = "the page table is invalid, and the log cannot be read up to its end";
             return Err(OpenFailure::Damaged(reason.to_owned()));
         }
-        tracing::warn!(target: LOG_TARGET, path = %state.display(), "the file `snap.*` is invalid, and is rebuilt from the log");
+        tracing::warn!(target: LOG_TARGET, path = %state_dir.display(), "the file `snap.*` is invalid, and is rebuilt from the log");
     }
     if batches_end < synced.position {
+        // Reset the recorded position to "unknown", because the log is about to end before it.
         let position = 0;
-        SyncedFile::open(state)?.write(SyncPoint { position, ..synced })?;
+        SyncedFile::open(state_dir)?.write(SyncPoint { position, ..synced })?;
     }
     if batches_end == 0 {
         // An interrupted first startup may have left a partial `conf` file.
-        if_exists(fs::remove_file(state.join("conf")))?;
+        if_exists(fs::remove_file(state_dir.join("conf")))?;
     } else if pages != stored {
         // Save the table before erasing later segments, because their headers identify the harmless
         // gaps.
-        pages.save(state, &file.metadata()?)?;
+        pages.save(state_dir, &file.metadata()?)?;
     }
-    pages.delete_others(state)?;
+    pages.delete_others(state_dir)?;
     if end > batches_end || log.segments.range(batches_end..).next().is_some() {
         for (_, offset) in log.segments.range(batches_end..).rev() {
             log.erase(*offset)?;
@@ -108,25 +109,25 @@ pub(super) struct Inspection<'a> {
     /// The page table as stored on disk.
     stored: PageTable,
     /// Whether the stored page table is empty or invalid.
-    has_lost_table: bool,
+    is_table_invalid: bool,
     log: Log<'a>,
     /// The position after the last valid message.
     end: u64,
     /// The position after the last complete batch, and the offset of its segment.
     batches_end: u64,
     segment_offset: Option<u64>,
-    /// The positions of the invalid messages that the replay has attributed to reuse.
+    /// The positions of invalid messages that were skipped because their segment seemed to be reused.
     skipped: Vec<u64>,
 }
 
 impl Inspection<'_> {
     /// Returns whether the page table was valid and the replay skipped no part of `segments`.
-    pub(super) fn covers(&self, segments: &[u64]) -> bool {
-        let replayed = segment_of(self.stored.end)..self.log.settled;
+    pub(super) fn has_intact_segments(&self, segments: &[u64]) -> bool {
+        let replayed = segment_start(self.stored.end)..self.log.stable_until;
         let is_missing =
             |segment: &u64| replayed.contains(segment) && !self.log.segments.contains_key(segment);
-        let is_in_segments = |position: &u64| segments.contains(&segment_of(*position));
-        !self.has_lost_table
+        let is_in_segments = |position: &u64| segments.contains(&segment_start(*position));
+        !self.is_table_invalid
             && !segments.iter().any(is_missing)
             && !self.skipped.iter().any(is_in_segments)
     }
@@ -134,51 +135,49 @@ impl Inspection<'_> {
 
 /// Replays the log in `file` without writing anything.
 pub(super) fn inspect_files<'a>(
-    state: &Path,
+    state_dir: &Path,
     file: &'a File,
 ) -> Result<Inspection<'a>, OpenFailure> {
     // The page table is only an index, so it can be rebuilt from the log.
-    let (stored, has_lost_table) = match PageTable::load(state) {
+    let (stored, is_table_invalid) = match PageTable::load(state_dir) {
         Err(OpenFailure::Damaged(_)) => (PageTable::default(), true),
         other => (other?, false),
     };
-    let synced = SyncPoint::load(state)?;
+    let synced = SyncPoint::load(state_dir)?;
     let from = match stored.active {
         Some(_) => stored.end,
         None => stored.end.next_multiple_of(SEGMENT),
     };
     let mut log = Log::scan(file, from)?;
-    if has_lost_table {
-        // sled erases any segment that its page table does not reference, even a recent one.
-        log.settled = log.settled.max(segment_of(synced.position));
+    if is_table_invalid {
+        // sled erases any segment that its page table does not reference, even a recent one, so a gap before the last synced segment is not the end of the log.
+        log.stable_until = log.stable_until.max(segment_start(synced.position));
     }
-    let end = log.walk(from.max(log.settled), |_, _| Ok(true))?.end;
+    let end = log.walk(from.max(log.stable_until), |_, _| Ok(true))?.end;
     if end < synced.position || end == 0 && synced.batches > 0 {
         let reason = "the log ends before the last acknowledged write";
         return Err(OpenFailure::Damaged(reason.to_owned()));
     }
     let mut pages = stored.clone();
-    let skipped = replay(state, &log, &mut pages, from, end)?;
-    // The replay skips invalid messages on the assumption that sled has reused their segment. sled
-    // never reuses a segment that still contains live pages, so an invalid message there has
-    // another cause.
-    let in_use = |position: &u64| {
+    let skipped = replay(state_dir, &log, &mut pages, from, end)?;
+    // The replay skips invalid messages on the assumption that sled has reused their segment. sled never reuses a segment that still contains live pages, so an invalid message there means either corruption or a torn write.
+    let is_in_live_segment = |position: &u64| {
         let mut parts = pages.all.iter().flat_map(Page::parts);
-        parts.any(|part| segment_of(part.location.position) == segment_of(*position))
+        parts.any(|part| segment_start(part.location.position) == segment_start(*position))
     };
-    if let Some(invalid) = skipped.iter().copied().find(in_use) {
-        // A power failure can leave gaps in data that was never acknowledged.
+    if let Some(invalid) = skipped.iter().copied().find(is_in_live_segment) {
+        // A power failure can tear only unacknowledged writes, in which case the log is replayed up to the invalid message. If that message may have been acknowledged, the store is corrupt.
         if !(1..=invalid).contains(&synced.position) {
             let reason = format!("the log has an invalid record at position {invalid}");
             return Err(OpenFailure::Damaged(reason));
         }
         pages = stored.clone();
-        replay(state, &log, &mut pages, from, invalid)?;
+        replay(state_dir, &log, &mut pages, from, invalid)?;
     }
     let batches_end = pages.end;
     let ends_inside_segment = !batches_end.is_multiple_of(SEGMENT);
     let segment_offset = if ends_inside_segment {
-        log.segments.get(&segment_of(batches_end)).copied()
+        log.segments.get(&segment_start(batches_end)).copied()
     } else {
         None
     };
@@ -190,7 +189,7 @@ pub(super) fn inspect_files<'a>(
     }
     let has_room_for_message = batches_end % SEGMENT + MAX_MESSAGE_HEADER < SEGMENT;
     // sled reads the whole last segment, including the part that the table covers.
-    let last_segment = segment_of(batches_end);
+    let last_segment = segment_start(batches_end);
     if ends_inside_segment && log.walk(last_segment, |_, _| Ok(true))?.end < batches_end {
         let reason = "the last segment of the log has an invalid record";
         return Err(OpenFailure::Damaged(reason.to_owned()));
@@ -208,7 +207,7 @@ pub(super) fn inspect_files<'a>(
         pages,
         synced,
         stored,
-        has_lost_table,
+        is_table_invalid,
         log,
         end,
         batches_end,
@@ -220,7 +219,7 @@ pub(super) fn inspect_files<'a>(
 /// Applies the complete batches between two positions. Returns the positions of invalid messages,
 /// after which the rest of a segment was skipped.
 pub(super) fn replay(
-    state: &Path,
+    state_dir: &Path,
     log: &Log<'_>,
     pages: &mut PageTable,
     from: u64,
@@ -238,7 +237,7 @@ pub(super) fn replay(
             return Ok(false);
         }
         // sled deletes a blob when its page is replaced.
-        let blob = |name: u64| state.join("blobs").join(name.to_string());
+        let blob = |name: u64| state_dir.join("blobs").join(name.to_string());
         let exists = match message.number() {
             Some(name) if kind::BLOB.contains(&message.kind) => blob(name).try_exists()?,
             _ => true,
@@ -267,11 +266,15 @@ impl TailBackup {
     const FILE: &str = "tail";
 
     /// Copies the last segment, if sled is going to read one.
-    pub(super) fn save(state: &Path, log: &File, pages: &PageTable) -> io::Result<Option<Self>> {
+    pub(super) fn save(
+        state_dir: &Path,
+        log: &File,
+        pages: &PageTable,
+    ) -> io::Result<Option<Self>> {
         let Some(offset) = pages.active else {
             return Ok(None);
         };
-        let path = state.join(Self::FILE);
+        let path = state_dir.join(Self::FILE);
         let mut bytes = vec![0; (pages.end % SEGMENT) as usize];
         log.read_exact_at(&mut bytes, offset)?;
         let mut stored = [&offset.to_le_bytes()[..], &bytes].concat();
@@ -284,8 +287,8 @@ impl TailBackup {
         }))
     }
 
-    pub(super) fn load(state: &Path) -> io::Result<Option<Self>> {
-        let path = state.join(Self::FILE);
+    pub(super) fn load(state_dir: &Path) -> io::Result<Option<Self>> {
+        let path = state_dir.join(Self::FILE);
         let stored = if_exists(read_whole(&path))?.unwrap_or_default();
         let Some((content, checksum)) = stored.split_last_chunk::<4>() else {
             return Ok(None);

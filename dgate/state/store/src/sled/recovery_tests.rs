@@ -249,7 +249,7 @@ fn reports_damage_in_the_middle_of_the_log_and_changes_nothing() {
         .unwrap()
         .last()
         .unwrap();
-    assert!(location.position < segments.settled);
+    assert!(location.position < segments.stable_until);
     log.write_all_at(b"damage", location.offset).unwrap();
     drop(log);
     let before = fs::read(dir.path().join("state/db")).unwrap();

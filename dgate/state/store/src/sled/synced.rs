@@ -28,8 +28,8 @@ pub(super) struct SyncPoint {
 }
 
 impl SyncPoint {
-    pub(super) fn load(state: &Path) -> io::Result<Self> {
-        let bytes = if_exists(read_whole(&state.join(FILE)))?.unwrap_or_default();
+    pub(super) fn load(state_dir: &Path) -> io::Result<Self> {
+        let bytes = if_exists(read_whole(&state_dir.join(FILE)))?.unwrap_or_default();
         let number = |at: usize| {
             let found = bytes.get(at..).and_then(<[u8]>::first_chunk);
             found.map_or(0, |found| u64::from_le_bytes(*found))
@@ -76,9 +76,9 @@ pub(super) struct SyncedFile {
 }
 
 impl SyncedFile {
-    pub(super) fn open(state: &Path) -> io::Result<Self> {
+    pub(super) fn open(state_dir: &Path) -> io::Result<Self> {
         Ok(Self {
-            file: open_or_create(&state.join(FILE))?,
+            file: open_or_create(&state_dir.join(FILE))?,
             is_first_write: AtomicBool::new(true),
         })
     }

@@ -2,10 +2,10 @@
 import { apiUrl, failure, parseJson, type Reply, sendJson, sleep, TransientError, tryParseJson } from "./api";
 import { dnsHook, isValue, quoted, TTL, type TxtRecord } from "./hook";
 
-const ADVICE =
+const AUTH_HINT =
   "HETZNER_API_TOKEN must be a token of the Hetzner Console with write access; keys of the old DNS Console do not work";
 /** Error codes indicating that another action is modifying the zone. */
-const BUSY = ["conflict", "locked"];
+const ZONE_BUSY_CODES = ["conflict", "locked"];
 const MAX_POLLS = 60;
 
 interface ApiError {
@@ -24,29 +24,31 @@ function request(method: string, path: string, body?: object): Promise<Reply> {
   return sendJson(method, url, { authorization: `Bearer ${process.env.HETZNER_API_TOKEN}` }, body);
 }
 
-function bodyOf<Body>(reply: Reply): Body {
+function parseResponse<Body>(reply: Reply): Body {
   if (reply.ok) return parseJson<Body>(reply);
   const cause = tryParseJson<{ error?: ApiError }>(reply)?.error;
-  const error = failure(reply, cause?.message, ADVICE);
-  throw BUSY.includes(cause?.code ?? "") ? new TransientError(error.message) : error;
+  const error = failure(reply, cause?.message, AUTH_HINT);
+  throw ZONE_BUSY_CODES.includes(cause?.code ?? "") ? new TransientError(error.message) : error;
 }
 
-const pathOf = ({ zoneId, relativeName }: TxtRecord) => `/zones/${zoneId}/rrsets/${relativeName}/TXT`;
+const recordSetPath = ({ zoneId, relativeName }: TxtRecord) => `/zones/${zoneId}/rrsets/${relativeName}/TXT`;
 
-async function valuesOf(record: TxtRecord): Promise<string[]> {
-  const reply = await request("GET", pathOf(record));
+async function fetchValues(record: TxtRecord): Promise<string[]> {
+  const reply = await request("GET", recordSetPath(record));
   if (reply.status === 404) return [];
-  const { rrset } = bodyOf<{ rrset: { records: { value: string }[] } }>(reply);
+  const { rrset } = parseResponse<{ rrset: { records: { value: string }[] } }>(reply);
   return rrset.records.map(({ value }) => value);
 }
 
 async function runAction(record: TxtRecord, command: string, ttl?: number): Promise<void> {
   const body = { ttl, records: [{ value: quoted(record.value) }] };
-  let { action } = bodyOf<{ action: Action }>(await request("POST", `${pathOf(record)}/actions/${command}`, body));
+  let { action } = parseResponse<{ action: Action }>(
+    await request("POST", `${recordSetPath(record)}/actions/${command}`, body),
+  );
   for (let polls = 0; action.status === "running"; polls++) {
     if (polls === MAX_POLLS) throw new Error(`the action ${command} did not finish within ${MAX_POLLS} s`);
     await sleep(1);
-    action = bodyOf<{ action: Action }>(await request("GET", `/actions/${action.id}`)).action;
+    action = parseResponse<{ action: Action }>(await request("GET", `/actions/${action.id}`)).action;
   }
   if (action.status === "error") throw new Error(`the action ${command} has failed: ${action.error?.message}`);
 }
@@ -56,18 +58,18 @@ export default dnsHook({
     const reply = await request("GET", `/zones/${name}`);
     // The API may reject a name with an underscore as invalid.
     if ([400, 404, 422].includes(reply.status)) return undefined;
-    return String(bodyOf<{ zone: { id: number } }>(reply).zone.id);
+    return String(parseResponse<{ zone: { id: number } }>(reply).zone.id);
   },
 
   async add(record) {
-    const values = await valuesOf(record);
+    const values = await fetchValues(record);
     if (values.some((value) => isValue(value, record.value))) return;
     // The API rejects a TTL that differs from the existing set's TTL.
     await runAction(record, "add_records", values.length === 0 ? TTL : undefined);
   },
 
   async remove(record) {
-    const values = await valuesOf(record);
+    const values = await fetchValues(record);
     if (values.some((value) => isValue(value, record.value))) await runAction(record, "remove_records");
   },
 });

@@ -229,7 +229,7 @@ impl Link {
     /// Sends a snapshot that covers the log at least up to `last`.
     pub(super) async fn snapshot(&self, vote: Ballot, last: Option<LogId<u64>>) -> CallResult {
         let next_index = last.map_or(0, |id| id.index + 1);
-        let transfer = self.holds().during_transfer(self.id, next_index);
+        let transfer = self.holds().retain_during_transfer(self.id, next_index);
         // Avoid writing a file for a follower that cannot accept it.
         let progress = self.progress(self.timeout()).await?;
         if progress.is_none_or(|progress| progress.busy) {
@@ -273,7 +273,7 @@ impl Link {
 
     async fn send_file(&self, vote: Ballot, file: &Arc<Spool>) -> CallResult {
         let size = file.size().map_err(local_file_error)?;
-        self.holds().set_snapshot(self.id, size);
+        self.holds().set_snapshot_size(self.id, size);
         let body = snapshot::body(vote, file).map_err(local_file_error)?;
         self.send("snapshot", body, |chunks| {
             self.wait_for_snapshot_stall(chunks)

@@ -1,6 +1,4 @@
-//! Compensates for a rollout candidate's cold cache. The candidate starts with no cached responses
-//! and has fewer clients to keep them fresh, so the guard estimates how the live version would
-//! perform at the same miss rate.
+//! Compensates for a cold response cache during a rollout (a canary release). The new version, the *candidate*, starts with no cached responses and has fewer clients to keep them fresh, so it appears slower than the live version. For a fair comparison, the *guard* (the automated canary analysis) estimates how the live version would perform at the candidate's miss rate.
 //!
 //! Comparing only cache misses would not work, because a warm cache has almost none, or misses only
 //! on a broken page.
@@ -10,7 +8,7 @@ use std::time::Duration;
 
 /// Estimates the live version's statistics at the candidate's miss rate. Returns `None` if the live
 /// miss rate is at least as high, or if no misses were sampled.
-pub(super) fn with_equal_misses(
+pub(super) fn estimate_at_equal_miss_rate(
     live: &Counts,
     candidate: &Counts,
     sample: &MissSample,
@@ -45,7 +43,7 @@ fn scale_latencies(sample: &Latencies, misses: f64) -> Latencies {
     }))
 }
 
-/// The inverse of [`Latencies::tail`].
+/// Builds a histogram from pairs of a latency and the number of requests at least that slow, slowest first. This is the inverse of [`Latencies::tail`].
 fn from_tail(tail: impl Iterator<Item = (f64, u64)>) -> Latencies {
     let mut latencies = Latencies::default();
     let mut slower = 0;
@@ -58,8 +56,7 @@ fn from_tail(tail: impl Iterator<Item = (f64, u64)>) -> Latencies {
     latencies
 }
 
-/// Estimates the number of failures per miss. The result is capped at 1, because a page that always
-/// fails is not representative.
+/// Estimates the number of failures per successful miss. If a fraction `p` of the attempts fails, each success is preceded by `p / (1 - p)` failures on average. The result is capped at 1, because a page that always fails is not representative.
 fn failures_per_miss(sample: &MissSample) -> f64 {
     let failing = upper_bound_ratio(sample.after_failure, sample.latency.total()).min(0.5);
     failing / (1.0 - failing)

@@ -70,7 +70,7 @@ fn passes(candidate: Candidate, live_failures: u64, older_nodes: usize) -> bool 
             end_condition: EndCondition::Evidence,
             warm_up: Duration::from_secs(1),
             baseline: &Baseline::new(),
-            questioned: &[],
+            reviewed_routes: &[],
         };
         match analysis.evaluate(&stage, &sum) {
             Verdict::Advance => return true,

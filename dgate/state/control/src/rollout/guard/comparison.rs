@@ -1,10 +1,9 @@
-//! Pairs a rollout candidate's statistics with the live version's, both per route and *pooled*
-//! (summed across routes).
+//! Pairs the statistics of a canary release's new version (the *candidate*) with the live version's, both per route and *pooled* (summed across routes). A release proceeds in *steps* with increasing traffic shares.
 //!
 //! Per-client statistics are keyed by *slot*, the bucket that a client is hashed to. *Evidence* is
 //! the negative natural logarithm of a p-value.
 
-use super::cold_cache::with_equal_misses;
+use super::cold_cache::estimate_at_equal_miss_rate;
 use super::evidence::{CERTAIN, LIKELY, Ranking};
 use dgate_model::rollout_stats::{Client, Counts, RolloutStats, RouteKey};
 use std::borrow::Cow;
@@ -35,6 +34,7 @@ pub(super) struct ComparedRoutes<'a> {
     is_estimated: bool,
 }
 
+/// The statistics of one rollout step, paired by route.
 pub(super) struct Comparison<'a> {
     pub(super) totals: &'a RolloutStats,
     pub(super) routes: Vec<ComparedRoutes<'a>>,
@@ -85,7 +85,8 @@ impl<'a> Comparison<'a> {
                 live.to_mut().add(earlier);
             }
             let sample = totals.live_misses.get(route);
-            let estimate = sample.and_then(|sample| with_equal_misses(&live, candidate, sample));
+            let estimate =
+                sample.and_then(|sample| estimate_at_equal_miss_rate(&live, candidate, sample));
             ComparedRoutes {
                 route,
                 routes: 1,
@@ -104,7 +105,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Pools the `includes` routes, which reveals a small regression spread over many routes.
+    /// Sums the routes selected by `includes`, which reveals a small regression spread over many routes.
     /// Returns `None` for fewer than two routes.
     ///
     /// The route with the greatest `weight` represents the pool. Merging per-client statistics is
@@ -164,9 +165,9 @@ impl<'a> Comparison<'a> {
         CERTAIN + (self.routes.len().max(1) as f64).ln()
     }
 
-    /// Returns whether the per-client ranking confirms a regression. A few clients cannot provide
-    /// much evidence, so it can suffice that all candidate clients are worse off, if the regression
-    /// `is_severe` or they did better in an earlier step.
+    /// Returns whether the per-client ranking confirms a regression.
+    ///
+    /// With few clients, the rank test cannot reach significance. It then suffices that every candidate client scores worse than every live client, provided that the regression is severe or the same clients did better in an earlier step.
     pub(super) fn clients_confirm(
         &self,
         subject: &ComparedRoutes<'_>,
@@ -179,12 +180,14 @@ impl<'a> Comparison<'a> {
             // Older releases report no per-client statistics.
             (None, _) => true,
             _ if ranking.evidence > self.required_evidence() => true,
-            _ if !ranking.separated || live.is_empty() => false,
+            _ if !ranking.all_worse_than_live || live.is_empty() => false,
             // A single client can only be compared with itself.
-            (Some(slot), None) => live.contains_key(slot) || ranking.worsened && is_severe,
+            (Some(slot), None) => {
+                live.contains_key(slot) || ranking.all_worse_than_before && is_severe
+            }
             _ => {
                 is_severe
-                    || ranking.worsened && self.interval_elapsed
+                    || ranking.all_worse_than_before && self.interval_elapsed
                     // A single route needs no correction for multiple comparisons, so about 98 %
                     // confidence suffices.
                     || self.routes.len() == 1 && ranking.evidence > LIKELY + 1.0
@@ -265,7 +268,7 @@ impl ComparedRoutes<'_> {
             let changed =
                 ranking(&|slot, now| Some(change(now, score(earlier.clients.get(slot)?)?)));
             combined_ranking.evidence = combined_ranking.evidence.max(changed.evidence);
-            combined_ranking.worsened = changed.separated;
+            combined_ranking.all_worse_than_before = changed.all_worse_than_live;
         }
         combined_ranking
     }

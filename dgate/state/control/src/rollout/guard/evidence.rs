@@ -70,9 +70,9 @@ pub(super) struct Ranking {
     /// two must be affected.
     pub(super) evidence: f64,
     /// Whether every candidate client is worse off than every live client.
-    pub(super) separated: bool,
+    pub(super) all_worse_than_live: bool,
     /// Whether every candidate client is worse off than it was on the live version.
-    pub(super) worsened: bool,
+    pub(super) all_worse_than_before: bool,
 }
 
 impl Ranking {
@@ -91,8 +91,8 @@ impl Ranking {
         let distribution = Hypergeometric::new(live.len(), candidate.len());
         let mut ranking = Self {
             evidence: 0.0,
-            separated: false,
-            worsened: false,
+            all_worse_than_live: false,
+            all_worse_than_before: false,
         };
         let mut cutoff = 0;
         let mut candidate_count = 0;
@@ -102,7 +102,8 @@ impl Ranking {
                 .iter()
                 .filter(|(_, is_candidate)| *is_candidate)
                 .count();
-            ranking.separated |= candidate_count == cutoff && candidate_count == candidate.len();
+            ranking.all_worse_than_live |=
+                candidate_count == cutoff && candidate_count == candidate.len();
             if candidate_count > 1 {
                 ranking.evidence = ranking
                     .evidence

@@ -46,7 +46,7 @@ pub(super) enum Confidence {
 
 /// A suspected or confirmed regression on a route.
 pub(super) struct Finding {
-    pub(super) level: Confidence,
+    pub(super) confidence: Confidence,
     /// Whether the finding applies even before the candidate reaches `min_requests`.
     pub(super) is_early: bool,
     pub(super) route: String,
@@ -64,7 +64,7 @@ enum Check {
 }
 
 /// Returns the strongest finding about errors or exceeded module limits.
-pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Finding> {
+pub(super) fn find_error_regression(guard: &Guard, comparison: &Comparison<'_>) -> Option<Finding> {
     let errors = guard.error_ratio.get().map(Check::Errors);
     let checks = [errors, guard.module_limits.get().map(Check::ModuleLimits)];
     let mut findings = Vec::new();
@@ -89,12 +89,12 @@ pub(super) fn failures(guard: &Guard, comparison: &Comparison<'_>) -> Option<Fin
     }
     findings
         .into_iter()
-        .max_by_key(|finding| (finding.level, finding.is_early))
+        .max_by_key(|finding| (finding.confidence, finding.is_early))
 }
 
 /// Returns the strongest finding about increased 4xx responses, ignoring the routes in
 /// `reviewed_routes`.
-pub(super) fn rejections(
+pub(super) fn find_4xx_regression(
     guard: &Guard,
     comparison: &Comparison<'_>,
     reviewed_routes: &[String],
@@ -111,15 +111,15 @@ pub(super) fn rejections(
         // A bug fix may turn a 500 into a 400, so the combined rate must also increase
         // significantly.
         let sum = Check::Unsuccessful.evaluate(subject, comparison)?;
-        finding.level = finding.level.min(sum.level);
+        finding.confidence = finding.confidence.min(sum.confidence);
         Some(finding)
     });
-    findings.max_by_key(|finding| finding.level)
+    findings.max_by_key(|finding| finding.confidence)
 }
 
 /// Describes an outage that comparing the versions would miss: most requests fail on both versions,
 /// or on the candidate as a whole.
-pub(super) fn outage(
+pub(super) fn describe_outage(
     guard: &Guard,
     comparison: &Comparison<'_>,
     only_if_both_fail: bool,
@@ -224,7 +224,7 @@ impl Check {
         let clients = self.test_clients(subject, &requests);
         let results = TestResults { requests, clients };
         Some(Finding {
-            level: results.confidence(subject, comparison)?,
+            confidence: results.confidence(subject, comparison)?,
             is_early: results.requests.allows_early_verdict(),
             route: subject.route.name.to_string(),
             reason: self.reason(subject),
@@ -415,7 +415,7 @@ impl TestResults {
             return Some(Confidence::Unrefuted);
         }
         let ranking = &self.clients.ranking;
-        (ranking.evidence > LIKELY || ranking.separated).then_some(Confidence::Likely)
+        (ranking.evidence > LIKELY || ranking.all_worse_than_live).then_some(Confidence::Likely)
     }
 
     /// Returns whether the client-level results are strong enough for a verdict.
@@ -436,7 +436,7 @@ impl TestResults {
     /// Returns whether the client ranking indicates a regression, even if too weakly for a verdict.
     fn clients_suggest(&self, subject: &ComparedRoutes<'_>) -> bool {
         let ranking = &self.clients.ranking;
-        let are_all_worse = ranking.separated && subject.live.requests > 0;
+        let are_all_worse = ranking.all_worse_than_live && subject.live.requests > 0;
         are_all_worse && !self.clients.failed_before || ranking.evidence > LIKELY + 1.0
     }
 

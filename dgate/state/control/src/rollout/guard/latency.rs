@@ -1,7 +1,8 @@
-//! Compares the latency of a rollout's candidate and live versions.
+//! Compares the latency of a canary release's new version (the *candidate*) with the live version's.
 //!
-//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up
-//! period per step. The rollout fails if the route is still too slow afterwards.
+//! A candidate starts cold, and any server can stall briefly, so a slow route gets one warm-up period per rollout step. The rollout fails if the route is still too slow afterwards.
+//!
+//! Routes are tested individually and *pooled* (summed). A test yields *evidence*, the negative natural logarithm of its p-value; `CERTAIN` is the threshold for 99.9 % confidence.
 
 use super::StepContext;
 use super::comparison::{ComparedRoutes, Comparison, MIN_SAMPLE};
@@ -25,7 +26,7 @@ struct WarmUp {
     /// The end of the warm-up, relative to the start of the step.
     until: Duration,
     /// The live and candidate statistics at the end of the warm-up.
-    cold: Option<[Counts; 2]>,
+    counts_at_end: Option<[Counts; 2]>,
 }
 
 pub(super) enum LatencyVerdict {
@@ -37,53 +38,54 @@ pub(super) enum LatencyVerdict {
 
 /// The allowed relative latency increase.
 #[derive(Clone, Copy)]
-struct Margin(Percent);
+struct LatencyTolerance(Percent);
 
 /// Describes a route that is too slow over the whole step, for the rollout's `waiting_for` field.
 pub(super) fn describe_slow_route(guard: &Guard, comparison: &Comparison<'_>) -> Option<String> {
-    let margin = Margin(guard.latency_p99.get()?);
+    let tolerance = LatencyTolerance(guard.latency_p99.get()?);
     let route = comparison
         .routes
         .iter()
-        .find(|subject| margin.is_slow(subject, comparison));
+        .find(|subject| tolerance.is_slow(subject, comparison));
     route
         .map(ToString::to_string)
-        .or_else(|| Some(margin.slow_pool(comparison)?.to_string()))
+        .or_else(|| Some(tolerance.slow_pool(comparison)?.to_string()))
 }
 
 impl WarmUps {
+    /// Starts a warm-up for each newly slow route, and retests the routes whose warm-up has ended using only the requests since then.
     pub(super) fn check(
         &mut self,
-        stage: &StepContext<'_>,
+        step: &StepContext<'_>,
         comparison: &Comparison<'_>,
     ) -> LatencyVerdict {
-        let Some(margin) = stage.guard.latency_p99.get().map(Margin) else {
+        let Some(tolerance) = step.guard.latency_p99.get().map(LatencyTolerance) else {
             return LatencyVerdict::Acceptable;
         };
         let totals = &comparison.totals.candidate;
         let started_requests =
             totals.latency.total() + totals.count(Fault::Error) + totals.count(Fault::ClientError);
         let mut latency_verdict = LatencyVerdict::Acceptable;
-        let pool = margin.slow_pool(comparison);
+        let pool = tolerance.slow_pool(comparison);
         let routes = comparison
             .routes
             .iter()
-            .filter(|subject| margin.is_slow(subject, comparison));
+            .filter(|subject| tolerance.is_slow(subject, comparison));
         for subject in routes.chain(&pool) {
             let live = &*subject.live;
             let candidate = &*subject.candidate;
             let key = (subject.routes == 1).then(|| subject.route.clone());
-            let recovery = self.0.entry(key).or_insert(WarmUp {
-                until: stage.elapsed + stage.warm_up,
-                cold: None,
+            let warm_up = self.0.entry(key).or_insert(WarmUp {
+                until: step.elapsed + step.warm_up,
+                counts_at_end: None,
             });
             let timed = candidate.latency.total();
-            if stage.elapsed >= recovery.until && timed >= MIN_SAMPLE {
-                recovery
-                    .cold
+            if step.elapsed >= warm_up.until && timed >= MIN_SAMPLE {
+                warm_up
+                    .counts_at_end
                     .get_or_insert_with(|| [live.clone(), candidate.clone()]);
             }
-            let Some([cold_live, cold_candidate]) = &recovery.cold else {
+            let Some([cold_live, cold_candidate]) = &warm_up.counts_at_end else {
                 latency_verdict = LatencyVerdict::Recovering;
                 continue;
             };
@@ -100,19 +102,19 @@ impl WarmUps {
             // The candidate counts as hanging if fewer than a quarter of its timed requests have
             // received a response.
             let hangs = timed >= EARLY_FAILURES && 4 * candidate.answered() < timed;
-            if (hangs || stage.has_enough_requests(started_requests))
-                && stage.elapsed >= recovery.until + stage.warm_up / 2
-                && margin.evidence(&warm.live.latency, &warm.candidate.latency) > CERTAIN
-                && (margin.clients_confirm(comparison, &warm, hangs)
+            if (hangs || step.has_enough_requests(started_requests))
+                && step.elapsed >= warm_up.until + step.warm_up / 2
+                && tolerance.evidence(&warm.live.latency, &warm.candidate.latency) > CERTAIN
+                && (tolerance.clients_confirm(comparison, &warm, hangs)
                     || hangs && comparison.has_few_clients())
             {
-                return LatencyVerdict::TooSlow(margin.reason(&warm));
+                return LatencyVerdict::TooSlow(tolerance.reason(&warm));
             }
             // An idle live version does not block the step, because its earlier requests were
             // substituted above.
             if warm.candidate.latency.total() < MIN_SAMPLE
                 || warm.live.latency.total() < MIN_SAMPLE
-                || stage.elapsed < recovery.until + stage.warm_up
+                || step.elapsed < warm_up.until + step.warm_up
             {
                 latency_verdict = LatencyVerdict::Recovering;
             }
@@ -121,7 +123,7 @@ impl WarmUps {
     }
 }
 
-impl Margin {
+impl LatencyTolerance {
     /// Returns the lowest live latency for which a candidate latency of `micros` is acceptable.
     fn live_equivalent(self, micros: f64) -> f64 {
         (micros / (1.0 + self.0.ratio())).min(micros - MIN_DIFFERENCE)
@@ -243,7 +245,7 @@ mod tests {
                     self.stats.record(&route, version, self.clients, &event);
                 }
             }
-            let stage = StepContext {
+            let step = StepContext {
                 guard: &Guard {
                     min_requests: 40,
                     ..Guard::default()
@@ -256,9 +258,9 @@ mod tests {
                 end_condition: EndCondition::Evidence,
                 warm_up: Duration::from_secs(1),
                 baseline: &Baseline::new(),
-                questioned: &[],
+                reviewed_routes: &[],
             };
-            self.analysis.evaluate(&stage, &self.stats)
+            self.analysis.evaluate(&step, &self.stats)
         }
 
         fn warmed_up() -> Self {

@@ -56,7 +56,7 @@ pub(super) struct StepContext<'a> {
     pub(super) warm_up: Duration,
     pub(super) baseline: &'a Baseline,
     /// The routes whose 4xx responses an operator has already reviewed.
-    pub(super) questioned: &'a [String],
+    pub(super) reviewed_routes: &'a [String],
 }
 
 /// The condition that ends a step.
@@ -77,7 +77,7 @@ pub(super) enum Verdict {
     Wait(Wait),
     Advance,
     /// Pause, so that an operator can review a route's increased 4xx responses.
-    Question {
+    PauseForReview {
         route: String,
         reason: String,
     },
@@ -123,7 +123,7 @@ impl RoundAnalysis {
     /// Evaluates the step's statistics, and decides how the rollout proceeds.
     pub(super) fn evaluate(&mut self, step: &StepContext<'_>, stats: &RolloutStats) -> Verdict {
         let comparison = step.compare(stats);
-        let failure = match faults::failures(step.guard, &comparison) {
+        let failure = match faults::find_error_regression(step.guard, &comparison) {
             Some(finding) if step.is_conclusive(&finding, stats) => {
                 return Verdict::Fail(finding.reason);
             }
@@ -133,13 +133,13 @@ impl RoundAnalysis {
         if let LatencyVerdict::TooSlow(reason) = latency_verdict {
             return Verdict::Fail(reason);
         }
-        let rejection = faults::rejections(step.guard, &comparison, step.questioned);
+        let rejection = faults::find_4xx_regression(step.guard, &comparison, step.reviewed_routes);
         let unmet_requirement = step.unmet_requirement(&comparison);
         if let Some(finding) = &rejection
             && step.needs_review(finding, stats, unmet_requirement.is_none())
         {
             let Finding { route, reason, .. } = finding;
-            return Verdict::Question {
+            return Verdict::PauseForReview {
                 route: route.clone(),
                 reason: format!("{reason}; if that is intended, resume the rollout"),
             };
@@ -152,7 +152,7 @@ impl RoundAnalysis {
         let within_extension = step.elapsed < since + step.interval.max(2 * step.warm_up);
         let mut findings = [failure, rejection].into_iter().flatten();
         let finding =
-            findings.find(|finding| within_extension || finding.level > Confidence::Likely);
+            findings.find(|finding| within_extension || finding.confidence > Confidence::Likely);
         let recovering = within_extension && matches!(latency_verdict, LatencyVerdict::Recovering);
         step.wait_for_evidence(&comparison, finding, recovering)
             .map_or(Verdict::Advance, Verdict::Wait)
@@ -162,13 +162,14 @@ impl RoundAnalysis {
 impl StepContext<'_> {
     /// Returns what the step is waiting for. This needs no `RoundAnalysis`, so any node can report
     /// it.
-    pub(super) fn waits_for(&self, stats: &RolloutStats) -> Option<Wait> {
+    pub(super) fn wait_reason(&self, stats: &RolloutStats) -> Option<Wait> {
         let comparison = self.compare(stats);
         self.unmet_requirement(&comparison).or_else(|| {
             self.wait_for_evidence(
                 &comparison,
-                faults::failures(self.guard, &comparison)
-                    .or_else(|| faults::rejections(self.guard, &comparison, self.questioned)),
+                faults::find_error_regression(self.guard, &comparison).or_else(|| {
+                    faults::find_4xx_regression(self.guard, &comparison, self.reviewed_routes)
+                }),
                 true,
             )
         })
@@ -180,7 +181,7 @@ impl StepContext<'_> {
 
     /// Returns whether a finding is certain and based on enough requests.
     fn is_conclusive(&self, finding: &Finding, stats: &RolloutStats) -> bool {
-        finding.level == Confidence::Certain
+        finding.confidence == Confidence::Certain
             && (finding.is_early || self.has_enough_requests(stats.candidate.requests))
     }
 
@@ -190,7 +191,7 @@ impl StepContext<'_> {
         if self.end_condition == EndCondition::Resume {
             return false;
         }
-        let blocks_step = finding.level == Confidence::Unrefuted
+        let blocks_step = finding.confidence == Confidence::Unrefuted
             && could_end
             && self.end_condition == EndCondition::Evidence;
         blocks_step || self.is_conclusive(finding, stats)
@@ -221,7 +222,7 @@ impl StepContext<'_> {
             EndCondition::Interval | EndCondition::Evidence => {}
         }
         let by_time = self.end_condition == EndCondition::Interval;
-        if let Some(outage) = faults::outage(self.guard, comparison, by_time) {
+        if let Some(outage) = faults::describe_outage(self.guard, comparison, by_time) {
             return wait("success", format!("successful responses: {outage}"));
         }
         let RolloutStats {

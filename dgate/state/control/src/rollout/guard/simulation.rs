@@ -243,7 +243,7 @@ fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> Rollou
                 end_condition: EndCondition::new(share, Some(&share) == STEPS.last()),
                 warm_up: warm_up(INTERVAL, true),
                 baseline: &baseline,
-                questioned: &[],
+                reviewed_routes: &[],
             };
             match analysis.evaluate(&stage, &stats) {
                 Verdict::Wait(_) => {}
@@ -251,7 +251,7 @@ fn roll_out(model: TrafficModel, change: Change, seed: u64, tick: u64) -> Rollou
                     baseline = next_baseline(&stats, &baseline);
                     continue 'steps;
                 }
-                Verdict::Question { .. } => return RolloutOutcome::Waiting,
+                Verdict::PauseForReview { .. } => return RolloutOutcome::Waiting,
                 Verdict::Fail(_) => return RolloutOutcome::RolledBack,
             }
         }
