@@ -1,4 +1,5 @@
-//! The state of the symbolic execution of an nginx `server` block.
+//! The state of the symbolic execution of an nginx `server` block: the importer runs the directives
+//! on a set of requests at once, and splits the set at each condition.
 
 use super::expression::Expression;
 use super::hosts::Host;
@@ -50,6 +51,7 @@ pub(super) struct SymbolicRequest<'a> {
     pub(super) http: &'a HttpContext<'a>,
     pub(super) server: &'a Server<'a>,
     pub(super) locations: &'a [LocationEntry<'a>],
+    /// The match conditions that these requests satisfy.
     pub(super) selection: Selection,
     pub(super) scope: Scope<'a>,
     /// The current location, or `None` before one is selected.
@@ -61,6 +63,7 @@ pub(super) struct SymbolicRequest<'a> {
     /// Assigned variables. Unknown values are `None`.
     pub(super) variables: BTreeMap<String, Option<Template>>,
     pub(super) captures: Captures,
+    /// The current value of `$uri`.
     pub(super) path: Template,
     pub(super) query: Template,
     /// Whether `$uri` includes the query, as it does after `rewrite ^ $request_uri`.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 const RAFT: &str = "Raft settings do not carry over: see `cluster`";
 const DEPTH: &str = "X-Forwarded-For is accepted only from `proxy.trusted_proxies`; until then, allow lists see the address of the load balancer";
 
+/// Maps each old field, by dotted path, to the rule that translates it.
 #[rustfmt::skip]
 const SETTINGS: &Table = &[
     ("version", Ignored), ("tags", To("node.tags")),
@@ -46,7 +47,7 @@ const SETTINGS: &Table = &[
 ];
 
 /// Substrings that occur only in version 2 configurations.
-const VERSION_2_SPELLINGS: [&str; 8] = [
+const VERSION_2_MARKERS: [&str; 8] = [
     "/:",
     "payloadFile\"",
     "payloadRaw\"",
@@ -57,16 +58,16 @@ const VERSION_2_SPELLINGS: [&str; 8] = [
     "/**\"",
 ];
 
-/// Translates a file. If `origin` is `None`, the version is detected from the contents.
+/// Translates a file. If `old_version` is `None`, the version is detected from the contents.
 pub(crate) fn file(
     old: &Value,
-    origin: Option<OldVersion>,
+    old_version: Option<OldVersion>,
     notes: &mut Notes,
 ) -> Result<Value, String> {
     if !old.is_object() {
         return Err("a configuration must be a map of fields".into());
     }
-    let origin = origin.unwrap_or_else(|| detect_version(old, notes));
+    let old_version = old_version.unwrap_or_else(|| detect_version(old, notes));
     let mut new = translate(old, &[SETTINGS], "", notes);
     // Fields that need more than a rename are stored under temporary names that start with `_`.
     let mut take_temporary = |name| take(&mut new, name).unwrap_or_default();
@@ -98,13 +99,13 @@ pub(crate) fn file(
     set_at_path(
         &mut new,
         "proxy.listen",
-        address(&proxy["host"], "0.0.0.0", &proxy["port"], 80),
+        listen_address(&proxy["host"], "0.0.0.0", &proxy["port"], 80),
     );
     if !proxy["tls"].is_null() || !new["proxy"]["tls"].is_null() {
         set_at_path(
             &mut new,
             "proxy.tls.listen",
-            address(&proxy["host"], "0.0.0.0", &proxy["tls"], 443),
+            listen_address(&proxy["host"], "0.0.0.0", &proxy["tls"], 443),
         );
     }
     if !allow.is_null() {
@@ -115,24 +116,24 @@ pub(crate) fn file(
         );
     }
     note_transport(&transport, notes);
-    if origin == OldVersion::Two && old_admin["host"].is_null() {
+    if old_version == OldVersion::Two && old_admin["host"].is_null() {
         old_admin["host"] = "0.0.0.0".into();
     }
-    admin(&mut new, &old_admin, old["admin"].is_object(), notes)?;
+    translate_admin(&mut new, &old_admin, old["admin"].is_object(), notes)?;
 
     if !resources.is_null() && !resources.is_object() {
         return Err("proxy.init_resources must be a map of lists".into());
     }
     note_unknown_kinds(&resources, notes);
     // Version 2 tried routes in database order, which was random with in-memory storage.
-    if origin == OldVersion::Two
+    if old_version == OldVersion::Two
         && storage == "file"
         && let Some(routes) = resources.get_mut("routes").and_then(Value::as_array_mut)
     {
         routes.sort_by_key(|route| text(&route["name"]));
     }
-    let mut resources = bundle(&resources, origin, one_or_many(&hosts), notes)?;
-    redirects(&mut resources, one_or_many(&redirect), notes);
+    let mut resources = bundle(&resources, old_version, one_or_many(&hosts), notes)?;
+    apply_https_redirects(&mut resources, one_or_many(&redirect), notes);
     if resources != json!({}) {
         new["resources"] = resources;
     }
@@ -185,7 +186,7 @@ fn detect_version(old: &Value, notes: &mut Notes) -> OldVersion {
     let all = json!([lists["routes"], lists["services"], modules]).to_string();
     if old["version"].is_null()
         || !old["cluster"].is_null()
-        || VERSION_2_SPELLINGS.iter().any(|field| all.contains(field))
+        || VERSION_2_MARKERS.iter().any(|field| all.contains(field))
     {
         if all.contains("/*\"") {
             notes.access("paths", "the file was read as version 2, where `*` is one segment: use --from dgate1 if it is everything below");
@@ -200,7 +201,12 @@ fn detect_version(old: &Value, notes: &mut Notes) -> OldVersion {
 
 /// Configures the Admin API's address and authentication. The API is disabled if it was disabled
 /// before or its authentication cannot be translated.
-fn admin(new: &mut Value, old: &Value, exists: bool, notes: &mut Notes) -> Result<(), String> {
+fn translate_admin(
+    new: &mut Value,
+    old: &Value,
+    exists: bool,
+    notes: &mut Notes,
+) -> Result<(), String> {
     let configured = ["basic", "key", "jwt"]
         .into_iter()
         .find(|method| !old[*method].is_null());
@@ -229,7 +235,7 @@ fn admin(new: &mut Value, old: &Value, exists: bool, notes: &mut Notes) -> Resul
         "basic" if !credentials.is_empty() => {
             let users: Result<Vec<_>, _> = (1..)
                 .zip(credentials)
-                .map(|(number, old)| user(number, old, notes))
+                .map(|(number, old)| translate_user(number, old, notes))
                 .collect();
             set_at_path(new, "admin.auth", json!({"type": "basic", "users": users?}));
         }
@@ -262,11 +268,16 @@ fn admin(new: &mut Value, old: &Value, exists: bool, notes: &mut Notes) -> Resul
         );
         port = &old["tls"];
     }
-    set_at_path(new, "admin.listen", address(host, "127.0.0.1", port, 9080));
+    set_at_path(
+        new,
+        "admin.listen",
+        listen_address(host, "127.0.0.1", port, 9080),
+    );
     Ok(())
 }
 
-fn user(number: usize, old: &Value, notes: &mut Notes) -> Result<Value, String> {
+/// Translates an Admin API user and hashes the password. `number` starts at 1.
+fn translate_user(number: usize, old: &Value, notes: &mut Notes) -> Result<Value, String> {
     const USER: &Table = &[
         ("username", With("username", |name| text(name).into())),
         ("password", To("_password")),
@@ -289,7 +300,7 @@ fn user(number: usize, old: &Value, notes: &mut Notes) -> Result<Value, String> 
 }
 
 /// Moves `redirect_https` to the domains whose patterns it lists.
-fn redirects(resources: &mut Value, hosts: &[Value], notes: &mut Notes) {
+fn apply_https_redirects(resources: &mut Value, hosts: &[Value], notes: &mut Notes) {
     let mut unmatched = hosts.to_vec();
     for domain in resources
         .get_mut("domains")
@@ -331,7 +342,7 @@ fn note_commands(new: &Value, at: &str, notes: &mut Notes) {
     }
 }
 
-fn address(host: &Value, default_host: &str, port: &Value, default_port: u16) -> Value {
+fn listen_address(host: &Value, default_host: &str, port: &Value, default_port: u16) -> Value {
     let host = host.as_str().unwrap_or(default_host);
     let port = if port.is_null() {
         default_port.to_string()
