@@ -35,19 +35,20 @@ pub fn find(authorization: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
     }
 }
 
-/// The error response for a rejected token.
+/// Builds the error for a failed verification: 401 with a `WWW-Authenticate` challenge if the token is invalid, or an error with `Retry-After` if the key set is unavailable.
 pub fn refused(reason: impl Into<Refused>) -> Error {
     refused_with(&CHALLENGE, reason)
 }
 
 /// Like [`refused`], but appends the reason to a custom `WWW-Authenticate` challenge.
-pub fn refused_with(start: &HeaderValue, reason: impl Into<Refused>) -> Error {
+pub fn refused_with(base_challenge: &HeaderValue, reason: impl Into<Refused>) -> Error {
     match reason.into() {
         Refused::Rejected(rejected) => {
             let text = rejected.text();
             let reason = format!(", error=\"invalid_token\", error_description=\"{text}\"");
-            let challenge = [start.as_bytes(), reason.as_bytes()].concat();
-            let challenge = HeaderValue::try_from(challenge).unwrap_or_else(|_| start.clone());
+            let challenge = [base_challenge.as_bytes(), reason.as_bytes()].concat();
+            let challenge =
+                HeaderValue::try_from(challenge).unwrap_or_else(|_| base_challenge.clone());
             refusal(&challenge).with_detail(text)
         }
         Refused::Unavailable => {

@@ -55,7 +55,7 @@ struct KeySetState {
     url: Uri,
     headers: HeaderMap,
     /// The URL for the log, without the query, which may contain a secret.
-    name: String,
+    log_url: String,
     /// The namespace for the log.
     namespace: OnceLock<String>,
     outage: OnceLock<ConditionFlag>,
@@ -64,7 +64,7 @@ struct KeySetState {
     cached: ArcSwapOption<CachedSet>,
     last_fetch: Mutex<LastFetch>,
     /// Notifies waiting requests when a fetch completes.
-    ended: watch::Sender<()>,
+    fetch_completed: watch::Sender<()>,
 }
 
 #[derive(Clone)]
@@ -72,7 +72,7 @@ struct CachedSet {
     keys: Arc<KeySet>,
     /// The raw JWKS document. If a refresh returns the same bytes, the keys are reused so that
     /// cached signatures remain valid.
-    text: Bytes,
+    document: Bytes,
     fetched_at: Instant,
     /// When a refresh last failed, if any has failed since `fetched_at`.
     failed_at: Option<Instant>,
@@ -91,7 +91,7 @@ impl LastFetch {
         self.task.as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    fn may_begin(&self, refresh: Refresh) -> bool {
+    fn may_start(&self, refresh: Refresh) -> bool {
         self.started_at
             .is_none_or(|at| at.elapsed() >= refresh.apart)
     }
@@ -115,14 +115,14 @@ impl RemoteKeySet {
             client: client.map_err(|error| error.to_string())?,
             url: uri.clone(),
             headers,
-            name: format!("{}{}", url.origin(), uri.path()),
+            log_url: format!("{}{}", url.origin(), uri.path()),
             namespace: OnceLock::new(),
             outage: OnceLock::new(),
             algorithms,
             refresh,
             cached: ArcSwapOption::empty(),
             last_fetch: Mutex::default(),
-            ended: watch::Sender::new(()),
+            fetch_completed: watch::Sender::new(()),
         })))
     }
 
@@ -173,7 +173,7 @@ impl RemoteKeySet {
     /// Whether a fetch is running or can start now.
     pub(super) fn may_fetch(&self) -> bool {
         let last_fetch = self.0.last_fetch.lock();
-        last_fetch.is_running() || last_fetch.may_begin(self.0.refresh)
+        last_fetch.is_running() || last_fetch.may_start(self.0.refresh)
     }
 
     /// Fetches the set again, unless the last fetch was too recent, and finds the key.
@@ -184,9 +184,9 @@ impl RemoteKeySet {
     ) -> Result<Arc<Key>, Refused> {
         let shared = &self.0;
         let requested_at = Instant::now();
-        if let Some(mut ended) = shared.fetch() {
+        if let Some(mut fetch_completed) = shared.fetch() {
             // On timeout, fall back to the cached set.
-            let _ = tokio::time::timeout(TIMEOUT, ended.changed()).await;
+            let _ = tokio::time::timeout(TIMEOUT, fetch_completed.changed()).await;
         }
         // While the issuer is unavailable, the old keys stay in use.
         let cached = shared.cached.load();
@@ -220,42 +220,42 @@ impl KeySetState {
         let condition = Condition::warning("jwks_unavailable", "a JWT key set cannot be fetched");
         flag.raise_for(
             OUTAGE_REPORT_TIME,
-            condition.with_detail(format!("{}: {error}", self.name)),
+            condition.with_detail(format!("{}: {error}", self.log_url)),
         );
     }
 
     /// Starts a fetch in the background. If another request holds the lock, that request starts it.
     fn refresh(self: &Arc<Self>) {
         if let Some(mut last_fetch) = self.last_fetch.try_lock() {
-            drop(self.begin(&mut last_fetch));
+            drop(self.start_fetch(&mut last_fetch));
         }
     }
 
     /// Starts a fetch unless one is running. Returns `None` if the last one was too recent.
     fn fetch(self: &Arc<Self>) -> Option<watch::Receiver<()>> {
-        self.begin(&mut self.last_fetch.lock())
+        self.start_fetch(&mut self.last_fetch.lock())
     }
 
     /// Spawns the fetch as a separate task, because the request that started it may be cancelled
     /// while others wait.
-    fn begin(self: &Arc<Self>, last_fetch: &mut LastFetch) -> Option<watch::Receiver<()>> {
+    fn start_fetch(self: &Arc<Self>, last_fetch: &mut LastFetch) -> Option<watch::Receiver<()>> {
         if last_fetch.is_running() {
-            return Some(self.ended.subscribe());
+            return Some(self.fetch_completed.subscribe());
         }
-        if !last_fetch.may_begin(self.refresh) {
+        if !last_fetch.may_start(self.refresh) {
             return None;
         }
-        let receiver = self.ended.subscribe();
+        let receiver = self.fetch_completed.subscribe();
         last_fetch.started_at = Some(Instant::now());
         let shared = self.clone();
         let task = tokio::spawn(async move {
             let namespace = shared.namespace.get().map(String::as_str);
-            let jwks_uri = &*shared.name;
+            let jwks_uri = &*shared.log_url;
             let downloaded = shared.download().await;
             shared.last_fetch.lock().error = downloaded.as_ref().err().cloned();
             shared.report_outage(downloaded.as_ref().err());
             match downloaded {
-                Ok((text, keys)) => {
+                Ok((document, keys)) => {
                     match keys.len() {
                         0 => tracing::warn!(
                             namespace,
@@ -266,7 +266,7 @@ impl KeySetState {
                     }
                     let cached = CachedSet {
                         keys,
-                        text,
+                        document,
                         fetched_at: Instant::now(),
                         failed_at: None,
                     };
@@ -285,7 +285,7 @@ impl KeySetState {
             // the notification.
             let mut last_fetch = shared.last_fetch.lock();
             last_fetch.task = None;
-            shared.ended.send_replace(());
+            shared.fetch_completed.send_replace(());
         });
         last_fetch.task = Some(task.abort_handle());
         Some(receiver)
@@ -302,9 +302,9 @@ impl KeySetState {
         if head.status != StatusCode::OK {
             return Err(format!("status {}", head.status));
         }
-        let body = decompressed(&head.headers, body)?;
+        let body = decompress(&head.headers, body)?;
         let keys = match &*self.cached.load() {
-            Some(cached) if cached.text == body => cached.keys.clone(),
+            Some(cached) if cached.document == body => cached.keys.clone(),
             _ => Arc::new(KeySet::parse(&body, &self.algorithms)?),
         };
         Ok((body, keys))
@@ -312,7 +312,7 @@ impl KeySetState {
 }
 
 /// Decompresses a key set. Object stores serve files as uploaded, regardless of `Accept-Encoding`.
-fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
+fn decompress(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
     let Some(coding) = headers.get(header::CONTENT_ENCODING) else {
         return Ok(body);
     };
@@ -322,9 +322,9 @@ fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
         b"deflate" => &mut ZlibDecoder::new(&*body),
         _ => return Err(format!("unsupported Content-Encoding {coding:?}")),
     };
-    let mut text = Vec::new();
-    match decoder.take(MAX_SIZE as u64 + 1).read_to_end(&mut text) {
-        Ok(..=MAX_SIZE) => Ok(text.into()),
+    let mut document = Vec::new();
+    match decoder.take(MAX_SIZE as u64 + 1).read_to_end(&mut document) {
+        Ok(..=MAX_SIZE) => Ok(document.into()),
         Ok(_) => Err(format!(
             "the response is larger than {} KiB",
             MAX_SIZE / 1024

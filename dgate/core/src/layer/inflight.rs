@@ -84,7 +84,7 @@ impl Inflight {
         }
     }
 
-    /// Makes this limit a rollout candidate that shares its slots with `live`.
+    /// Shares the slots of `live`, so that the old and new versions of a service count against one limit during a rollout.
     pub(crate) fn sharing_with(self, live: &Self) -> Self {
         Self {
             allowance: self.allowance.sharing_with(&live.allowance),
@@ -126,8 +126,7 @@ impl Inflight {
         })
     }
 
-    /// Like [`Self::enter`], but also records the queue time. A shadow request takes no slot, and
-    /// is discarded if none is free.
+    /// Like [`Self::enter`], but also records the queue time. A shadow request (a copy whose response the client never sees) takes no slot, and is discarded if none is free.
     pub(crate) async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
         let limits = self.allowance.limits_for(|| ctx.is_candidate());
         if ctx.is_shadow() {
@@ -145,13 +144,13 @@ impl Inflight {
             ctx,
             since: Instant::now(),
         };
-        let timing = ctx.start_span("queue", "max_inflight");
+        let span_guard = ctx.start_span("queue", "max_inflight");
         let permit = self.enter_with_limits(limits).await;
-        if let Some(mut timing) = timing {
+        if let Some(mut span_guard) = span_guard {
             if let Err(error) = &permit {
-                timing.fail(error.kind(), error);
+                span_guard.fail(error.kind(), error);
             }
-            timing.end();
+            span_guard.end();
         }
         permit.map(Some)
     }

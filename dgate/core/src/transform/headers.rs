@@ -135,7 +135,7 @@ impl HeaderOperations {
         headers: &mut HeaderMap,
         is_not_modified: bool,
     ) {
-        self.change(ctx, headers);
+        self.apply_overwrites(ctx, headers);
         let may_add = |name: &HeaderName| !is_not_modified || *name == header::SET_COOKIE;
         for (name, text) in self.0.add.iter().filter(|(name, _)| may_add(name)) {
             if let header::Entry::Vacant(absent) = headers.entry(name)
@@ -174,7 +174,7 @@ impl HeaderOperations {
 
     /// Applies `remove`, `rename`, `replace` and `set`. These are also valid for a 304, because
     /// they do not depend on the headers that it omits.
-    fn change(&self, ctx: Option<&Exchange>, headers: &mut HeaderMap) {
+    fn apply_overwrites(&self, ctx: Option<&Exchange>, headers: &mut HeaderMap) {
         for name in &self.0.remove {
             headers.remove(name);
         }

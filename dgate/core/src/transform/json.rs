@@ -17,35 +17,35 @@ use std::collections::BTreeMap;
 const MAX_NESTED_LISTS: usize = 32;
 
 /// The unescaped segments of a JSON pointer.
-type Steps = Vec<String>;
+type Segments = Vec<String>;
 
 /// Validated operations on a JSON document.
 #[derive(Clone, Debug, Default)]
 pub struct JsonOperations {
-    operations: ParsedOperations<Steps, Box<RawValue>>,
+    operations: ParsedOperations<Segments, Box<RawValue>>,
     /// Whether to prevent an untrusted sender from evading `set`.
     enforces_set: bool,
 }
 
-fn parse_pointer(pointer: &str) -> Result<Steps, String> {
+fn parse_pointer(pointer: &str) -> Result<Segments, String> {
     let invalid = || {
         format!(
             "invalid JSON pointer `{pointer}`: expected `/field` or `/field/0/inner` (RFC 6901)"
         )
     };
     let path = pointer.strip_prefix('/').ok_or_else(invalid)?;
-    let mut steps = Vec::new();
-    for step in path.split('/') {
-        let mut after_tildes = step.split('~').skip(1);
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        let mut after_tildes = segment.split('~').skip(1);
         if !after_tildes.all(|rest| rest.starts_with(['0', '1'])) {
             return Err(invalid());
         }
-        steps.push(step.replace("~1", "/").replace("~0", "~"));
+        segments.push(segment.replace("~1", "/").replace("~0", "~"));
     }
-    Ok(steps)
+    Ok(segments)
 }
 
-fn parse_value(value: &Value, _: &Steps, _: &str) -> Result<Box<RawValue>, String> {
+fn parse_value(value: &Value, _: &Segments, _: &str) -> Result<Box<RawValue>, String> {
     to_raw_value(value).map_err(|error| error.to_string())
 }
 
@@ -90,15 +90,14 @@ impl JsonOperations {
     }
 
     /// Applies all operations: remove, rename, replace, set, add, append. The entries of a map run
-    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, a
-    /// step that is not an index applies to every item of a list.
+    /// in the order of their pointers, but `rename` reads all its sources first. In `remove`, a pointer segment that is not an index applies to every item of a list.
     ///
     /// # Errors
     /// The document is not valid JSON.
     pub fn apply(&self, document: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
         let mut root = Node::Raw(serde_json::from_slice(document)?);
-        for steps in &self.operations.remove {
-            root.remove(steps, 0)?;
+        for segments in &self.operations.remove {
+            root.remove(segments, 0)?;
         }
         root.close_gaps();
         if !self.operations.rename.is_empty() {
@@ -106,32 +105,32 @@ impl JsonOperations {
         }
         if self.enforces_set && !self.operations.set.is_empty() {
             let configured_paths = self.written_paths();
-            for (steps, _) in &self.operations.set {
-                root.remove_other_cases(steps, &configured_paths);
+            for (segments, _) in &self.operations.set {
+                root.remove_case_variants(segments, &configured_paths);
             }
         }
-        for (steps, value) in &self.operations.replace {
-            if let Some(node) = root.find(steps) {
+        for (segments, value) in &self.operations.replace {
+            if let Some(node) = root.find(segments) {
                 *node = Node::Raw(value.clone());
             }
         }
-        for (steps, value) in &self.operations.set {
-            let is_set = root.set_at_path(steps, Node::Raw(value.clone()));
+        for (segments, value) in &self.operations.set {
+            let is_set = root.set_at_path(segments, Node::Raw(value.clone()));
             if self.enforces_set && !is_set {
-                return Err(cannot_set(steps));
+                return Err(cannot_set(segments));
             }
         }
-        for (steps, value) in &self.operations.add {
-            if root.find(steps).is_none() {
-                root.set_at_path(steps, Node::Raw(value.clone()));
+        for (segments, value) in &self.operations.add {
+            if root.find(segments).is_none() {
+                root.set_at_path(segments, Node::Raw(value.clone()));
             }
         }
-        for (steps, value) in &self.operations.append {
+        for (segments, value) in &self.operations.append {
             let value = Node::Raw(value.clone());
-            match root.find(steps) {
+            match root.find(segments) {
                 Some(node) => node.append(value),
                 None => {
-                    root.set_at_path(steps, Node::Array(vec![value]));
+                    root.set_at_path(segments, Node::Array(vec![value]));
                 }
             }
         }
@@ -149,7 +148,7 @@ impl JsonOperations {
             .map(|(from, _)| root.take(from))
             .collect();
         sources.reverse();
-        let mut written: Vec<&Steps> = Vec::new();
+        let mut written: Vec<&Segments> = Vec::new();
         for ((from, to), source) in renames.iter().zip(sources) {
             let Some(node) = source.or_else(|| root.take(from)) else {
                 continue;
@@ -174,14 +173,17 @@ impl JsonOperations {
     fn written_paths(&self) -> Vec<&[String]> {
         let all = &self.operations;
         let with_values = [&all.replace, &all.set, &all.add, &all.append];
-        let paths = with_values.into_iter().flatten().map(|(steps, _)| steps);
+        let paths = with_values
+            .into_iter()
+            .flatten()
+            .map(|(segments, _)| segments);
         let rename_targets = all.rename.iter().map(|(_, to)| to);
         paths.chain(rename_targets).map(Vec::as_slice).collect()
     }
 }
 
-fn cannot_set(steps: &[String]) -> serde_json::Error {
-    let path = steps.join("/");
+fn cannot_set(segments: &[String]) -> serde_json::Error {
+    let path = segments.join("/");
     serde_json::Error::custom(format!(
         "`/{path}` cannot be set, because a value on its path is not an object, or is a list without that item"
     ))
@@ -194,10 +196,10 @@ fn is_same_ignoring_case(one: &str, other: &str) -> bool {
     one.chars().flat_map(fold).eq(other.chars().flat_map(fold))
 }
 
-/// The remaining steps of the paths that begin with `step`.
-fn paths_below<'p>(paths: &[&'p [String]], step: &str) -> Vec<&'p [String]> {
+/// Returns the remaining segments of the paths that begin with `segment`.
+fn paths_below<'p>(paths: &[&'p [String]], segment: &str) -> Vec<&'p [String]> {
     let split = paths.iter().copied().filter_map(<[String]>::split_first);
-    let below = split.filter(|(first, _)| first.as_str() == step);
+    let below = split.filter(|(first, _)| first.as_str() == segment);
     below.map(|(_, rest)| rest).collect()
 }
 
@@ -215,12 +217,12 @@ enum Node {
 }
 
 impl Node {
-    /// Parses an object or array.
-    fn open(&mut self) {
+    /// Parses one level of a raw object or array in place, leaving its children raw.
+    fn parse_shallow(&mut self) {
         let Self::Raw(raw) = self else { return };
         // Raw parts were checked when the document was parsed. Values other than objects and arrays
         // stay raw.
-        let opened = match raw.get().as_bytes().first() {
+        let parsed = match raw.get().as_bytes().first() {
             Some(b'{') => serde_json::from_str::<IndexMap<String, Box<RawValue>>>(raw.get())
                 .map(|map| map.into_iter().map(|(k, v)| (k, Self::Raw(v))).collect())
                 .map(Self::Object)
@@ -230,30 +232,30 @@ impl Node {
                 .ok(),
             _ => return,
         };
-        *self = opened.unwrap_or(Self::Unreadable);
+        *self = parsed.unwrap_or(Self::Unreadable);
     }
 
-    fn find(&mut self, steps: &[String]) -> Option<&mut Self> {
+    fn find(&mut self, segments: &[String]) -> Option<&mut Self> {
         let mut node = self;
-        for step in steps {
-            node.open();
+        for segment in segments {
+            node.parse_shallow();
             node = match node {
-                Self::Object(fields) => fields.get_mut(step)?,
-                Self::Array(items) => items.get_mut(index(step)?)?,
+                Self::Object(fields) => fields.get_mut(segment)?,
+                Self::Array(items) => items.get_mut(parse_index(segment)?)?,
                 Self::Raw(_) | Self::Unreadable | Self::Gap => return None,
             };
         }
         Some(node)
     }
 
-    fn take(&mut self, steps: &[String]) -> Option<Self> {
-        let (last, parent_steps) = steps.split_last()?;
-        let parent = self.find(parent_steps)?;
-        parent.open();
+    fn take(&mut self, segments: &[String]) -> Option<Self> {
+        let (last, parent_segments) = segments.split_last()?;
+        let parent = self.find(parent_segments)?;
+        parent.parse_shallow();
         match parent {
             Self::Object(fields) => fields.shift_remove(last),
             Self::Array(items) => {
-                let item = std::mem::replace(items.get_mut(index(last)?)?, Self::Gap);
+                let item = std::mem::replace(items.get_mut(parse_index(last)?)?, Self::Gap);
                 Some(item).filter(|item| !matches!(item, Self::Gap))
             }
             Self::Raw(_) | Self::Unreadable | Self::Gap => None,
@@ -271,26 +273,27 @@ impl Node {
         }
     }
 
-    /// Removes a field. A step that is not an index applies to every item of a list, and
-    /// `outer_lists` counts how often that has happened on the way here.
-    fn remove(&mut self, steps: &[String], outer_lists: usize) -> Result<(), serde_json::Error> {
-        let Some((step, rest)) = steps.split_first() else {
+    /// Removes a field. A segment that is not an index applies to every item of a list. `outer_lists` is the number of enclosing lists that were traversed in this way.
+    fn remove(&mut self, segments: &[String], outer_lists: usize) -> Result<(), serde_json::Error> {
+        let Some((segment, rest)) = segments.split_first() else {
             return Ok(());
         };
         // A list without objects, such as a list of coordinates, has no field to remove.
-        if matches!(&*self, Self::Raw(raw) if !raw.get().contains('{')) && index(step).is_none() {
+        if matches!(&*self, Self::Raw(raw) if !raw.get().contains('{'))
+            && parse_index(segment).is_none()
+        {
             return Ok(());
         }
-        self.open();
+        self.parse_shallow();
         match self {
             Self::Object(fields) => {
                 if rest.is_empty() {
-                    fields.shift_remove(step);
-                } else if let Some(field) = fields.get_mut(step) {
+                    fields.shift_remove(segment);
+                } else if let Some(field) = fields.get_mut(segment) {
                     field.remove(rest, outer_lists)?;
                 }
             }
-            Self::Array(items) => match index(step) {
+            Self::Array(items) => match parse_index(segment) {
                 Some(at) if at >= items.len() => {}
                 Some(at) if rest.is_empty() => {
                     // For backward compatibility, a repeated index removes the next item.
@@ -309,7 +312,7 @@ impl Node {
                 }
                 None => {
                     for item in items {
-                        item.remove(steps, outer_lists + 1)?;
+                        item.remove(segments, outer_lists + 1)?;
                     }
                 }
             },
@@ -318,25 +321,25 @@ impl Node {
         Ok(())
     }
 
-    /// Removes fields that match a step of the path case-insensitively, unless they are on one of
+    /// Removes fields that match a path segment case-insensitively, unless they are on one of
     /// the `configured_paths`.
-    fn remove_other_cases(&mut self, steps: &[String], configured_paths: &[&[String]]) {
-        let Some((step, rest)) = steps.split_first() else {
+    fn remove_case_variants(&mut self, segments: &[String], configured_paths: &[&[String]]) {
+        let Some((segment, rest)) = segments.split_first() else {
             return;
         };
-        self.open();
+        self.parse_shallow();
         match self {
             Self::Object(fields) => fields.retain(|name, node| {
-                if !is_same_ignoring_case(name, step) {
+                if !is_same_ignoring_case(name, segment) {
                     return true;
                 }
                 let configured_paths = paths_below(configured_paths, name);
-                node.remove_other_cases(rest, &configured_paths);
+                node.remove_case_variants(rest, &configured_paths);
                 !configured_paths.is_empty()
             }),
             Self::Array(items) => {
-                if let Some(item) = index(step).and_then(|at| items.get_mut(at)) {
-                    item.remove_other_cases(rest, &paths_below(configured_paths, step));
+                if let Some(item) = parse_index(segment).and_then(|at| items.get_mut(at)) {
+                    item.remove_case_variants(rest, &paths_below(configured_paths, segment));
                 }
             }
             Self::Raw(_) | Self::Unreadable | Self::Gap => {}
@@ -345,22 +348,22 @@ impl Node {
 
     /// Sets the value of a field and creates missing objects on the path. If another type of value
     /// is on the path, nothing changes, and the result is `false`.
-    fn set_at_path(&mut self, steps: &[String], value: Self) -> bool {
-        let Some((step, rest)) = steps.split_first() else {
+    fn set_at_path(&mut self, segments: &[String], value: Self) -> bool {
+        let Some((segment, rest)) = segments.split_first() else {
             *self = value;
             return true;
         };
-        self.open();
+        self.parse_shallow();
         match self {
             Self::Object(fields) => fields
-                .entry(step.clone())
+                .entry(segment.clone())
                 .or_insert_with(|| Self::Object(IndexMap::new()))
                 .set_at_path(rest, value),
             Self::Array(items) => {
                 let end = items.len();
-                match index(step) {
+                match parse_index(segment) {
                     Some(at) if at < end => items[at].set_at_path(rest, value),
-                    at if rest.is_empty() && (step == "-" || at == Some(end)) => {
+                    at if rest.is_empty() && (segment == "-" || at == Some(end)) => {
                         items.push(value);
                         true
                     }
@@ -369,7 +372,7 @@ impl Node {
             }
             Self::Gap => {
                 *self = Self::Object(IndexMap::new());
-                self.set_at_path(steps, value)
+                self.set_at_path(segments, value)
             }
             Self::Raw(_) => false,
             // Serialization fails later with a more specific error.
@@ -379,7 +382,7 @@ impl Node {
 
     /// Appends to an array. Any other value is first wrapped in an array.
     fn append(&mut self, value: Self) {
-        self.open();
+        self.parse_shallow();
         if let Self::Array(items) = self {
             items.push(value);
             return;
@@ -389,14 +392,14 @@ impl Node {
     }
 }
 
-/// Parses a step as an array index, which must be digits without a leading zero.
-fn index(step: &str) -> Option<usize> {
-    let has_only_digits = step.bytes().all(|byte| byte.is_ascii_digit());
-    let has_leading_zero = step != "0" && step.starts_with('0');
+/// Parses a segment as an array index, which must be digits without a leading zero.
+fn parse_index(segment: &str) -> Option<usize> {
+    let has_only_digits = segment.bytes().all(|byte| byte.is_ascii_digit());
+    let has_leading_zero = segment != "0" && segment.starts_with('0');
     if !has_only_digits || has_leading_zero {
         return None;
     }
-    step.parse().ok()
+    segment.parse().ok()
 }
 
 impl Serialize for Node {

@@ -35,20 +35,21 @@ impl<V> Operations<'_, V> {
         }
     }
 
+    /// Warns about `rename` and `replace` entries whose name the earlier `remove` operation deletes.
     fn warn_of_removed(&self, part: &str, setup: &Setup) {
-        let is_gone = |name: &&String| {
+        let is_removed = |name: &&String| {
             let is_same = |other: &String| {
                 other == *name || part == "headers" && other.eq_ignore_ascii_case(name)
             };
             self.remove.iter().any(is_same) && !self.rename.values().any(is_same)
         };
-        for name in self.rename.keys().filter(is_gone) {
+        for name in self.rename.keys().filter(is_removed) {
             let detail = format!(
                 "`remove` runs first, so `rename` never finds `{name}`: take it out of `remove`"
             );
             setup.warn(entry_pointer("rename", part, name), detail);
         }
-        for name in self.replace.keys().filter(is_gone) {
+        for name in self.replace.keys().filter(is_removed) {
             let detail = format!(
                 "`remove` runs first, so `replace` never finds `{name}`: use `add` instead of `replace`"
             );
@@ -79,7 +80,7 @@ impl Operations<'_, Value> {
     }
 }
 
-/// The short form `{name}` does not count, because URI templates and prompts use it too.
+/// Returns whether any string in `value` contains a dotted placeholder such as `{request.path}`. The short form `{name}` is ignored, because URI templates and LLM prompts use it too.
 fn has_placeholder(value: &Value) -> bool {
     match value {
         Value::String(text) => match Template::parse(text, Escape::None) {

@@ -73,7 +73,9 @@ pub struct UpstreamBuilder {
     cookie_paths: Vec<(String, String)>,
     cookie_domains: Vec<(String, String)>,
     header_case: HeaderCase,
-    older: Option<Upstream>,
+    /// The upstream that this one replaces, whose connections and state may be reused.
+    previous: Option<Upstream>,
+    /// The upstream that keeps serving alongside this one during a rollout.
     live: Option<Upstream>,
     name: Option<(String, String)>,
     is_unmonitored: bool,
@@ -349,8 +351,8 @@ impl UpstreamBuilder {
     }
     /// Reuses an older upstream's idle connections and its circuit breaker, health check and limit
     /// state, wherever the settings are unchanged.
-    pub fn inherit(mut self, older: &Upstream) -> Self {
-        self.older = Some(older.clone());
+    pub fn inherit(mut self, previous: &Upstream) -> Self {
+        self.previous = Some(previous.clone());
         self
     }
 
@@ -368,7 +370,7 @@ impl UpstreamBuilder {
         Some(("default".to_owned(), name))
     }
 
-    /// `urls` are the parsed forms of `self.urls`.
+    /// Returns the settings for later endpoint list updates, or `None` if updates are not allowed. `urls` are the parsed forms of `self.urls`.
     fn discovery_rules(&self, urls: &[EndpointUrl]) -> Option<Arc<DiscoveryRules>> {
         // Only configured services have these settings.
         if self.allows_tcp || self.require_auth.is_some() {
@@ -455,20 +457,20 @@ impl UpstreamBuilder {
         }
         Self::check_one_kind(self.urls.iter().map(|url| url.text.as_str()))?;
         let cookies = self.cookie_rules()?;
-        let older = self.older.as_ref().map(Upstream::parts);
+        let previous = self.previous.as_ref().map(Upstream::parts);
         let monitored_name = self.monitored_name(&urls);
         let discovery_rules = self.discovery_rules(&urls);
-        if let Some(older) = older
+        if let Some(previous) = previous
             && self.discovery.is_some()
             && !has_primary
         {
-            urls.extend(older.endpoints.primary_urls());
+            urls.extend(previous.endpoints.primary_urls());
         }
-        let host_advice = match older {
-            Some(older) => older.forward.host_advice.clone(),
+        let host_advice = match previous {
+            Some(previous) => previous.forward.host_advice.clone(),
             None => Arc::new(HostAdvice::new(self.name.clone())),
         };
-        let older = older.filter(|older| self.can_reuse(older.endpoints.client()));
+        let previous = previous.filter(|previous| self.can_reuse(previous.endpoints.client()));
         let https_proxy = if self.follows_https_proxy {
             HttpsProxy::from_environment()
         } else {
@@ -479,8 +481,8 @@ impl UpstreamBuilder {
             proxy_protocol: self.proxy_protocol,
             header_case: self.header_case,
             limits: ConnectionLimits::from_config(&self.connections),
-            tls: match older {
-                Some(older) => older.endpoints.client().tls.clone(),
+            tls: match previous {
+                Some(previous) => previous.endpoints.client().tls.clone(),
                 None => Arc::new(Tls::new(self.tls, self.tls_fields)?),
             },
             resolver: self.resolver.unwrap_or_else(SystemResolver::shared),
@@ -516,15 +518,18 @@ impl UpstreamBuilder {
             client: Arc::new(client),
         };
         let live = self.live.as_ref().map(Upstream::parts);
-        let retry = self.retry.map(|config| retry_policy(config, older, live));
+        let retry = self
+            .retry
+            .map(|config| retry_policy(config, previous, live));
         let protection = Protection::new(
             breaker(Scope::Service),
             self.inflight,
-            older.map(|older| &*older.protection),
+            previous.map(|previous| &*previous.protection),
             live.map(|live| &*live.protection),
             config.names(""),
         );
-        let endpoints = Endpoints::new(config, urls, older.map(|older| &*older.endpoints))?;
+        let endpoints =
+            Endpoints::new(config, urls, previous.map(|previous| &*previous.endpoints))?;
         if let Some(lists) = self.discovery
             && let Some(rules) = discovery_rules.clone()
         {
@@ -678,15 +683,15 @@ fn can_speak_http2<'a>(protocol: Protocol, urls: impl Iterator<Item = &'a str>) 
     }
 }
 
-/// Reuses the retry policy of `older` if it is unchanged. Otherwise creates a policy that shares
+/// Reuses the retry policy of `previous` if it is unchanged. Otherwise creates a policy that shares
 /// `live`'s retry budget.
 fn retry_policy(
     config: RetryConfig,
-    older: Option<&UpstreamParts>,
+    previous: Option<&UpstreamParts>,
     live: Option<&UpstreamParts>,
 ) -> Arc<RetryPolicy> {
-    if let Some(older) = older
-        && let Some(policy) = &older.retry
+    if let Some(previous) = previous
+        && let Some(policy) = &previous.retry
         && *policy.config() == config
     {
         return policy.clone();

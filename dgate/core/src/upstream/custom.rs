@@ -6,7 +6,7 @@
 //! extensions.
 
 use super::client::{
-    OutgoingRequest, ReportStage, StageCell, Stream, UpstreamReply, is_endpoint_fault,
+    OutgoingRequest, StageCell, StageReportGuard, Stream, UpstreamReply, is_endpoint_fault,
 };
 use super::dispatch::{AttemptParts, Dispatch, prepared_request};
 use super::endpoint::{Attempt, Endpoint};
@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::time::Instant;
 use tower_layer::Layer;
 
+/// The layers added with `UpstreamBuilder::layer`, stacked around `SendRequest`.
 #[derive(Clone)]
 pub(super) struct CustomLayers(Pipeline);
 
@@ -52,6 +53,7 @@ impl Layer<Dispatch> for CustomLayers {
     }
 }
 
+/// Sends each attempt through the application's layers.
 pub(super) struct Custom {
     layers: Pipeline,
     inner: Arc<Dispatch>,
@@ -84,7 +86,11 @@ impl Step<Attempt> for Custom {
             endpoint: attempt.endpoint.clone(),
             has_alternatives: attempt.has_alternatives,
             stage: StageCell::default(),
-            step: attempt.timing.as_ref().and_then(SpanGuard::step).cloned(),
+            step: attempt
+                .span_guard
+                .as_ref()
+                .and_then(SpanGuard::step)
+                .cloned(),
             switched: Mutex::new(None),
             was_sent: AtomicBool::new(false),
             connect_error: Mutex::new(None),
@@ -102,7 +108,7 @@ impl Step<Attempt> for Custom {
             req.extensions_mut().insert(shared.clone());
             self.layers.answer_in(call.ctx.clone(), req)
         };
-        let guard = ReportStage {
+        let guard = StageReportGuard {
             from: || shared.stage.get(),
             to: &attempt.stage,
         };
@@ -111,7 +117,7 @@ impl Step<Attempt> for Custom {
             && !retry.retries_method(&call.head.method)
             && shared.was_sent.load(Relaxed)
         {
-            // A later connection error in a layer must not make the request look unsent.
+            // The endpoint may have received this non-retryable request. Discard the body to prevent a retry, even if a layer later reports a connection error, which is normally safe to retry.
             call.body = RequestBody::Consumed;
         }
         let response = result?;

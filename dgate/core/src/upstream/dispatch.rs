@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The HTTP client and the route settings with which requests are sent.
 #[derive(Clone)]
 pub(super) struct Dispatch {
     pub(super) client: Arc<Client>,
@@ -90,7 +91,7 @@ pub(super) fn prepared_request(
 impl Step<Attempt> for Dispatch {
     async fn run(&self, call: &mut Call, attempt: &mut Attempt) -> Result<Response, BoxError> {
         let request = prepared_request(&mut attempt.request)?;
-        if let Some(step) = attempt.timing.as_ref().and_then(SpanGuard::step) {
+        if let Some(step) = attempt.span_guard.as_ref().and_then(SpanGuard::step) {
             request.record_in_trace(step);
         }
         let sender = self.sender(

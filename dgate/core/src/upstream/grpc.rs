@@ -27,8 +27,8 @@ impl<S: Answer> Answer for GrpcErrorAttribution<S> {
         if Variant::of_call(&req).is_none() {
             return self.0.answer_in(ctx, req);
         }
-        let failure = watch_upload(req.body_mut());
-        Box::pin(attribute_errors(self.0.answer_in(ctx, req), failure))
+        let upload_error = watch_upload(req.body_mut());
+        Box::pin(attribute_errors(self.0.answer_in(ctx, req), upload_error))
     }
 }
 
@@ -36,38 +36,39 @@ impl<S: Answer> Answer for GrpcErrorAttribution<S> {
 type UploadErrorSlot = Arc<OnceLock<(ErrorKind, String)>>;
 
 fn watch_upload(body: &mut Body) -> UploadErrorSlot {
-    let failure = UploadErrorSlot::default();
+    let upload_error = UploadErrorSlot::default();
     if !body.is_end_stream() {
-        let failure = failure.clone();
+        let upload_error = upload_error.clone();
         observe(body, move |polled, _| {
             if let Poll::Ready(Some(Err(error))) = polled
                 && let Some(kind) = ErrorKind::of(error)
             {
-                let _ = failure.set((kind, error.to_string()));
+                let _ = upload_error.set((kind, error.to_string()));
             }
         });
     }
-    failure
+    upload_error
 }
 
 async fn attribute_errors(
     future: BoxFuture<Result<Response, BoxError>>,
-    failure: UploadErrorSlot,
+    upload_error: UploadErrorSlot,
 ) -> Result<Response, BoxError> {
     let mut response = future.await?;
     let is_error = response.status().as_u16() >= 400;
     if is_error && response.extensions().get::<Substitute>().is_none() {
+        // Mark the error status as the upstream's own, since it is not a gateway fallback (`Substitute`).
         response.extensions_mut().insert(FromService);
     }
     // The request body holds the only other reference to the slot, and is dropped when the upload
     // ends. If it is gone and left no error, the upload can no longer fail.
-    let is_complete = Arc::strong_count(&failure) == 1 && failure.get().is_none();
+    let is_complete = Arc::strong_count(&upload_error) == 1 && upload_error.get().is_none();
     if is_complete || response.body().is_end_stream() {
         return Ok(response);
     }
-    let explain = move |error: axum_core::Error| match failure.get() {
+    let prefer_upload_error = move |error: axum_core::Error| match upload_error.get() {
         Some((kind, cause)) => Error::new(*kind).with_cause(cause.clone()).into(),
         None => error.into_inner(),
     };
-    Ok(response.map(|body| Body::new(body.map_err(explain))))
+    Ok(response.map(|body| Body::new(body.map_err(prefer_upload_error))))
 }

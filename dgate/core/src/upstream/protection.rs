@@ -8,6 +8,7 @@ use crate::metrics::{self, Names, Seen, Watched};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
+/// A service's circuit breaker and concurrency limit, both optional.
 #[derive(Debug)]
 pub(super) struct Protection {
     pub(super) breaker: Option<Arc<Breaker>>,
@@ -16,18 +17,17 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// Reuses the breaker and limit from `older` if their settings are unchanged. For a rollout
-    /// candidate, a new limit shares its concurrency slots with the `live` version.
+    /// Reuses the breaker and limit of the `previous` service version if their settings are unchanged. During a rollout, `live` is the version that keeps serving alongside this one, and both share their concurrency slots.
     pub(super) fn new(
         breaker: Option<BreakerConfig>,
         inflight: Option<MaxInflightConfig>,
-        older: Option<&Self>,
+        previous: Option<&Self>,
         live: Option<&Self>,
         names: Option<Names>,
     ) -> Arc<Self> {
         let breaker = breaker.map(|config| {
-            if let Some(older) = older
-                && let Some(breaker) = &older.breaker
+            if let Some(previous) = previous
+                && let Some(breaker) = &previous.breaker
                 && *breaker.config() == config
             {
                 return breaker.clone();
@@ -35,8 +35,8 @@ impl Protection {
             Arc::new(endpoint::breaker(config, names.clone()))
         });
         let inflight = inflight.map(|config| {
-            if let Some(older) = older
-                && let Some(limit) = &older.inflight
+            if let Some(previous) = previous
+                && let Some(limit) = &previous.inflight
                 && *limit.config() == config
             {
                 return limit.clone();

@@ -1,7 +1,6 @@
-//! Resolves a plugin's `ServiceRef` to an upstream at request time.
+//! Resolves a `ServiceRef`, a service named in a plugin's configuration, to its upstream client at request time.
 //!
-//! The upstream is stored in the matched route rather than in the plugin. A plugin therefore
-//! survives changes to the service, and a rollout candidate uses its own version of the service.
+//! The client is stored in the matched route rather than in the plugin. The plugin therefore need not be rebuilt when the service changes, and each side of a rollout uses its own version of the service.
 
 use super::Upstream;
 use crate::exchange::Exchange;

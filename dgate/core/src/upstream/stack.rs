@@ -1,5 +1,6 @@
-//! Assembles a service's stack from statically typed [steps](crate::pipeline::step), and boxes it
-//! once.
+//! Assembles the middleware stack around a service's HTTP client: load balancing, retries, timeouts and limits.
+//!
+//! Most layers are statically typed [steps](crate::pipeline::step), so they share one boxed future per request. `a.inside(b)` wraps `a` in the layer `b`, and `inside_if` does the same for an optional layer.
 
 use super::Upstream;
 use super::config::Timeouts;
@@ -213,13 +214,13 @@ impl<S: Step<BalanceState> + 'static> Answer for Arc<Stack<S>> {
         let mut call = Call::new(ctx, req);
         call.track_upload();
         pin_in_place(|| async move {
-            let mut progress = BalanceState::default();
+            let mut balance_state = BalanceState::default();
             let running = RunningRequest {
                 call: &mut call,
-                progress: &mut progress,
+                balance_state: &mut balance_state,
                 endpoints: &stack.parts.endpoints,
             };
-            let result = stack.steps.run(running.call, running.progress).await;
+            let result = stack.steps.run(running.call, running.balance_state).await;
             result.map_err(|error| running.fail(error))
         })
     }
@@ -229,7 +230,7 @@ impl<S: Step<BalanceState> + 'static> Answer for Arc<Stack<S>> {
 /// is dropped.
 pub(super) struct RunningRequest<'a> {
     pub(super) call: &'a mut Call,
-    pub(super) progress: &'a mut BalanceState,
+    pub(super) balance_state: &'a mut BalanceState,
     pub(super) endpoints: &'a Endpoints,
 }
 
@@ -237,7 +238,8 @@ impl RunningRequest<'_> {
     #[cold]
     pub(super) fn fail(self, error: BoxError) -> BoxError {
         let mut error = Error::classify(error);
-        self.progress.fail(self.call, &mut error, self.endpoints);
+        self.balance_state
+            .fail(self.call, &mut error, self.endpoints);
         match error.attempts() {
             0 => error.with_attempts_after(self.call.attempts()).into(),
             _ => error.into(),
@@ -248,6 +250,6 @@ impl RunningRequest<'_> {
 impl Drop for RunningRequest<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.progress.abandon(&self.call.ctx, self.endpoints);
+        self.balance_state.abandon(&self.call.ctx, self.endpoints);
     }
 }

@@ -77,13 +77,13 @@ async fn connect(parts: &UpstreamParts, ctx: &Exchange) -> Result<TcpUpstream, E
     .inside_if(request_timeout.map(TimeoutLayer::after_upload))
     .inside_if(breaker.map(CircuitBreakerLayer::shared));
     let mut call = Call::new(ctx.clone(), Request::new(Body::empty()));
-    let mut progress = BalanceState::default();
+    let mut balance_state = BalanceState::default();
     let running = RunningRequest {
         call: &mut call,
-        progress: &mut progress,
+        balance_state: &mut balance_state,
         endpoints: &parts.endpoints,
     };
-    if let Err(error) = steps.run(running.call, running.progress).await {
+    if let Err(error) = steps.run(running.call, running.balance_state).await {
         return Err(Error::classify(running.fail(error)));
     }
     let Some(mut upstream) = connected.lock().take() else {

@@ -17,12 +17,12 @@ const MAX_FREE_BUFFERS: usize = 32;
 
 thread_local! {
     /// The unused buffers of each [`ReadSize`].
-    static FREE: RefCell<[Vec<Box<[u8]>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
+    static FREE_BUFFERS: RefCell<[Vec<Box<[u8]>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
     /// The limit that [`with_read_limit`] has set.
     static READ_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
-    /// Counts this thread's outstanding [`LentBuffer`]s. It is an `Arc` because another thread may
+    /// Counts this thread's outstanding [`OutstandingBuffer`]s. It is an `Arc` because another thread may
     /// drop a buffer.
-    static LOANS: Arc<()> = Arc::default();
+    static OUTSTANDING_BUFFERS: Arc<()> = Arc::default();
 }
 
 /// The maximum size of one read.
@@ -49,7 +49,8 @@ impl ReadSize {
     fn should_copy(self, length: usize) -> bool {
         let quarter = self.bytes() / 4;
         length < quarter
-            || (length < 3 * quarter && LOANS.with(Arc::strong_count) > MAX_FREE_BUFFERS)
+            || (length < 3 * quarter
+                && OUTSTANDING_BUFFERS.with(Arc::strong_count) > MAX_FREE_BUFFERS)
     }
 }
 
@@ -69,7 +70,7 @@ pub fn poll_read(
     size: ReadSize,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<Bytes>> {
-    let free = FREE.with_borrow_mut(|free| free[size as usize].pop());
+    let free = FREE_BUFFERS.with_borrow_mut(|free| free[size as usize].pop());
     let mut buffer = PooledBuffer {
         bytes: free.unwrap_or_else(|| vec![0; size.bytes()].into()),
         size,
@@ -82,9 +83,9 @@ pub fn poll_read(
     Poll::Ready(Ok(if size.should_copy(buffer.filled) {
         Bytes::copy_from_slice(buffer.as_ref())
     } else {
-        Bytes::from_owner(LentBuffer {
+        Bytes::from_owner(OutstandingBuffer {
             buffer,
-            _loan: LOANS.with(Arc::clone),
+            _count_guard: OUTSTANDING_BUFFERS.with(Arc::clone),
         })
     }))
 }
@@ -126,18 +127,18 @@ pub fn parse_length(digits: &[u8]) -> Option<u64> {
 }
 
 /// A pooled buffer that backs a `Bytes` value.
-struct LentBuffer {
+struct OutstandingBuffer {
     buffer: PooledBuffer,
-    _loan: Arc<()>,
+    _count_guard: Arc<()>,
 }
 
-impl AsRef<[u8]> for LentBuffer {
+impl AsRef<[u8]> for OutstandingBuffer {
     fn as_ref(&self) -> &[u8] {
         self.buffer.as_ref()
     }
 }
 
-/// A buffer that returns to [`FREE`] when dropped.
+/// A buffer that returns to [`FREE_BUFFERS`] when dropped.
 struct PooledBuffer {
     bytes: Box<[u8]>,
     size: ReadSize,
@@ -155,7 +156,7 @@ impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
         // Use `try_with` because the pool may already be destroyed during thread exit.
-        let _ = FREE.try_with(|free| {
+        let _ = FREE_BUFFERS.try_with(|free| {
             let free = &mut free.borrow_mut()[self.size as usize];
             if free.len() < MAX_FREE_BUFFERS {
                 free.push(bytes);
@@ -180,12 +181,12 @@ mod tests {
 
     #[test]
     fn partly_filled_buffers_do_not_accumulate() {
-        let lent = || LOANS.with(Arc::strong_count) - 1;
+        let outstanding = || OUTSTANDING_BUFFERS.with(Arc::strong_count) - 1;
         let held: Vec<_> = (0..2 * MAX_FREE_BUFFERS).map(|_| read(50_000)).collect();
-        assert_eq!(lent(), MAX_FREE_BUFFERS);
+        assert_eq!(outstanding(), MAX_FREE_BUFFERS);
         let _full = read(ReadSize::Large.bytes());
         drop(held);
-        assert_eq!(lent(), 1);
+        assert_eq!(outstanding(), 1);
     }
 
     #[test]

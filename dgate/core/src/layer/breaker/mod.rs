@@ -160,13 +160,15 @@ impl PendingCall {
             permit.record(&self.classifier.error(call, &mut error));
             return restore_error(response, error);
         }
-        let at_head = self.classifier.response(call, response, Instant::now());
-        if !at_head.depends_on_body(response) {
-            return permit.record(&at_head);
+        let head_outcome = self.classifier.response(call, response, Instant::now());
+        if !head_outcome.depends_on_body(response) {
+            return permit.record(&head_outcome);
         }
-        permit.note_head(&at_head);
+        permit.note_head(&head_outcome);
         self.classifier
-            .follow(call, at_head, response, |outcome| permit.record(&outcome));
+            .follow(call, head_outcome, response, |outcome| {
+                permit.record(&outcome)
+            });
     }
 
     /// Takes the permit and excludes time spent in gateway queues from the call's latency.

@@ -223,10 +223,10 @@ where
 
 async fn wait(delay: Duration, ctx: &Exchange) {
     if !delay.is_zero() {
-        let timing = ctx.start_span("backoff", "");
+        let span_guard = ctx.start_span("backoff", "");
         tokio::time::sleep(delay).await;
-        if let Some(timing) = timing {
-            timing.end();
+        if let Some(span_guard) = span_guard {
+            span_guard.end();
         }
     }
 }

@@ -13,10 +13,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use tracing::Level;
 
 /// Maximum number of records per second for one kind of error on one route.
-const PER_SECOND: u32 = 100;
+const MAX_RECORDS_PER_SECOND: u32 = 100;
 /// The number of rate limiters. Each route and error kind hashes to one of them, so that one flood
 /// does not hide other failures.
-const LIMITS: usize = 64;
+const LIMITER_COUNT: usize = 64;
 
 /// The details of a failed request to include in the log.
 pub(super) struct RequestFailure<'a> {
@@ -115,13 +115,14 @@ impl RequestFailure<'_> {
     /// Applies the rate limit, as [`LogRateLimit::admit`] does. Debug-level records and requests
     /// with a debug token are exempt.
     fn admit(&self, level: Level, kind: ErrorKind) -> Option<u64> {
-        static RATES: [LogRateLimit; LIMITS] = [const { LogRateLimit::new(PER_SECOND) }; LIMITS];
+        static LIMITERS: [LogRateLimit; LIMITER_COUNT] =
+            [const { LogRateLimit::new(MAX_RECORDS_PER_SECOND) }; LIMITER_COUNT];
         if level == Level::DEBUG || self.ctx.has_debug_token() {
             return Some(0);
         }
         let route = self.ctx.route();
         let mut hasher = DefaultHasher::new();
         (kind, route.map(|route| (&route.namespace, &route.name))).hash(&mut hasher);
-        RATES[hasher.finish() as usize % LIMITS].admit()
+        LIMITERS[hasher.finish() as usize % LIMITER_COUNT].admit()
     }
 }

@@ -11,7 +11,7 @@ use http_body::Body as _;
 
 impl Record {
     /// Records the `grpc-status` in these trailers, if any.
-    pub(super) fn note_trailers(&mut self, trailers: &HeaderMap) {
+    pub(super) fn record_grpc_status(&mut self, trailers: &HeaderMap) {
         self.grpc_code = Code::from_headers(trailers).or(self.grpc_code);
         self.awaits_grpc_status &= !trailers.contains_key(grpc::STATUS);
     }

@@ -31,6 +31,7 @@ pub fn begin_live(
     })
 }
 
+/// Publishes a finished request to the live trace subscribers, with credentials redacted.
 #[cold]
 pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
     let Some(live) = ctx.recording().and_then(|all| all.live.as_ref()) else {
@@ -48,6 +49,7 @@ pub(super) fn end(ctx: &Exchange, outcome: &Outcome) {
         .publish(&live.capture, &summary, outcome.latency, privacy);
 }
 
+/// Builds the trace record's summary fields, such as route, status and duration.
 fn summarize(ctx: &Exchange, outcome: &Outcome) -> TraceRecord {
     let mut responder = Vec::new();
     let has_response = ctx

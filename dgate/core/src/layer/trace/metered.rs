@@ -1,5 +1,6 @@
-//! Defers an access log record until LLM token usage is known. The usage can arrive after the
-//! client has disconnected.
+//! Defers an access log record until LLM token usage is known.
+//!
+//! A usage meter reads the token counts from an upstream's response, and may finish after the client has disconnected. Each meter therefore holds a reference to the record, which is written when the last reference is dropped.
 
 use super::access::{AccessRecord, Outcome};
 use crate::exchange::Exchange;
@@ -11,11 +12,11 @@ pub(super) fn write_after_meters(access: Box<AccessRecord>, ctx: &Exchange, outc
     if ctx.usage_meters().is_empty() {
         return access.write(ctx, outcome);
     }
-    drop(hold(access, ctx, outcome));
+    drop(defer_write(access, ctx, outcome));
 }
 
 /// Returns a guard that writes the record once all usage meters and the caller have dropped it.
-pub(super) fn hold(
+pub(super) fn defer_write(
     access: Box<AccessRecord>,
     ctx: &Exchange,
     outcome: Outcome,
@@ -30,6 +31,7 @@ pub(super) fn hold(
     record
 }
 
+/// An access log record that is written on drop.
 pub(super) struct DeferredRecord {
     ctx: Exchange,
     unwritten: Option<(Box<AccessRecord>, Outcome)>,

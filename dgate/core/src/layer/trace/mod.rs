@@ -169,9 +169,9 @@ pub fn begin_recorded(
     req: &mut Request,
     client: Client,
     tracer: Option<&Tracer>,
-    has_token: bool,
+    has_debug_token: bool,
 ) -> Exchange {
-    begin_trace(req, client, tracer, has_token, trace_id_for, None)
+    begin_trace(req, client, tracer, has_debug_token, trace_id_for, None)
 }
 
 /// Like [`begin_recorded`], but discards the incoming trace context and starts a new trace. Used by
@@ -181,7 +181,7 @@ pub fn begin_without_context(
     req: &mut Request,
     client: Client,
     tracer: Option<&Tracer>,
-    has_token: bool,
+    has_debug_token: bool,
 ) -> Exchange {
     let headers = req.headers_mut();
     let parent = headers.remove(TRACEPARENT);
@@ -194,7 +194,7 @@ pub fn begin_without_context(
         req,
         client,
         tracer,
-        has_token,
+        has_debug_token,
         |_: &HeaderValue| random_u128(),
         ignored,
     )
@@ -204,7 +204,7 @@ fn begin_trace(
     req: &mut Request,
     client: Client,
     tracer: Option<&Tracer>,
-    has_token: bool,
+    has_debug_token: bool,
     new_trace_id: impl FnOnce(&HeaderValue) -> u128,
     ignored: Option<Link>,
 ) -> Exchange {
@@ -217,7 +217,7 @@ fn begin_trace(
         });
     });
     match incoming_trace {
-        Some(incoming_trace) => span::begin(ctx, req, incoming_trace, tracer, has_token),
+        Some(incoming_trace) => span::begin(ctx, req, incoming_trace, tracer, has_debug_token),
         None => ctx,
     }
 }
@@ -306,14 +306,14 @@ pub struct Record {
     grpc_code: Option<Code>,
     /// Whether a `grpc-status` trailer is still expected.
     awaits_grpc_status: bool,
-    /// The error that a hook replaced. Metrics and rollouts evaluate the hook's response instead.
+    /// An error that a hook replaced with its own response. It appears in the access log, but metrics and rollouts count the hook's response instead.
     replaced_error: Option<ErrorKind>,
     /// Whether the record only triggers completion hooks, without logs or metrics.
     is_unlogged: bool,
     head: HeadTiming,
     access: Option<Box<AccessRecord>>,
     /// The method and path for error logs, set only if `access` is `None`.
-    line: Option<Box<str>>,
+    request_line: Option<Box<str>>,
 }
 
 impl Record {
@@ -322,12 +322,12 @@ impl Record {
     pub fn new(ctx: Exchange, req: &Request) -> Self {
         let is_enabled = AccessRecord::is_enabled() || ctx.has_debug_token();
         let access = is_enabled.then(|| AccessRecord::begin(req));
-        let line = || {
+        let request_line = || {
             let method = req.method().as_str();
             let path = req.uri().path();
-            let mut line = String::with_capacity(method.len() + 1 + path.len());
-            line.extend([method, " ", path]);
-            line.into()
+            let mut request_line = String::with_capacity(method.len() + 1 + path.len());
+            request_line.extend([method, " ", path]);
+            request_line.into()
         };
         ctx.set_tracked();
         Self {
@@ -341,7 +341,7 @@ impl Record {
             head: HeadTiming::default(),
             replaced_error: None,
             is_unlogged: false,
-            line: access.is_none().then(line),
+            request_line: access.is_none().then(request_line),
             access,
         }
     }
@@ -393,7 +393,7 @@ impl Record {
             replaced_error: None,
             is_unlogged: false,
             access: None,
-            line: None,
+            request_line: None,
         }
     }
 
@@ -416,7 +416,7 @@ impl Record {
             .as_ref()
             .is_ok_and(|response| response.extensions().is_empty());
         if !self.is_written && (!has_no_extensions || self.ctx.last_error().is_some()) {
-            error = self.note_ending(&result);
+            error = self.record_ending(&result);
         }
         let mut response = result.unwrap_or_else(|cause| {
             let cause = Error::classify(cause);
@@ -439,10 +439,9 @@ impl Record {
         }
     }
 
-    /// Records who ended the request, and logs an error that has already become a response. Returns
-    /// that error's kind if the client gets an error status because of it.
+    /// Records which component produced the response, and logs an error that an inner layer has already converted to a response. Returns that error's kind if the client gets an error status because of it.
     #[inline(never)]
-    fn note_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
+    fn record_ending(&mut self, result: &Result<Response, BoxError>) -> Option<ErrorKind> {
         let ending = Ending::from_result(&self.ctx, result);
         if result.as_ref().is_ok_and(|response| !is_early(response)) {
             self.replaced_error = ending.error;
@@ -485,7 +484,7 @@ impl Record {
         self.head = HeadTiming::from_response(&response, self.ctx.started());
         if !self.is_written && response.body().is_end_stream() {
             // A trailers-only gRPC response carries its status in the headers.
-            self.note_trailers(response.headers());
+            self.record_grpc_status(response.headers());
             self.write(status, 0, error);
         }
         response.map(|body| Recorded {
@@ -507,11 +506,18 @@ impl Record {
         let text = |field| self.access.as_ref()?.text(field);
         let method = text(Text::Method);
         let path = text(Text::Path);
-        let line = self.line.as_ref().and_then(|line| line.split_once(' '));
+        let request_line = self
+            .request_line
+            .as_ref()
+            .and_then(|request_line| request_line.split_once(' '));
         log(RequestFailure {
             ctx: &self.ctx,
-            method: method.as_deref().or(line.map(|line| line.0)),
-            path: path.as_deref().or(line.map(|line| line.1)),
+            method: method
+                .as_deref()
+                .or(request_line.map(|request_line| request_line.0)),
+            path: path
+                .as_deref()
+                .or(request_line.map(|request_line| request_line.1)),
             status,
         });
     }
@@ -526,8 +532,11 @@ impl Record {
         latency: Duration,
     ) {
         let logged = self.access.as_ref().and_then(|all| all.text(Text::Method));
-        let in_line = self.line.as_ref().and_then(|line| line.split(' ').next());
-        let method = logged.as_deref().or(in_line).unwrap_or_default();
+        let fallback_method = self
+            .request_line
+            .as_ref()
+            .and_then(|request_line| request_line.split(' ').next());
+        let method = logged.as_deref().or(fallback_method).unwrap_or_default();
         let is_https = self.ctx.client().is_https();
         let attributes = RequestAttributes::new(method, is_https, status, error);
         metrics.export_duration(attributes, latency, || self.ctx.exemplar());
@@ -584,6 +593,7 @@ impl Record {
         self.write_and_cancel(status, bytes, error, None);
     }
 
+    /// Finishes the request: updates the metrics, ends the trace span, starts the completion hooks and writes the access log record. `cancel`, if given, drops the request's future before the record is written.
     fn write_and_cancel(
         &mut self,
         status: StatusCode,
@@ -652,7 +662,7 @@ impl Record {
             let _record_guard = self
                 .access
                 .take()
-                .map(|access| metered::hold(access, ctx, logged()));
+                .map(|access| metered::defer_write(access, ctx, logged()));
             cancel();
             live::end(ctx, &logged());
         } else if let Some(access) = self.access.take() {
@@ -762,7 +772,7 @@ impl http_body::Body for Recorded {
                 } else if let Some(trailers) = frame.trailers_ref()
                     && let Some(pending) = &mut self.pending
                 {
-                    pending.record.note_trailers(trailers);
+                    pending.record.record_grpc_status(trailers);
                 }
             }
             Some(Err(cause)) => {

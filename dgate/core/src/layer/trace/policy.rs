@@ -19,7 +19,7 @@ pub const ALL: u32 = 10_000;
 const OFF: u32 = u32::MAX;
 
 static SAMPLE_RATE: AtomicU32 = AtomicU32::new(ALL);
-static ADDRESSES: AtomicU8 = AtomicU8::new(Addresses::Full as u8);
+static IP_LOGGING_MODE: AtomicU8 = AtomicU8::new(Addresses::Full as u8);
 
 /// How much of a client's IP address is logged.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ pub enum Addresses {
 /// [`ALL`]. `None` disables the access log, even for failed requests.
 pub fn set(sample_rate: Option<u32>, addresses: Addresses) {
     SAMPLE_RATE.store(sample_rate.unwrap_or(OFF), Relaxed);
-    ADDRESSES.store(addresses as u8, Relaxed);
+    IP_LOGGING_MODE.store(addresses as u8, Relaxed);
 }
 
 /// Returns whether the access log is enabled.
@@ -57,7 +57,7 @@ pub(crate) fn should_log(failed: impl FnOnce() -> bool) -> bool {
 
 #[inline]
 fn logs_full_addresses() -> bool {
-    ADDRESSES.load(Relaxed) == Addresses::Full as u8
+    IP_LOGGING_MODE.load(Relaxed) == Addresses::Full as u8
 }
 
 /// Masks an IP address as configured. Returns `None` if it must be omitted.
@@ -66,12 +66,12 @@ pub(super) fn mask_ip(ip: IpAddr) -> Option<IpAddr> {
     if logs_full_addresses() {
         Some(ip)
     } else {
-        network(ip)
+        truncate_or_omit(ip)
     }
 }
 
-fn network(ip: IpAddr) -> Option<IpAddr> {
-    if ADDRESSES.load(Relaxed) == Addresses::Hidden as u8 {
+fn truncate_or_omit(ip: IpAddr) -> Option<IpAddr> {
+    if IP_LOGGING_MODE.load(Relaxed) == Addresses::Hidden as u8 {
         return None;
     }
     Some(match ip.to_canonical() {
@@ -88,7 +88,7 @@ pub(super) fn mask_ip_in_message(text: &str, client: Option<IpAddr>) -> Cow<'_, 
     let Some(ip) = client else {
         return text.into();
     };
-    let masked_ip = network(ip).map_or_else(|| "-".to_owned(), |ip| ip.to_string());
+    let masked_ip = truncate_or_omit(ip).map_or_else(|| "-".to_owned(), |ip| ip.to_string());
     let address = ip.to_string();
     let mut out = String::new();
     let mut copied = 0;
@@ -123,7 +123,7 @@ pub fn field(value: &str) -> Option<String> {
         .ok()
         .or_else(|| bare.parse().ok().map(|at: SocketAddr| at.ip()));
     match ip {
-        Some(ip) => network(ip).map(|ip| ip.to_string()),
+        Some(ip) => truncate_or_omit(ip).map(|ip| ip.to_string()),
         None => Some(value.to_owned()),
     }
 }

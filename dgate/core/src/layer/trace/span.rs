@@ -1,4 +1,6 @@
-//! Makes the trace sampling decision for an exchange and sets the attributes of its server span.
+//! Makes the trace sampling decision for a request and sets the attributes of its server span.
+//!
+//! A request's spans are collected in a `Timeline`, which exists if the request is sampled or carries a debug token.
 
 use super::access::Outcome;
 use super::policy;
@@ -19,7 +21,7 @@ pub(super) fn begin(
     req: &mut Request,
     mut incoming_trace: IncomingTrace,
     tracer: Option<&Tracer>,
-    has_token: bool,
+    has_debug_token: bool,
 ) -> Exchange {
     match tracer {
         Some(_) if incoming_trace.is_inherited => {
@@ -27,20 +29,20 @@ pub(super) fn begin(
         }
         // A new trace was started, so any `tracestate` belongs to a different trace.
         Some(_) => drop(req.headers_mut().remove(TRACESTATE)),
-        None if !has_token => return ctx,
+        None if !has_debug_token => return ctx,
         None => {}
     }
     let sampler = tracer.filter(|tracer| {
-        has_token || tracer.samples(&incoming_trace.context, incoming_trace.is_inherited)
+        has_debug_token || tracer.samples(&incoming_trace.context, incoming_trace.is_inherited)
     });
-    let decision = if sampler.is_some() || has_token {
-        sampled_decision(&ctx, req, &incoming_trace, sampler, has_token)
+    let decision = if sampler.is_some() || has_debug_token {
+        sampled_decision(&ctx, req, &incoming_trace, sampler, has_debug_token)
     } else {
         unsampled_decision(&incoming_trace)
     };
     // Routes need the incoming context to override the decision. Omit it for a request with a debug
     // token, which must always be traced.
-    let incoming_trace = (!has_token).then_some(incoming_trace);
+    let incoming_trace = (!has_debug_token).then_some(incoming_trace);
     ctx.with_recording(Recording::new(decision, incoming_trace))
 }
 
@@ -79,7 +81,7 @@ fn sampled_decision(
     req: &mut Request,
     incoming_trace: &IncomingTrace,
     sampler: Option<&Tracer>,
-    has_token: bool,
+    has_debug_token: bool,
 ) -> SamplingDecision {
     let mut root = server_span(ctx, req);
     root.parent = incoming_trace
@@ -91,7 +93,7 @@ fn sampled_decision(
         &incoming_trace.context,
         ctx.started(),
         sampler,
-        has_token,
+        has_debug_token,
     );
     let context = timeline.sampled().cloned();
     if let Some(context) = &context {
@@ -142,6 +144,7 @@ fn server_span(ctx: &Exchange, req: &Request) -> Span {
     span
 }
 
+/// Ends the server span, adding the response status, route and consumer as attributes.
 #[cold]
 pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
     timeline.end(

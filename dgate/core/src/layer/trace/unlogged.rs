@@ -1,5 +1,6 @@
-//! Triggers completion hooks when a response ends, for stacks that run without a gateway or a trace
-//! layer.
+//! Runs completion hooks for service stacks that have no gateway or trace layer around them.
+//!
+//! These hooks are normally started by the access log `Record` when the response body ends. Such stacks use a `Record` with logging and metrics disabled.
 
 use super::{Record, Recorded};
 use crate::body::{BoxError, Request, Response};
@@ -18,7 +19,7 @@ impl Record {
         record
     }
 
-    /// Like [`Self::finish`], but an error keeps its type, because outer layers may downcast it.
+    /// Completes the record when the response body ends, or immediately on an error. Unlike [`Self::finish`], it returns the error unchanged, because outer layers may downcast it.
     pub(crate) fn follow(
         mut self,
         result: Result<Response, BoxError>,

@@ -36,7 +36,7 @@ pub(crate) struct Stream {
     #[cfg(target_os = "linux")]
     has_ack_timeout: bool,
     /// Detects a dead peer on HTTP/2 connections and tunnels.
-    watch: Option<Watch>,
+    dead_peer_detector: Option<Watch>,
 }
 
 enum Io {
@@ -68,7 +68,7 @@ impl Stream {
             sent_since_read: 0,
             #[cfg(target_os = "linux")]
             has_ack_timeout: true,
-            watch: None,
+            dead_peer_detector: None,
         };
         #[cfg(target_os = "linux")]
         if is_tcp {
@@ -97,7 +97,7 @@ impl Stream {
         socket.set_tcp_keepalive(&probes)?;
         #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(None)?;
-        self.watch = Some(Watch::new(ACK_TIMEOUT));
+        self.dead_peer_detector = Some(Watch::new(ACK_TIMEOUT));
         Ok(self)
     }
 
@@ -113,7 +113,9 @@ impl Stream {
     fn before_send(&mut self, bytes: usize) {
         self.sent_since_read = self.sent_since_read.saturating_add(bytes);
         #[cfg(target_os = "linux")]
-        if self.watch.is_none() && self.has_ack_timeout != (self.sent_since_read <= MAX_UNREAD) {
+        if self.dead_peer_detector.is_none()
+            && self.has_ack_timeout != (self.sent_since_read <= MAX_UNREAD)
+        {
             self.has_ack_timeout = !self.has_ack_timeout;
             let limit = self.has_ack_timeout.then_some(ACK_TIMEOUT);
             // If this fails, a dead connection is only detected later.
@@ -127,12 +129,12 @@ impl Stream {
         if self.sent_since_read == 0 {
             return Poll::Pending;
         }
-        let Some(mut watch) = self.watch.take() else {
+        let Some(mut dead_peer_detector) = self.dead_peer_detector.take() else {
             return Poll::Pending;
         };
-        let gone = watch.poll_gone(self.tcp(), cx);
-        self.watch = Some(watch);
-        gone
+        let peer_failure = dead_peer_detector.poll_gone(self.tcp(), cx);
+        self.dead_peer_detector = Some(dead_peer_detector);
+        peer_failure
     }
 
     /// Returns whether neither data nor EOF is ready to read, according to the runtime's readiness

@@ -17,10 +17,13 @@ const MAX_CONNECTIONS: usize = 16;
 
 /// Which client may use an upstream connection for the next request.
 #[derive(Clone, Default)]
+/// The connection is unauthenticated, so it returns to the shared pool.
 pub(super) enum Owner {
     #[default]
     Anyone,
+    /// The connection is reserved for this client connection.
     Client(Connection),
+    /// The connection must be closed after the response.
     Nobody,
 }
 
@@ -51,7 +54,11 @@ impl<C> Default for DedicatedConnections<C> {
 
 /// Stores an idle upstream connection in the client connection that owns it.
 #[cold]
-pub(super) fn keep<C: Send + 'static>(owner: &Connection, pool: &PoolId, connection: Box<C>) {
+pub(super) fn store_dedicated<C: Send + 'static>(
+    owner: &Connection,
+    pool: &PoolId,
+    connection: Box<C>,
+) {
     owner.with_state_or_default(|connections: &DedicatedConnections<C>| {
         let mut connections = connections.0.lock();
         connections.retain(|(other, _)| other != pool);
@@ -74,15 +81,15 @@ pub(super) fn take<C: Send + 'static>(owner: &Connection, pool: &PoolId) -> Opti
 
 /// Whether the client has an idle connection to an endpoint.
 #[cold]
-pub(super) fn owns<C: Send + 'static>(owner: &Connection, endpoint: u64) -> bool {
-    let owns = |connections: &DedicatedConnections<C>| {
+pub(super) fn has_dedicated<C: Send + 'static>(owner: &Connection, endpoint: u64) -> bool {
+    let has_dedicated = |connections: &DedicatedConnections<C>| {
         connections
             .0
             .lock()
             .iter()
             .any(|(id, _)| id.endpoint == endpoint)
     };
-    owner.with_existing_state(owns).unwrap_or_default()
+    owner.with_existing_state(has_dedicated).unwrap_or_default()
 }
 
 /// Whether credentials authenticate the connection.

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 /// Resolves host names and opens raw TCP and TLS connections.
 pub struct Dialer {
     client: Arc<Client>,
-    handshakes: SocketTlsConnector,
+    tls_connector: SocketTlsConnector,
     fields: TlsFields,
 }
 
@@ -31,7 +31,7 @@ impl Dialer {
     pub(crate) fn new(client: Arc<Client>) -> Self {
         Self {
             client,
-            handshakes: SocketTlsConnector::default(),
+            tls_connector: SocketTlsConnector::default(),
             fields: TlsFields::Socket,
         }
     }
@@ -59,7 +59,7 @@ impl Dialer {
     /// # Errors
     /// The lookup fails or takes too long.
     pub async fn srv(&self, name: &str) -> Result<Vec<Value>, DialError> {
-        let records = records(self.client.resolver.srv(name)).await?;
+        let records = with_lookup_timeout(self.client.resolver.srv(name)).await?;
         let objects = records.iter().map(|record| {
             let name = record.host.trim_end_matches('.');
             json!({"name": name, "port": record.port, "priority": record.priority, "weight": record.weight})
@@ -72,7 +72,7 @@ impl Dialer {
     /// # Errors
     /// The lookup fails or takes too long.
     pub async fn txt(&self, name: &str) -> Result<Vec<Value>, DialError> {
-        let records = records(self.client.resolver.txt(name)).await?;
+        let records = with_lookup_timeout(self.client.resolver.txt(name)).await?;
         Ok(records.into_iter().map(Value::from).collect())
     }
 
@@ -101,13 +101,15 @@ impl Dialer {
         tcp: BatchedStream,
         tls: SocketTls,
     ) -> Result<TlsConnection, DialError> {
-        let handshake = self.handshakes.connect(tcp, tls, self.fields);
+        let handshake = self.tls_connector.connect(tcp, tls, self.fields);
         let secured = timeout(TimeoutsConfig::CONNECT, handshake).await;
         secured.map_err(|_| DialError::Timeout)?
     }
 }
 
-async fn records<T>(lookup: impl Future<Output = Result<T, BoxError>>) -> Result<T, DialError> {
+async fn with_lookup_timeout<T>(
+    lookup: impl Future<Output = Result<T, BoxError>>,
+) -> Result<T, DialError> {
     let found = timeout(TimeoutsConfig::CONNECT, lookup).await;
     let found = found.map_err(|_| DialError::Timeout)?;
     found.map_err(|error| DialError::Unresolved(error.to_string()))

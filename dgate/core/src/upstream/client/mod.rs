@@ -43,7 +43,7 @@ pub(super) use outgoing::OutgoingRequest;
 pub(super) use relay::relay;
 pub(super) use resolve::LOOKUP_TIMEOUT;
 pub(super) use send::Sender;
-pub(super) use stage::{ReportStage, StageCell};
+pub(super) use stage::{StageCell, StageReportGuard};
 pub(super) use tls::Tls;
 pub(super) use transfer::{
     BodyError, HeadReceived, TransferContext, UpstreamReply, request_body_error,
@@ -124,6 +124,6 @@ impl Peer {
 
     /// Returns whether an idle connection to this peer is dedicated to `client`.
     pub(super) fn has_dedicated_connection(&self, client: &Connection) -> bool {
-        connection_auth::owns::<http1::Http1Connection>(client, self.pools.id.endpoint)
+        connection_auth::has_dedicated::<http1::Http1Connection>(client, self.pools.id.endpoint)
     }
 }

@@ -1,5 +1,4 @@
-//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or
-//! a tunnel through `HTTPS_PROXY`.
+//! Opens a connection to an endpoint when no pooled one is available: HTTP/1.1, HTTP/2, raw TCP, or a tunnel through `HTTPS_PROXY`.
 
 use super::connect::{self, with_connect_timeout};
 use super::happy_eyeballs::race;
@@ -47,7 +46,7 @@ impl Client {
         let pools = peer.pools.clone();
         let mut opening =
             Box::pin(async move { this.open(&owned_peer, limit, http2, &stage).await });
-        let (mut next, has_spare) = pools.next_free();
+        let (mut next, has_spare) = pools.wait_for_released();
         let idle_connection = if has_spare {
             timeout(SPARE_WAIT, &mut next).await.ok()
         } else {
@@ -68,7 +67,7 @@ impl Client {
         else {
             return opening.await;
         };
-        if has_begun_opening && let Some(spare_guard) = pools.count_spare() {
+        if has_begun_opening && let Some(spare_guard) = pools.track_spare_attempt() {
             tokio::spawn(async move {
                 if let Ok((Opened::H1(h1), _)) = opening.await {
                     pools.put(h1, Instant::now());

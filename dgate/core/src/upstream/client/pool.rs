@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Maximum number of connections per endpoint and worker that are being opened without a request.
+/// Maximum number of *spare* connection attempts per endpoint and worker. An attempt becomes spare when its request is served by another connection first. It then finishes in the background and joins the pool.
 const MAX_SPARE: usize = 1024;
 /// With the PROXY protocol, the maximum number of clients per endpoint and worker whose connections
 /// are kept. Most clients do not return, and their idle connections would exhaust the upstream's
@@ -105,8 +105,8 @@ struct Quirks {
 
 struct Pool<C> {
     h1: Mutex<Http1Pool<C>>,
-    /// Each connection that is being opened without a request holds a clone.
-    spare: Arc<()>,
+    /// Counts the spare connection attempts through its reference count: each one holds a clone.
+    spare_attempts: Arc<()>,
     http2: Arc<http2::Connections>,
     /// Per-client pools for the PROXY protocol, least recently used first.
     clients: Mutex<IndexMap<Option<Addresses>, Arc<Pools<C>>>>,
@@ -119,7 +119,7 @@ impl<C> Pool<C> {
                 idle: Vec::new(),
                 waiting: VecDeque::new(),
             }),
-            spare: Arc::default(),
+            spare_attempts: Arc::default(),
             http2: Arc::new(http2::Connections::new(limits.max_head_bytes)),
             clients: Mutex::default(),
         }
@@ -187,9 +187,9 @@ impl<C: Reusable> Pools<C> {
         };
         let new = Self::with(PoolId { client, ..self.id }, limits, 1, self.quirks.clone());
         clients.insert(client, new.clone());
-        let displaced = (clients.len() > max_clients).then(|| clients.shift_remove_index(0));
+        let evicted = (clients.len() > max_clients).then(|| clients.shift_remove_index(0));
         drop(clients);
-        drop(displaced);
+        drop(evicted);
         new
     }
 
@@ -241,8 +241,7 @@ impl<C: Reusable> Pools<C> {
     }
 
     /// Takes the client's own connection, or the most recently used idle one that is still open.
-    /// Pass the time as `check_at` for a request that cannot be sent twice. A system call then
-    /// checks that the upstream has not closed the connection.
+    /// For a request that cannot be resent, pass the current time as `check_at`. A system call then checks that the upstream has not closed a connection that was idle for longer than `MAX_UNCHECKED_IDLE`.
     pub(super) fn take(
         self: &Arc<Self>,
         owner: Option<&Connection>,
@@ -265,22 +264,21 @@ impl<C: Reusable> Pools<C> {
 
     /// Queues for the next HTTP/1.1 connection released on this worker. Also returns whether enough
     /// spare connections are being opened to serve this waiter.
-    pub(super) fn next_free(&self) -> (oneshot::Receiver<Box<C>>, bool) {
+    pub(super) fn wait_for_released(&self) -> (oneshot::Receiver<Box<C>>, bool) {
         let (sender, receiver) = oneshot::channel();
         let waiting = &mut self.worker_pool().h1.lock().waiting;
         if waiting.len() == waiting.capacity() {
             waiting.retain(|other| !other.is_closed());
         }
         waiting.push_back(sender);
-        let has_spare = Arc::strong_count(&self.worker_pool().spare) > waiting.len();
+        let has_spare = Arc::strong_count(&self.worker_pool().spare_attempts) > waiting.len();
         (receiver, has_spare)
     }
 
-    /// Counts a connection that is being opened although its request no longer needs it. `None`
-    /// above the limit.
-    pub(super) fn count_spare(&self) -> Option<Arc<()>> {
-        let spare = &self.worker_pool().spare;
-        (Arc::strong_count(spare) <= MAX_SPARE).then(|| spare.clone())
+    /// Returns a guard that counts one spare connection attempt, or `None` if `MAX_SPARE` is reached.
+    pub(super) fn track_spare_attempt(&self) -> Option<Arc<()>> {
+        let spare_attempts = &self.worker_pool().spare_attempts;
+        (Arc::strong_count(spare_attempts) <= MAX_SPARE).then(|| spare_attempts.clone())
     }
 
     /// Hands a connection to a waiting request, or pools it as idle since `now`.
@@ -289,7 +287,9 @@ impl<C: Reusable> Pools<C> {
         match h1.owner() {
             Owner::Anyone if self.limits.max_idle == 0 => return,
             Owner::Anyone => {}
-            Owner::Client(owner) => return connection_auth::keep(&owner.clone(), &self.id, h1),
+            Owner::Client(owner) => {
+                return connection_auth::store_dedicated(&owner.clone(), &self.id, h1);
+            }
             Owner::Nobody => return,
         }
         let mut http1 = self.worker_pool().h1.lock();

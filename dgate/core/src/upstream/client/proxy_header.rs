@@ -27,10 +27,10 @@ pub(super) fn client_addresses(client: &Client) -> Option<Addresses> {
 }
 
 fn tls_version(client: &Client) -> TlsVersion {
-    // A trusted proxy's TLS session does not reveal which version the original client used.
-    let is_reported = client.ip != client.peer.map(|peer| peer.ip());
+    // If the client IP came from a trusted proxy, the local TLS session is the proxy's, so the client's TLS version is unknown.
+    let is_behind_proxy = client.ip != client.peer.map(|peer| peer.ip());
     match (client.balancer_tls, &client.tls) {
-        _ if is_reported => TlsVersion::Unknown,
+        _ if is_behind_proxy => TlsVersion::Unknown,
         (Some(version), _) => version,
         (None, Some(tls)) => TlsVersion::from_name(tls.version.as_bytes()),
         (None, None) => TlsVersion::Unknown,

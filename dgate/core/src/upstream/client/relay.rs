@@ -56,7 +56,7 @@ pub enum RelayEnd {
     Aborted,
 }
 
-/// See [`TcpUpstream::relay`](crate::upstream::TcpUpstream::relay).
+/// Copies bytes in both directions until both sides close, one resets, the connection is idle for `idle_timeout`, or `abort` completes.
 pub(crate) async fn relay<C: AsyncRead + AsyncWrite + Unpin>(
     client: &mut C,
     upstream: &mut BatchedStream,

@@ -10,7 +10,7 @@ use super::connection_auth::{self, Owner};
 use super::http2::{self, ConnectionRequirements, Reuse, Sharing};
 use super::open::Opened;
 use super::outgoing::OutgoingRequest;
-use super::stage::{OpeningStage, ReportStage, Stage, StageCell};
+use super::stage::{OpeningStage, Stage, StageCell, StageReportGuard};
 use super::transfer::{Failure, Refusal, TransferContext, UpstreamReply};
 use super::{Client, Peer, http1};
 use crate::body::{Body, RequestBody};
@@ -203,10 +203,10 @@ impl Sender<'_> {
             h1.owner = Owner::client(self.transfer.client);
         }
         request.join_cookies();
-        let is_last = source.is_read_once() && body.size_hint().exact() != Some(0);
+        let is_final_send = source.is_read_once() && body.size_hint().exact() != Some(0);
         let case = self.client.header_case;
         let response = http1::send(h1, request, body, case, &self.peer.pools, self.transfer);
-        if is_last {
+        if is_final_send {
             // The request cannot be resent, so free its headers during a potentially long upload.
             request.headers = HeaderMap::new();
         }
@@ -244,7 +244,7 @@ impl Sender<'_> {
         result: &Result<UpstreamReply, Failure>,
         used: UsedConnection,
     ) -> bool {
-        if is_leftover(result) {
+        if may_predate_request(result) {
             return used.was_idle_http1() && self.begun.elapsed() <= STALE_CONNECTION_WINDOW;
         }
         let error = match result {
@@ -295,7 +295,7 @@ impl Sender<'_> {
         let limit = self.connect_timeout;
         let stage = Arc::<OpeningStage>::default();
         stage.this_request.set(Stage::Connect);
-        let _report = ReportStage {
+        let _report = StageReportGuard {
             from: || stage.get(),
             to: self.stage,
         };
@@ -338,7 +338,7 @@ impl Sender<'_> {
 
 /// Whether a result on an idle connection may have been sent before the request: the 408 with which
 /// some servers close the connection, or extra bytes after the previous response.
-fn is_leftover(result: &Result<UpstreamReply, Failure>) -> bool {
+fn may_predate_request(result: &Result<UpstreamReply, Failure>) -> bool {
     match result {
         Ok(UpstreamReply::Response(response, _)) => {
             response.status() == StatusCode::REQUEST_TIMEOUT

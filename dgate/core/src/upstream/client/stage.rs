@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
+/// How far an upstream request has progressed, in chronological order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     NotStarted,
@@ -14,7 +15,9 @@ pub(crate) enum Stage {
     Tls,
     /// The connection is established, but HTTP/2 may still be exchanging its settings.
     Established,
+    /// The request was handed to a newly opened connection.
     SentOnNew,
+    /// The request was handed to a pooled connection.
     SentOnReused,
 }
 
@@ -97,13 +100,13 @@ impl OpeningStage {
     }
 }
 
-/// Copies a stage to an attempt when it is dropped, which includes cancellation by a timeout.
-pub(crate) struct ReportStage<'a, F: Fn() -> Stage> {
+/// A guard that stores the result of `from` in `to` when dropped, so that the last stage is recorded even if a timeout cancels the future.
+pub(crate) struct StageReportGuard<'a, F: Fn() -> Stage> {
     pub(crate) from: F,
     pub(crate) to: &'a StageCell,
 }
 
-impl<F: Fn() -> Stage> Drop for ReportStage<'_, F> {
+impl<F: Fn() -> Stage> Drop for StageReportGuard<'_, F> {
     fn drop(&mut self) {
         self.to.set((self.from)());
     }

@@ -54,6 +54,7 @@ pub(crate) enum Failure {
     Refused(Refusal, Option<Body>, Error),
     /// The HTTP/2 connection closed after it had served other requests.
     Ended(Error),
+    /// Any other failure. The upstream may have processed the request.
     Failed(Error),
 }
 
@@ -183,6 +184,7 @@ impl IdleTimer {
         self.waiting_since = None;
     }
 
+    /// Resolves to a timeout error once the transfer has been idle for the limit. Call it while the response body is pending.
     pub(crate) fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         let Some(limit) = self.limit else {
             return Poll::Pending;

@@ -133,6 +133,7 @@ pub(crate) fn tunnel(
     });
 }
 
+/// Copies bytes both ways until both directions close, and returns which side closed first. `prefetched` is upstream data that was read together with the 101 response.
 fn copy_bidirectional<C, U>(
     mut client: C,
     mut upstream: U,
@@ -144,13 +145,13 @@ where
     C: AsyncRead + AsyncWrite + Unpin,
     U: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut up = Direction::default();
-    let mut down = Direction::default();
-    let mut frames = FrameTracker::default();
-    frames.scan(&prefetched);
+    let mut to_upstream = Direction::default();
+    let mut to_client = Direction::default();
+    let mut upstream_frames = FrameTracker::default();
+    upstream_frames.scan(&prefetched);
     let mut client_frames = FrameTracker::default();
-    let mut closure = frames.closure(CopyOutcome::Bytes, "upstream", "client");
-    down.unsent = prefetched;
+    let mut closure = upstream_frames.closure(CopyOutcome::Bytes, "upstream", "client");
+    to_client.unsent = prefetched;
     // Becomes `None` once a shutdown has been requested.
     let mut shutdown = Some(shutdown);
     let mut client_close_timeout = HALF_CLOSED_TIMEOUT;
@@ -167,53 +168,62 @@ where
         let mut made_progress = true;
         while made_progress {
             made_progress = false;
-            if up.send(&mut upstream, cx) {
-                let outcome =
-                    up.copy_once(&mut client, &mut upstream, scratch, cx, |read: &[u8]| {
+            if to_upstream.send(&mut upstream, cx) {
+                let outcome = to_upstream.copy_once(
+                    &mut client,
+                    &mut upstream,
+                    scratch,
+                    cx,
+                    |read: &[u8]| {
                         if websocket {
                             client_frames.scan(read);
                         }
-                    });
+                    },
+                );
                 closure = closure.or_else(|| client_frames.closure(outcome, "client", "upstream"));
                 made_progress = outcome != CopyOutcome::Pending;
-            } else if up.stage != Stage::Open {
+            } else if to_upstream.stage != Stage::Open {
                 closure = closure.or(Some(connection_lost("upstream")));
             }
-            if !down.send(&mut client, cx) {
-                if down.stage != Stage::Open {
+            if !to_client.send(&mut client, cx) {
+                if to_client.stage != Stage::Open {
                     closure = closure.or(Some(connection_lost("client")));
                 }
                 continue;
             }
-            if shutdown.is_none() && (!websocket || frames.is_at_boundary()) {
+            if shutdown.is_none() && (!websocket || upstream_frames.is_at_boundary()) {
                 if websocket {
-                    down.unsent = Bytes::from_static(&GOING_AWAY);
+                    to_client.unsent = Bytes::from_static(&GOING_AWAY);
                 }
                 closure = closure.or(Some(Closure {
                     by: "gateway",
                     code: GOING_AWAY_CODE,
                     reason: "shutdown",
                 }));
-                down.stage = Stage::Closing;
+                to_client.stage = Stage::Closing;
                 client_close_timeout = CLOSE_TIMEOUT;
                 made_progress = true;
             } else {
-                let outcome =
-                    down.copy_once(&mut upstream, &mut client, scratch, cx, |read: &[u8]| {
-                        frames.scan(read)
-                    });
-                closure = closure.or_else(|| frames.closure(outcome, "upstream", "client"));
+                let outcome = to_client.copy_once(
+                    &mut upstream,
+                    &mut client,
+                    scratch,
+                    cx,
+                    |read: &[u8]| upstream_frames.scan(read),
+                );
+                closure =
+                    closure.or_else(|| upstream_frames.closure(outcome, "upstream", "client"));
                 made_progress |= outcome != CopyOutcome::Pending;
             }
         }
-        let limit = match (up.stage, down.stage) {
+        let limit = match (to_upstream.stage, to_client.stage) {
             (Stage::Closed, Stage::Closed) => return Poll::Ready(closure),
             (_, Stage::Closed) => client_close_timeout,
             (Stage::Closed, _) => HALF_CLOSED_TIMEOUT,
             _ => return Poll::Pending,
         };
         let deadline = deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        if (take(&mut up.made_progress) | take(&mut down.made_progress))
+        if (take(&mut to_upstream.made_progress) | take(&mut to_client.made_progress))
             && limit == HALF_CLOSED_TIMEOUT
         {
             deadline.as_mut().reset(Instant::now() + limit);
@@ -254,7 +264,7 @@ struct FrameTracker {
     head_length: usize,
     /// The number of bytes remaining in the current payload.
     payload: u64,
-    /// The status code of the first close frame. It is XORed in, so it starts as the frame's mask.
+    /// The status code of the first close frame. It is initialized with the frame's masking key, and the payload bytes are XORed into it to unmask them.
     close_code: Option<[u8; 2]>,
     /// The number of `close_code` bytes not yet received.
     missing_code_bytes: u8,

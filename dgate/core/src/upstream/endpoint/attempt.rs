@@ -15,10 +15,12 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// One attempt to send a request to an endpoint. Each retry is a new attempt.
 pub(crate) struct Attempt {
     pub(crate) endpoint: Arc<Endpoint>,
     /// Whether the service has other endpoints.
     pub(crate) has_alternatives: bool,
+    /// Times the attempt and decides whether a failure is the endpoint's fault.
     pub(crate) classifier: OutcomeClassifier,
     /// The request to send, built by the forwarding layer. A retry starts with the previous
     /// attempt's request.
@@ -33,16 +35,16 @@ pub(crate) struct Attempt {
     pub(crate) error_response: Option<Box<Response>>,
     /// Whether the load balancer, rather than a hook, chose the endpoint.
     pub(super) is_balanced: bool,
-    /// Present if the endpoint has an `EndpointState`. Boxed because most endpoints do not.
+    /// The circuit breaker permit and load guard. Boxed because most endpoints need neither.
     pub(super) admission: Option<Box<Admission>>,
     /// Counts the attempt as in flight until it has a response head or fails.
     pub(super) waiting: Option<WaitingGuard>,
     /// Whether the outcome has yet to be recorded. Always false for shadow requests.
-    pub(super) is_pending: bool,
-    /// An attempt that is abandoned after this many microseconds counts as unanswered.
+    pub(super) needs_recording: bool,
+    /// If the attempt is cancelled after waiting at least this many microseconds, it counts as a sign that the endpoint is unresponsive.
     pub(super) unanswered_threshold: u32,
     /// The attempt's open span, if the exchange is traced.
-    pub(crate) timing: Option<SpanGuard>,
+    pub(crate) span_guard: Option<SpanGuard>,
 }
 
 impl Attempt {
@@ -73,7 +75,7 @@ impl Attempt {
     /// Stores the error's cause for `dgate status` if the endpoint is at fault.
     pub(super) fn note_failure_cause(&self, outcome: &Outcome, error: &Error) {
         if let Some(metrics) = &self.endpoint.metrics
-            && self.is_pending
+            && self.needs_recording
             && outcome.is_failure()
         {
             metrics.set_failure_cause(error.cause_text().unwrap_or_else(|| error.to_string()));
@@ -93,12 +95,11 @@ impl Attempt {
         outcome.waited >= Duration::from_micros(self.unanswered_threshold.into())
     }
 
-    /// Records an attempt that ended without a response head, unless its outcome is already
-    /// recorded.
+    /// Records an attempt that ended without a response head, unless its outcome is already recorded. `siblings` lists the service's endpoints, which passive health checks need to limit ejections.
     #[cold]
     pub(super) fn end_without_response(&mut self, outcome: &Outcome, siblings: &[Arc<Endpoint>]) {
         self.waiting = None;
-        if !std::mem::take(&mut self.is_pending) {
+        if !std::mem::take(&mut self.needs_recording) {
             return;
         }
         let is_unanswered = match outcome.ending {

@@ -4,8 +4,7 @@
 //! and its circuit is not open. If none qualifies, the next best endpoint is tried anyway, unless
 //! its circuit is open or it is a `tcp://` endpoint that has not passed its HTTP health check.
 //!
-//! A sticky session cookie takes precedence over the load balancing policy. Backups, SRV priorities
-//! and slow start restrict the policy's candidates.
+//! A sticky session cookie takes precedence over the load balancing policy. Endpoints are grouped into priority *tiers* (SRV priorities, then backups), and the policy chooses within the first tier that has a qualifying endpoint. An endpoint is *paused* while its `Retry-After` is honored.
 
 use super::Endpoint;
 use super::health::Health;
@@ -109,13 +108,13 @@ impl EndpointSet {
             .as_ref()
             .is_some_and(|state| state.role.is_backup)
         {
-            self.failovers.note_primary();
+            self.failovers.reset();
             return;
         }
         let primaries = (0..self.list.len())
             .filter(|index| !self.is_backup(*index))
             .map(|index| (&*self.list[index], self.skip_reason(index, ctx)));
-        self.failovers.note_backup(chosen, primaries);
+        self.failovers.log_failover(chosen, primaries);
     }
 
     fn skip_reason(&self, index: usize, ctx: &Exchange) -> &'static str {
@@ -275,6 +274,7 @@ impl EndpointSet {
             && self.admits(index, ctx)
     }
 
+    /// Applies the load balancing policy to the best-ranked endpoints, until one's circuit breaker admits the attempt.
     fn balance(
         &self,
         ctx: &Exchange,
@@ -310,8 +310,7 @@ impl EndpointSet {
             {
                 choice = self.pick(ctx, parts, true, |index| rank(index) == Some(best));
                 if best == Rank::Deprioritized && !is_out_of_turn {
-                    // Otherwise the first endpoint to recover would receive all requests for a
-                    // while.
+                    // All endpoints are in cooldown, so end it for all of them. Otherwise the first one to recover would receive all requests for a while.
                     for endpoint in endpoints.iter() {
                         endpoint.reachability.end_cooldown();
                     }
@@ -333,7 +332,7 @@ impl EndpointSet {
     }
 
     /// Lets the policy choose among the endpoints for which `is_eligible` returns true.
-    /// `is_out_of_turn` marks a retry, a shadow request or a second choice.
+    /// `is_out_of_turn` is set for a retry, a shadow request or a second choice, which must not advance the round robin.
     #[inline]
     fn pick(
         &self,
@@ -361,7 +360,7 @@ impl EndpointSet {
         is_eligible: &dyn Fn(usize) -> bool,
     ) -> Option<usize> {
         let shares: SmallVec<[Option<f32>; 16]> = if self.has_slow_start {
-            self.list.iter().map(|e| e.share()).collect()
+            self.list.iter().map(|e| e.slow_start_share()).collect()
         } else {
             SmallVec::new()
         };
@@ -389,7 +388,7 @@ impl EndpointSet {
             if shares[index].is_none_or(|share| fastrand::f32() * largest <= share) {
                 return Some(index);
             }
-            // A policy that compares loads would choose the same idle endpoint in each draw.
+            // Exclude the rejected endpoint, because a load-based policy would otherwise pick it again for being idle.
             if self.list[index]
                 .state
                 .as_ref()
@@ -420,6 +419,7 @@ impl EndpointSet {
         state.is_none_or(|state| state.admits(ctx.is_shadow())) && !self.is_excluded(index)
     }
 
+    /// Returns whether the endpoint is unusable until it passes a mandatory health check.
     fn is_excluded(&self, index: usize) -> bool {
         self.list[index].health().is_some_and(Health::is_excluded)
     }

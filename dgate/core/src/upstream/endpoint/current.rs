@@ -29,7 +29,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// How long requests wait for the first lookup if there already is an endpoint to fall back on.
-const SHORT_WAIT: Duration = Duration::from_secs(1);
+const WAIT_WITH_FALLBACK: Duration = Duration::from_secs(1);
 /// How often a waiting connection polls for the results of the initial health checks.
 const FIRST_CHECK_POLL: Duration = Duration::from_millis(10);
 /// The maximum number of hook-selected targets that keep a connection pool.
@@ -40,8 +40,8 @@ pub(crate) struct Endpoints {
     config: Arc<EndpointsConfig>,
     set: ArcSwap<EndpointSet>,
     /// Serializes replacements of `set` by lookups and by the application. Requests never take it.
-    replacing: Mutex<()>,
-    /// The endpoints for targets from hooks.
+    update_lock: Mutex<()>,
+    /// The endpoints for URLs that a `fetch_upstream` hook selected outside the service's list.
     hook_endpoints: Arc<Mutex<HashMap<Target, Arc<Endpoint>>>>,
     /// The metrics for `hook_endpoints`. All versions of the service share them so that a reload
     /// does not reset the counters.
@@ -53,7 +53,8 @@ pub(crate) struct Endpoints {
     discovery_task: OnceLock<AbortHandle>,
     /// Whether requests wait for the first lookup.
     is_pending: AtomicBool,
-    looked_up: Notify,
+    first_lookup_done: Notify,
+    /// Whether this version of the service has been replaced or removed.
     is_retired: AtomicBool,
 }
 
@@ -66,7 +67,7 @@ impl Drop for Endpoints {
 }
 
 impl Endpoints {
-    /// Creates the endpoints, reusing the unchanged parts of `older`. Outside a tokio runtime, each
+    /// Creates the endpoints, reusing the unchanged parts of `previous`. Outside a tokio runtime, each
     /// new connection resolves its host name itself.
     ///
     /// # Errors
@@ -74,19 +75,19 @@ impl Endpoints {
     pub(crate) fn new(
         config: EndpointsConfig,
         urls: Vec<EndpointUrl>,
-        older: Option<&Self>,
+        previous: Option<&Self>,
     ) -> Result<Arc<Self>, BoxError> {
-        let older_set = older.map(|older| older.set.load_full());
-        let mut lookup_results = older_set
+        let previous_set = previous.map(|previous| previous.set.load_full());
+        let mut lookup_results = previous_set
             .as_ref()
             .map_or_else(LookupResults::default, |set| set.lookups.clone());
         lookup_results.retain_hosts(urls.iter().map(|url| &url.target));
-        let older_with_same_limits =
-            older.filter(|older| older.client().limits == config.client.limits);
-        let set = config.build_set(urls.into(), lookup_results, older_set.as_deref())?;
+        let previous_with_same_limits =
+            previous.filter(|previous| previous.client().limits == config.client.limits);
+        let set = config.build_set(urls.into(), lookup_results, previous_set.as_deref())?;
         // After a restart, sticky cookies cannot be mapped to endpoints until the IP addresses are
         // known.
-        let needs_addresses = set.sticky.is_some() && older.is_none_or(Self::is_pending);
+        let needs_addresses = set.sticky.is_some() && previous.is_none_or(Self::is_pending);
         let has_no_primary = (0..set.list.len()).all(|index| set.is_backup(index));
         let is_pending = urls_to_resolve(&set.urls).any(|url| {
             let may_add_first_endpoint = has_no_primary && set.lookups.awaits_srv_lookup(url);
@@ -95,18 +96,18 @@ impl Endpoints {
         let this = Arc::new(Self {
             set: ArcSwap::from_pointee(set),
             config: Arc::new(config),
-            hook_endpoints: older_with_same_limits
-                .map(|older| older.hook_endpoints.clone())
+            hook_endpoints: previous_with_same_limits
+                .map(|previous| previous.hook_endpoints.clone())
                 .unwrap_or_default(),
-            hook_metrics: older
-                .map(|older| older.hook_metrics.clone())
+            hook_metrics: previous
+                .map(|previous| previous.hook_metrics.clone())
                 .unwrap_or_default(),
             task: OnceLock::new(),
             discovery_task: OnceLock::new(),
-            replacing: Mutex::new(()),
+            update_lock: Mutex::new(()),
             resolve_again: Arc::default(),
             is_pending: AtomicBool::new(is_pending),
-            looked_up: Notify::new(),
+            first_lookup_done: Notify::new(),
             is_retired: AtomicBool::new(false),
         });
         this.start();
@@ -144,7 +145,7 @@ impl Endpoints {
         self.is_retired.load(Ordering::SeqCst)
     }
 
-    /// Whether a request has to wait for the [first lookup](Self::first_lookup).
+    /// Returns whether requests must wait for the first DNS lookup or discovery result.
     #[inline]
     pub(super) fn is_pending(&self) -> bool {
         self.is_pending.load(Ordering::Acquire)
@@ -153,12 +154,12 @@ impl Endpoints {
     /// Waits until the names have been looked up once, with or without success.
     pub(super) async fn wait_for_first_lookup(self: &Arc<Self>) {
         self.start();
-        let done = self.looked_up.notified();
+        let done = self.first_lookup_done.notified();
         let limit = if self.current().list.is_empty() {
             // One lookup for the records, and one for their hosts.
             2 * LOOKUP_TIMEOUT
         } else {
-            SHORT_WAIT
+            WAIT_WITH_FALLBACK
         };
         if self.is_pending() && tokio::time::timeout(limit, done).await.is_err() {
             self.release_waiters();
@@ -180,7 +181,7 @@ impl Endpoints {
             self.wait_for_first_lookup().await;
         }
         let begun = Instant::now();
-        let limit = active.timeout.get().saturating_add(SHORT_WAIT);
+        let limit = active.timeout.get().saturating_add(WAIT_WITH_FALLBACK);
         while self.current().awaits_first_checks() && begun.elapsed() < limit {
             // The checks have not started yet if the service was built outside a runtime.
             for state in self
@@ -212,10 +213,11 @@ impl Endpoints {
             .max()
     }
 
+    /// Wakes the requests that are waiting for the first lookup.
     pub(crate) fn release_waiters(&self) {
         if self.is_pending() {
             self.is_pending.store(false, Ordering::Release);
-            self.looked_up.notify_waiters();
+            self.first_lookup_done.notify_waiters();
         }
     }
 
@@ -339,15 +341,15 @@ impl Endpoints {
     /// Replaces the URLs. A different order is not a change, because registries shuffle their
     /// lists.
     pub(crate) fn set_urls(self: &Arc<Self>, urls: Vec<EndpointUrl>) -> Result<(), BoxError> {
-        let _replacing = self.replacing.lock();
-        let older = self.set.load_full();
-        let known: HashSet<_> = older.urls.iter().collect();
-        if urls.len() != older.urls.len() || urls.iter().any(|url| !known.contains(url)) {
-            let mut lookup_results = older.lookups.clone();
+        let _guard = self.update_lock.lock();
+        let previous = self.set.load_full();
+        let known: HashSet<_> = previous.urls.iter().collect();
+        if urls.len() != previous.urls.len() || urls.iter().any(|url| !known.contains(url)) {
+            let mut lookup_results = previous.lookups.clone();
             lookup_results.retain_hosts(urls.iter().map(|url| &url.target));
             self.activate(
                 self.config
-                    .build_set(urls.into(), lookup_results, Some(&older))?,
+                    .build_set(urls.into(), lookup_results, Some(&previous))?,
             );
             self.start();
             self.resolve_again.notify_one();
@@ -357,16 +359,16 @@ impl Endpoints {
     }
 
     fn set_addresses(&self, mut lookup_results: LookupResults) {
-        let _replacing = self.replacing.lock();
-        let older = self.set.load_full();
+        let _guard = self.update_lock.lock();
+        let previous = self.set.load_full();
         // The URLs may have changed during the lookups.
-        lookup_results.retain_hosts(older.urls.iter().map(|url| &url.target));
-        if lookup_results == older.lookups {
+        lookup_results.retain_hosts(previous.urls.iter().map(|url| &url.target));
+        if lookup_results == previous.lookups {
             return;
         }
         match self
             .config
-            .build_set(older.urls.clone(), lookup_results, Some(&older))
+            .build_set(previous.urls.clone(), lookup_results, Some(&previous))
         {
             Ok(next) => self.activate(next),
             Err(error) => {
@@ -398,21 +400,21 @@ async fn refresh_addresses(
     config: Arc<EndpointsConfig>,
     resolve_again: Arc<Notify>,
 ) {
-    let mut states: BTreeMap<String, Arc<DnsMetrics>> = BTreeMap::new();
+    let mut dns_metrics: BTreeMap<String, Arc<DnsMetrics>> = BTreeMap::new();
     let resolver = &*config.client.resolver;
-    while let Some((listed, mut lookup_results)) = addresses_to_refresh(&weak) {
-        let mut older_states = std::mem::take(&mut states);
+    while let Some((configured_urls, mut lookup_results)) = addresses_to_refresh(&weak) {
+        let mut previous_dns_metrics = std::mem::take(&mut dns_metrics);
         let mut urls = BTreeMap::new();
-        for url in urls_to_resolve(&listed) {
+        for url in urls_to_resolve(&configured_urls) {
             let host = url.host();
-            states.entry(host.to_owned()).or_insert_with(|| {
-                older_states
+            dns_metrics.entry(host.to_owned()).or_insert_with(|| {
+                previous_dns_metrics
                     .remove(host)
                     .unwrap_or_else(|| DnsMetrics::new(config.names(host)))
             });
             urls.insert((host, url.is_srv()), url);
         }
-        drop(older_states);
+        drop(previous_dns_metrics);
         let begun = Instant::now();
         let mut changed = resolver.servers_changed();
         let lookups: Vec<_> = urls
@@ -446,7 +448,7 @@ async fn refresh_addresses(
                 );
             }
         }
-        for (host, state) in &states {
+        for (host, state) in &dns_metrics {
             let failure = failures.remove(host.as_str());
             if state.set_failure(failure.as_ref().map(|failure| failure.reason.clone())) {
                 log_lookup_change(&config, host, failure);

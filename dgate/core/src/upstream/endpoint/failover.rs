@@ -1,4 +1,4 @@
-//! Logs when a service's requests move to a backup, whatever the cause.
+//! Logs a warning when a service fails over from its primary endpoints to a backup.
 
 use super::Endpoint;
 use crate::log_limit::LogRateLimit;
@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 /// The maximum number of primaries that one log record lists.
 const MAX_LISTED: usize = 8;
 
+/// Limits failover warnings to one per switch from a primary to a backup.
 pub(super) struct FailoverLog {
     /// Whether a failover has been logged since the last attempt at a primary.
     is_logged: AtomicBool,
-    /// A primary that stays in rotation while it fails causes a failover for every request.
+    /// Rate limits the warning, because a failing primary that stays in rotation causes a failover on every request.
     limit: LogRateLimit,
 }
 
@@ -22,14 +23,15 @@ impl FailoverLog {
         }
     }
 
-    pub(super) fn note_primary(&self) {
+    /// Records that a primary was selected, so that the next failover is logged again.
+    pub(super) fn reset(&self) {
         if self.is_logged.load(Relaxed) {
             self.is_logged.store(false, Relaxed);
         }
     }
 
     /// Logs a failover to `backup`. `primaries` pairs each primary with the reason it was skipped.
-    pub(super) fn note_backup<'a>(
+    pub(super) fn log_failover<'a>(
         &self,
         backup: &Endpoint,
         primaries: impl Iterator<Item = (&'a Endpoint, &'static str)>,

@@ -1,5 +1,6 @@
-//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in
-//! that endpoint's metrics and health state.
+//! The load balancing layer, which selects an endpoint for each attempt and records the outcome in that endpoint's metrics and health state.
+//!
+//! An endpoint that responds with `Retry-After` may be *paused*: taken out of rotation for that time. Shadow requests, which are copies whose responses the client never sees, are balanced but not recorded.
 
 use super::Endpoint;
 use super::attempt::Attempt;
@@ -43,8 +44,7 @@ pub(crate) struct BalanceLayer {
     require_auth: Option<Arc<AuthRequirement>>,
 }
 
-/// The services, identified by memory address, in which this client request has *paused* an
-/// endpoint: taken it out of rotation for the duration of its `Retry-After`.
+/// The services, identified by memory address, in which this client request has already paused an endpoint.
 #[derive(Clone, Default)]
 struct PausedServices(Vec<usize>);
 
@@ -64,7 +64,7 @@ impl BalanceState {
             return;
         };
 
-        if !attempt.is_pending {
+        if !attempt.needs_recording {
             return;
         }
         record_failure(call, attempt, error);
@@ -81,7 +81,7 @@ impl BalanceState {
     #[inline]
     pub(crate) fn abandon(&mut self, ctx: &Exchange, endpoints: &Endpoints) {
         if let Some(attempt) = &mut self.attempt
-            && attempt.is_pending
+            && attempt.needs_recording
         {
             record_cancellation(ctx, attempt);
             let outcome = attempt.classifier.dropped(ctx);
@@ -106,10 +106,10 @@ pub(crate) struct Balance<S> {
 }
 
 impl<S> OfferEndpoints<BalanceState> for Balance<S> {
-    fn offer_endpoints(&self, ctx: &Exchange, progress: &BalanceState) {
+    fn offer_endpoints(&self, ctx: &Exchange, balance_state: &BalanceState) {
         ctx.set_call_var(EndpointOffer {
             set: Arc::clone(&self.layer.endpoints.current()),
-            tried: progress.tried.clone(),
+            tried: balance_state.tried.clone(),
         });
     }
 
@@ -122,25 +122,25 @@ impl<S: Step<Attempt>> Step<BalanceState> for Balance<S> {
     async fn run(
         &self,
         call: &mut Call,
-        progress: &mut BalanceState,
+        balance_state: &mut BalanceState,
     ) -> Result<Response, BoxError> {
         if self.layer.endpoints.is_pending() && call.target.is_none() {
             Box::pin(self.layer.endpoints.wait_for_first_lookup()).await;
         }
-        let attempt = self
-            .layer
-            .begin(call, &mut progress.tried, &mut progress.attempt)?;
+        let attempt =
+            self.layer
+                .begin(call, &mut balance_state.tried, &mut balance_state.attempt)?;
         match self.inner.run(call, attempt).await {
             Ok(mut response) => {
                 self.layer
-                    .record_response(call, &progress.tried, attempt, &mut response)?;
+                    .record_response(call, &balance_state.tried, attempt, &mut response)?;
                 Ok(response)
             }
             Err(error) => {
                 let error = Error::classify(error);
                 let error = self
                     .layer
-                    .record_error(call, &progress.tried, attempt, error);
+                    .record_error(call, &balance_state.tried, attempt, error);
                 let Some(response) = attempt.error_response.take() else {
                     return Err(error.into());
                 };
@@ -183,7 +183,7 @@ impl BalanceLayer {
         }
     }
 
-    /// Replaces the last attempt with a new one.
+    /// Selects an endpoint and starts an attempt, which replaces the previous attempt in `last`.
     fn begin<'a>(
         &self,
         call: &mut Call,
@@ -196,7 +196,7 @@ impl BalanceLayer {
         }
         let mut custom_choice = None;
         if call.target.is_some() || self.custom_policy.is_some() {
-            custom_choice = set.custom_choice(self.custom_policy.as_deref(), call, tried);
+            custom_choice = set.choose_custom(self.custom_policy.as_deref(), call, tried);
         }
         let hook_target = call.target.take();
         let call = &*call;
@@ -245,7 +245,7 @@ impl BalanceLayer {
         }
         ctx.set_reached_upstream();
         let classifier = OutcomeClassifier::start(&call.upload);
-        let timing = ctx
+        let span_guard = ctx
             .timeline()
             .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
         if is_logged(ctx) || ctx.has_completion_hook() {
@@ -271,9 +271,9 @@ impl BalanceLayer {
             error_response: None,
             is_balanced,
             admission,
-            is_pending: !ctx.is_shadow(),
+            needs_recording: !ctx.is_shadow(),
             unanswered_threshold: self.unanswered_threshold,
-            timing,
+            span_guard,
         };
         match last {
             None => Ok(last.get_or_insert_with(create)),
@@ -335,7 +335,7 @@ impl BalanceLayer {
         true
     }
 
-    /// Keeps repeated requests for one unavailable path from pausing most endpoints.
+    /// Returns whether the endpoint may be paused: either it is consistently busy, or enough other endpoints stay in rotation. This keeps requests for one unavailable path from pausing most endpoints.
     #[cold]
     fn may_pause(&self, endpoint: &Endpoint) -> bool {
         endpoint.reachability.extend_busy_streak()
@@ -352,14 +352,14 @@ impl BalanceLayer {
         response: &mut Response,
     ) -> Result<(), Error> {
         let ctx = &call.ctx;
-        // Dropped last, when a streaming body or a tunnel has taken over the count.
+        // Keep the attempt counted as in flight until the body or tunnel has its own guard.
         let _waiting = attempt.waiting.take();
         let status = effective_status(response, call.is_grpc);
         let time = attempt.head.map_or_else(Instant::now, |head| head.time);
         record_end(ctx, &attempt.classifier, time, None);
         ctx.response_source().begin(response.status());
-        if let Some(timing) = attempt.timing.take() {
-            span::end_with_response(timing, attempt, response);
+        if let Some(span_guard) = attempt.span_guard.take() {
+            span::end_with_response(span_guard, attempt, response);
         }
         let mut pause = None;
         if self.is_busy(status) {
@@ -372,7 +372,7 @@ impl BalanceLayer {
             }
         }
         let mut load = None;
-        if std::mem::take(&mut attempt.is_pending) {
+        if std::mem::take(&mut attempt.needs_recording) {
             if pause.is_none() {
                 attempt.endpoint.reachability.end_busy_streak();
             }
@@ -433,14 +433,14 @@ impl BalanceLayer {
         &self,
         call: &Call,
         attempt: &mut Attempt,
-        at_head: Outcome,
+        head_outcome: Outcome,
         response: &mut Response,
     ) {
         let has_whole_body = attempt.head.is_some_and(|head| head.has_whole_body);
         // A gRPC call is not complete without its status.
         let is_complete = has_whole_body && !call.is_grpc;
-        if !is_complete && at_head.depends_on_body(response) {
-            return self.follow_body(call, attempt, at_head, response);
+        if !is_complete && head_outcome.depends_on_body(response) {
+            return self.follow_body(call, attempt, head_outcome, response);
         }
         if !has_whole_body {
             hold(response, attempt.start_streaming());
@@ -449,19 +449,20 @@ impl BalanceLayer {
             metrics: attempt.endpoint.metrics.as_deref(),
             admission: attempt.admission.take(),
         };
-        if at_head.is_failure() {
-            recorder.after_response(&at_head, &self.endpoints.current().list);
+        if head_outcome.is_failure() {
+            recorder.after_response(&head_outcome, &self.endpoints.current().list);
         } else {
-            recorder.after_response(&at_head, &[]);
+            recorder.after_response(&head_outcome, &[]);
         }
     }
 
+    /// Defers recording the outcome until the response body ends.
     #[inline(never)]
     fn follow_body(
         &self,
         call: &Call,
         attempt: &mut Attempt,
-        at_head: Outcome,
+        head_outcome: Outcome,
         response: &mut Response,
     ) {
         let streaming = attempt.start_streaming();
@@ -473,7 +474,7 @@ impl BalanceLayer {
         let endpoints = Arc::downgrade(&self.endpoints);
         attempt
             .classifier
-            .follow(call, at_head, response, move |outcome| {
+            .follow(call, head_outcome, response, move |outcome| {
                 let recorder = Recorder {
                     metrics: streaming.as_ref().map(StreamingGuard::metrics),
                     admission,
@@ -513,7 +514,7 @@ impl BalanceLayer {
         let outcome = attempt.classifier.error(call, &mut error);
         record_failure(call, attempt, &error);
         if error.unsent() {
-            if attempt.is_pending && client::is_endpoint_fault(&error) {
+            if attempt.needs_recording && client::is_endpoint_fault(&error) {
                 self.endpoints
                     .record_connect_failure(&attempt.endpoint, &error);
             }
@@ -569,16 +570,16 @@ fn record_failure(call: &Call, attempt: &mut Attempt, error: &Error) {
         Instant::now(),
         Some(attempt.failure()),
     );
-    if let Some(timing) = attempt.timing.take() {
-        span::end_with_error(timing, attempt, error);
+    if let Some(span_guard) = attempt.span_guard.take() {
+        span::end_with_error(span_guard, attempt, error);
     }
 }
 
 /// Like [`record_failure`], for an attempt that a disconnect, a timeout or a handler has dropped.
 #[cold]
 fn record_cancellation(ctx: &Exchange, attempt: &Attempt) {
-    if let Some(timing) = &attempt.timing {
-        span::describe_transfer(timing, attempt, attempt.failure().phase);
+    if let Some(span_guard) = &attempt.span_guard {
+        span::describe_transfer(span_guard, attempt, attempt.failure().phase);
     }
     // Leave a finished record unchanged, because it may belong to a concurrent upstream request
     // that produced the client's response.

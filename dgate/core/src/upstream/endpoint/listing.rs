@@ -1,7 +1,6 @@
-//! Tracks whether an endpoint is still listed in its service's configuration.
+//! Keeps an endpoint's health checks and status reporting active while the endpoint is configured.
 //!
-//! Requests in flight keep a removed endpoint in memory until their streams end. Health checks and
-//! status reporting must stop sooner, so they run only while a [`Listing`] exists.
+//! Requests in flight keep a removed endpoint in memory, so its `Arc` count cannot show when to stop them. Instead, each active version of a service holds one `Listing` guard per endpoint. The guards are counted in `listings`, and checks and reporting stop when that count reaches zero.
 
 use super::Endpoint;
 use crate::metrics::{self, Names, Seen, Watched};
@@ -14,7 +13,7 @@ pub(super) struct Listing(Arc<Endpoint>);
 impl Listing {
     pub(super) fn new(endpoint: &Arc<Endpoint>, names: Option<Names>) -> Arc<Self> {
         let listing = Arc::new(Self(endpoint.clone()));
-        for count in listing.counts() {
+        for count in listing.listing_counts() {
             count.fetch_add(1, Relaxed);
         }
         if let Some(state) = &endpoint.state {
@@ -30,7 +29,7 @@ impl Listing {
 
     /// Returns the reference counts in the endpoint's health state and metrics, which service
     /// versions share.
-    fn counts(&self) -> impl Iterator<Item = &AtomicUsize> {
+    fn listing_counts(&self) -> impl Iterator<Item = &AtomicUsize> {
         let health = self.0.state.iter().flat_map(|state| &state.health);
         let metrics = self.0.metrics.iter().map(|metrics| &metrics.listings);
         health.map(|health| &health.listings).chain(metrics)
@@ -39,13 +38,14 @@ impl Listing {
 
 impl Drop for Listing {
     fn drop(&mut self) {
-        for count in self.counts() {
+        for count in self.listing_counts() {
             count.fetch_sub(1, Relaxed);
         }
     }
 }
 
 impl Watched for Listing {
+    /// Returns the endpoint's current status, including the reason if it is unhealthy.
     fn seen(&self) -> Seen {
         let Some(state) = &self.0.state else {
             return Seen::default();

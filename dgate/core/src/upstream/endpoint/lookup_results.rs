@@ -90,21 +90,21 @@ impl LookupResults {
     /// ordinary host name if the scheme has a default port.
     pub(super) async fn look_up(&self, url: &Target, resolver: &dyn Resolve) -> LookupOutcome {
         if !url.is_srv() {
-            return addresses(url.host(), resolver).await;
+            return resolve_host(url.host(), resolver).await;
         }
-        let last = self.instances(url);
+        let previous = self.instances(url);
         let reason = match timeout(LOOKUP_TIMEOUT, resolver.srv(url.host())).await {
             Ok(Ok(records)) if !records.is_empty() => {
-                return instances(records, last, resolver).await;
+                return instances(records, previous, resolver).await;
             }
             Ok(Ok(_)) => "the name has no SRV records".to_owned(),
             Ok(Err(error)) => format!("SRV: {error}"),
             Err(_) => format!("SRV: {}", timeout_message()),
         };
-        if last.is_some() || url.is_tcp() {
+        if previous.is_some() || url.is_tcp() {
             return LookupOutcome::failed(reason);
         }
-        let mut outcome = addresses(url.host(), resolver).await;
+        let mut outcome = resolve_host(url.host(), resolver).await;
         outcome.failure = outcome.failure.map(|other| format!("{reason}; {other}"));
         outcome
     }
@@ -126,7 +126,7 @@ fn timeout_message() -> String {
 }
 
 /// Looks up the addresses of a host.
-async fn addresses(host: &str, resolver: &dyn Resolve) -> LookupOutcome {
+async fn resolve_host(host: &str, resolver: &dyn Resolve) -> LookupOutcome {
     match timeout(LOOKUP_TIMEOUT, resolver.resolve(host)).await {
         Ok(Ok(resolved)) if !resolved.addresses.is_empty() => LookupOutcome {
             addresses: Some(normalize_addresses(resolved.addresses)),
@@ -142,13 +142,13 @@ async fn addresses(host: &str, resolver: &dyn Resolve) -> LookupOutcome {
 
 /// Returns the IP addresses of an SRV target, resolving it only if the SRV response did not include
 /// them.
-async fn record_addresses(
+async fn resolve_srv_target(
     record: &SrvRecord,
     resolver: &dyn Resolve,
     deadline: Instant,
 ) -> LookupOutcome {
     if record.addresses.is_empty() {
-        let outcome = timeout_at(deadline, addresses(&record.host, resolver)).await;
+        let outcome = timeout_at(deadline, resolve_host(&record.host, resolver)).await;
         return outcome.unwrap_or_else(|_| LookupOutcome::failed(timeout_message()));
     }
     LookupOutcome {
@@ -164,10 +164,10 @@ async fn record_addresses(
 }
 
 /// Resolves the targets of SRV records. A target that fails to resolve keeps its addresses from
-/// `last` and does not block the other targets.
+/// `previous` and does not block the other targets.
 async fn instances(
     mut records: Vec<SrvRecord>,
-    last: Option<&[SrvInstance]>,
+    previous: Option<&[SrvInstance]>,
     resolver: &dyn Resolve,
 ) -> LookupOutcome {
     records.retain(|record| record.host != "." && record.port != 0);
@@ -190,18 +190,20 @@ async fn instances(
     for batch in records.chunks(MAX_CONCURRENT_LOOKUPS) {
         let lookups: Vec<_> = batch
             .iter()
-            .map(|r| record_addresses(r, resolver, deadline))
+            .map(|r| resolve_srv_target(r, resolver, deadline))
             .collect();
         for (record, outcome) in batch.iter().zip(join_all(lookups).await) {
             ttl = ttl.min(record.ttl).min(outcome.ttl);
             if let Some(reason) = outcome.failure {
                 failure = Some(format!("host {} of an SRV record: {reason}", record.host));
             }
-            let before = last
+            let previous_instance = previous
                 .unwrap_or_default()
                 .iter()
                 .find(|i| i.host == record.host);
-            let addresses = outcome.addresses.or(before.map(|i| i.addresses.clone()));
+            let addresses = outcome
+                .addresses
+                .or(previous_instance.map(|i| i.addresses.clone()));
             all.extend(addresses.map(|addresses| SrvInstance {
                 priority: record.priority,
                 host: record.host.clone(),
@@ -214,7 +216,7 @@ async fn instances(
     all.sort();
     LookupOutcome {
         addresses: None,
-        instances: (!all.is_empty() || last.is_none()).then_some(all),
+        instances: (!all.is_empty() || previous.is_none()).then_some(all),
         ttl,
         failure,
     }

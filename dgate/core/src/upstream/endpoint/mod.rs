@@ -86,7 +86,7 @@ impl Endpoint {
 
     /// Returns the fraction of its weight that the endpoint currently gets under slow start, or
     /// `None` while it is down.
-    fn share(&self) -> Option<f32> {
+    fn slow_start_share(&self) -> Option<f32> {
         let state = self.state.as_ref()?;
         let is_down = self.reachability.is_down() || !state.is_healthy() || !state.admits(true);
         let warmup = state.warmup.as_ref()?;
@@ -95,6 +95,7 @@ impl Endpoint {
             .as_ref()
             .is_some_and(|health| health.take_outage())
         {
+            // The endpoint failed since the last call and may have recovered unobserved, so restart its slow start.
             warmup.observe(true);
         }
         warmup.observe(is_down)

@@ -1,4 +1,6 @@
-//! Records an attempt's outcome in the endpoint's metrics, circuit breaker and health state.
+//! Records the outcome of one upstream attempt in the endpoint's metrics, circuit breaker and health state.
+//!
+//! An outcome's `Blame` identifies who caused a failure. An attempt is *inconclusive* if it shows neither success nor failure of the endpoint, for example because the client disconnected.
 
 use super::Endpoint;
 use super::state::Admission;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 /// The metrics and endpoint state to update when an attempt ends.
 pub(super) struct Recorder<'a> {
     pub(super) metrics: Option<&'a EndpointMetrics>,
+    /// The attempt's handle to the endpoint's circuit breaker and passive health checks.
     pub(super) admission: Option<Box<Admission>>,
 }
 

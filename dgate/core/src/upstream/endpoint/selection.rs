@@ -15,7 +15,7 @@ pub(crate) type CustomPolicy = dyn for<'a> Fn(&Exchange, &Parts, &'a [EndpointSt
     + Send
     + Sync;
 
-/// The call variable from which [`Exchange::endpoints`] is computed, while hooks select a target.
+/// The data from which [`Exchange::endpoints`] is computed. It is stored in the exchange while `fetch_upstream` hooks run.
 #[derive(Clone)]
 pub(super) struct EndpointOffer {
     pub(super) set: Arc<EndpointSet>,
@@ -40,16 +40,15 @@ impl Exchange {
     /// ```
     pub fn endpoints(&self) -> Vec<EndpointStatus> {
         match self.call_var::<EndpointOffer>() {
-            Some(offer) => offer.set.offered(self, &offer.tried),
+            Some(offer) => offer.set.selectable_endpoints(self, &offer.tried),
             None => Vec::new(),
         }
     }
 }
 
 impl EndpointSet {
-    /// Returns the available endpoints in the best tier, preferring tiers that contain an untried
-    /// endpoint.
-    fn offered(&self, ctx: &Exchange, tried: &[usize]) -> Vec<EndpointStatus> {
+    /// Returns the available endpoints in the highest-priority tier (primaries before backups), preferring tiers that contain an untried endpoint.
+    fn selectable_endpoints(&self, ctx: &Exchange, tried: &[usize]) -> Vec<EndpointStatus> {
         let available = || {
             self.weighted_indexes()
                 .filter(|index| self.is_available(*index, ctx, &[]))
@@ -65,10 +64,9 @@ impl EndpointSet {
             .collect()
     }
 
-    /// Admits the endpoint that a hook or the policy selects. `None` leaves the attempt to
-    /// `call.target`, or else to the built-in policy.
+    /// Starts an attempt at the endpoint that a hook or the custom policy selects. If this returns `None`, the caller uses `call.target` if set, and otherwise the built-in policy.
     #[inline(never)]
-    pub(super) fn custom_choice(
+    pub(super) fn choose_custom(
         &self,
         policy: Option<&CustomPolicy>,
         call: &mut Call,
@@ -93,6 +91,7 @@ impl EndpointSet {
         Some(choice)
     }
 
+    /// Returns the hook's selection if a hook set a target. Otherwise, with a custom policy, returns the client's sticky endpoint or the policy's selection.
     fn selected_endpoint(
         &self,
         policy: Option<&CustomPolicy>,
@@ -109,13 +108,13 @@ impl EndpointSet {
                 .then(|| self.list[index].clone());
         }
         let policy = policy?;
-        if let Some(bound) = self.affinity_endpoint(&call.ctx, tried) {
-            return Some(bound.clone());
+        if let Some(sticky_endpoint) = self.affinity_endpoint(&call.ctx, tried) {
+            return Some(sticky_endpoint.clone());
         }
-        let offered = self.offered(&call.ctx, tried);
-        if offered.is_empty() {
+        let selectable_endpoints = self.selectable_endpoints(&call.ctx, tried);
+        if selectable_endpoints.is_empty() {
             return None;
         }
-        policy(&call.ctx, &call.head, &offered).map(|status| status.endpoint.clone())
+        policy(&call.ctx, &call.head, &selectable_endpoints).map(|status| status.endpoint.clone())
     }
 }

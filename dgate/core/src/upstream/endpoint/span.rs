@@ -1,5 +1,6 @@
-//! Records the trace span for an upstream attempt or a `fetch`. The span ends when the response
-//! head arrives or an error occurs.
+//! Records the trace span for an upstream attempt or a module's `fetch`. The span ends when the response head arrives or an error occurs.
+//!
+//! If the request is being captured for a live trace, the same details are also added to a *step*, one entry in that trace.
 
 use super::attempt::Attempt;
 use crate::body::Response;
@@ -21,16 +22,17 @@ pub(super) fn begin(
     let method = &call.head.method;
     let number = call.attempts();
     let origin = target.origin();
-    let mut timing = if timeline.is_subrequest() {
+    let mut span_guard = if timeline.is_subrequest() {
         timeline.begin("fetch", &format!("{method} {origin}"))
     } else {
         timeline.begin("attempt", &format!("{number} {origin}"))
     };
     let step = if timeline.is_subrequest() {
-        call.ctx.add_step(timing.as_mut(), "fetch", Phase::Fetch)
+        call.ctx
+            .add_step(span_guard.as_mut(), "fetch", Phase::Fetch)
     } else {
         call.ctx
-            .add_step(timing.as_mut(), "attempt", Phase::Upstream)
+            .add_step(span_guard.as_mut(), "attempt", Phase::Upstream)
     };
     if let Some(step) = step {
         step.update(|step| {
@@ -41,8 +43,8 @@ pub(super) fn begin(
             }
         });
     }
-    let mut timing = timing?;
-    let span = timing.span();
+    let mut span_guard = span_guard?;
+    let span = span_guard.span();
     span.kind = Kind::Client;
     span.set_method(method);
     // As in the log, record only the configured base path. Other paths may contain a webhook secret
@@ -59,29 +61,36 @@ pub(super) fn begin(
     if number > 1 {
         span.add_number("http.request.resend_count", number - 1);
     }
-    Some(timing)
+    Some(span_guard)
 }
 
 #[cold]
-pub(super) fn end_with_response(mut timing: SpanGuard, attempt: &Attempt, response: &Response) {
-    describe_transfer(&timing, attempt, None);
-    if let Some(step) = timing.step() {
+pub(super) fn end_with_response(mut span_guard: SpanGuard, attempt: &Attempt, response: &Response) {
+    describe_transfer(&span_guard, attempt, None);
+    if let Some(step) = span_guard.step() {
         step.pass_reply(Reply::from_response(response));
     }
-    timing.describe(response.status().as_str());
-    timing.span().set_status(response.status());
-    timing.end();
+    span_guard.describe(response.status().as_str());
+    span_guard.span().set_status(response.status());
+    span_guard.end();
 }
 
 #[cold]
-pub(super) fn end_with_error(mut timing: SpanGuard, attempt: &Attempt, error: &Error) {
-    describe_transfer(&timing, attempt, attempt.failure().phase);
-    timing.fail(error.kind(), error);
-    timing.end();
+pub(super) fn end_with_error(mut span_guard: SpanGuard, attempt: &Attempt, error: &Error) {
+    describe_transfer(&span_guard, attempt, attempt.failure().phase);
+    span_guard.fail(error.kind(), error);
+    span_guard.end();
 }
 
-pub(super) fn describe_transfer(timing: &SpanGuard, attempt: &Attempt, failed_in: Option<&str>) {
-    let Some(step) = timing.step() else { return };
+/// Adds connection reuse, the failed phase and the upload time to the live trace step, if there is one.
+pub(super) fn describe_transfer(
+    span_guard: &SpanGuard,
+    attempt: &Attempt,
+    failed_in: Option<&str>,
+) {
+    let Some(step) = span_guard.step() else {
+        return;
+    };
     let upload = attempt.classifier.client_wait_micros();
     step.update(|step| {
         step.output.connection = attempt.stage.get().connection().map(str::to_owned);

@@ -19,7 +19,7 @@ const DOWN: u64 = u64::MAX - 1;
 /// One endpoint's slow start progress.
 #[derive(Debug)]
 pub(super) struct Warmup {
-    time: Duration,
+    ramp_duration: Duration,
     epoch: Instant,
     /// The start in milliseconds since `epoch`, or [`WARM`] or [`DOWN`].
     start_millis: AtomicU64,
@@ -27,10 +27,14 @@ pub(super) struct Warmup {
 
 impl Warmup {
     /// Starts now if the endpoint `is_new`, and otherwise continues the `previous` one.
-    pub(super) fn new(time: Duration, previous: Option<&Arc<Self>>, is_new: bool) -> Arc<Self> {
+    pub(super) fn new(
+        ramp_duration: Duration,
+        previous: Option<&Arc<Self>>,
+        is_new: bool,
+    ) -> Arc<Self> {
         let (epoch, start_millis) = match previous {
             _ if is_new => (Instant::now(), 0),
-            Some(previous) if previous.time == time => return previous.clone(),
+            Some(previous) if previous.ramp_duration == ramp_duration => return previous.clone(),
             // Check `percent`, because a slow start that finished without traffic has not been set
             // to `WARM`.
             Some(previous) if previous.percent().is_some() => {
@@ -39,7 +43,7 @@ impl Warmup {
             _ => (Instant::now(), WARM),
         };
         Arc::new(Self {
-            time,
+            ramp_duration,
             epoch,
             start_millis: AtomicU64::new(start_millis),
         })
@@ -77,10 +81,10 @@ impl Warmup {
             return None;
         }
         let elapsed = Duration::from_millis(self.now().saturating_sub(start_millis));
-        if elapsed >= self.time {
+        if elapsed >= self.ramp_duration {
             return None;
         }
-        let progress = elapsed.div_duration_f32(self.time);
+        let progress = elapsed.div_duration_f32(self.ramp_duration);
         Some(INITIAL_SHARE + (1.0 - INITIAL_SHARE) * progress)
     }
 

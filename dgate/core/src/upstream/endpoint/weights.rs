@@ -94,9 +94,9 @@ pub(super) fn distribute<'a>(
             // A TCP URL has no default port, so it is unusable without SRV records.
             (None, _) if url.is_tcp() && url.is_srv() => {}
             (None, Some(ips)) => {
-                let weight_per_ip = fraction(weight, 1, ips.len() as u64);
+                let weight_per_ip = scale_weight(weight, 1, ips.len() as u64);
                 weighted_targets.extend(
-                    pinned(url, ips)
+                    targets_per_ip(url, ips)
                         .into_iter()
                         .map(|t| weighted_target(t, weight_per_ip)),
                 );
@@ -130,8 +130,8 @@ fn distribute_among_records<'a>(
                 0 => (1, peers.len() as u64),
                 _ => (u64::from(instance.weight), sum),
             };
-            let targets = pinned(&url.for_srv_record(instance.port), &instance.addresses);
-            let weight = fraction(weight, numerator, sum * targets.len() as u64);
+            let targets = targets_per_ip(&url.for_srv_record(instance.port), &instance.addresses);
+            let weight = scale_weight(weight, numerator, sum * targets.len() as u64);
             let remaining_slots = MAX_ENDPOINTS - weighted_targets.len();
             weighted_targets.extend(targets.into_iter().take(remaining_slots).map(|target| {
                 WeightedTarget {
@@ -153,13 +153,13 @@ fn distribute_among_records<'a>(
 }
 
 /// Scales a weight by a fraction, without rounding a nonzero weight down to 0.
-fn fraction(weight: u32, numerator: u64, denominator: u64) -> u32 {
-    let fraction = u64::from(weight) * numerator / denominator.max(1);
-    (fraction as u32).max(u32::from(weight > 0))
+fn scale_weight(weight: u32, numerator: u64, denominator: u64) -> u32 {
+    let scaled = u64::from(weight) * numerator / denominator.max(1);
+    (scaled as u32).max(u32::from(weight > 0))
 }
 
 /// Creates one target per IP address, each with an address of the other family as its fallback.
-fn pinned(url: &Target, ips: &[IpAddr]) -> Vec<Target> {
+fn targets_per_ip(url: &Target, ips: &[IpAddr]) -> Vec<Target> {
     let target = |(index, ip): (usize, &IpAddr)| {
         let fallback_ips: Vec<_> = ips
             .iter()

@@ -1,6 +1,6 @@
-//! Warns a module when the gateway drops a request header that the module set.
+//! Warns when the gateway drops a request header that a JavaScript module set.
 //!
-//! The check runs on the outgoing request, because the service is not known while the hook runs.
+//! Headers are registered with `AssignedHeader::watch` when a module's hook sets them, and compared with the outgoing request in `report_dropped`. The check is deferred because it depends on the service's settings, and the service is not known while the hook runs.
 
 use super::ForwardLayer;
 use super::hidden_client::describes_client;
@@ -10,7 +10,7 @@ use crate::exchange::Exchange;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
 use std::sync::Arc;
 
-/// Maximum number of watched headers per call.
+/// Maximum number of headers that can be registered for one upstream request.
 const MAX_HEADERS: usize = 32;
 
 /// The module or hook that set a header.
@@ -36,7 +36,7 @@ impl AssignedHeader {
             || claims_identity(name)
     }
 
-    /// Warns `author` later, if the gateway drops the header from this call's upstream request.
+    /// Registers a header, so that `author` is warned if the gateway drops it from the upstream request.
     pub fn watch(
         ctx: &Exchange,
         name: &HeaderName,
@@ -49,34 +49,35 @@ impl AssignedHeader {
             author,
         };
         let mut locals = ctx.locals();
-        let WatchedHeaders(all) = locals.get_or_insert_default();
-        if all.len() < MAX_HEADERS {
-            all.push(assigned);
+        let RegisteredHeaders(registered) = locals.get_or_insert_default();
+        if registered.len() < MAX_HEADERS {
+            registered.push(assigned);
         }
     }
 
-    /// The number of headers that this call watches.
+    /// Returns the number of headers registered so far.
     #[inline]
     pub fn count(ctx: &Exchange) -> usize {
         let locals = ctx.locals();
-        locals.get::<WatchedHeaders>().map_or(0, |all| all.0.len())
+        locals
+            .get::<RegisteredHeaders>()
+            .map_or(0, |registered| registered.0.len())
     }
 
-    /// Moves the headers that were added since [`Self::count`] to one of a handler's requests, so
-    /// that its other requests do not inherit them.
+    /// Moves all but the first `count_before` registered headers from the exchange to `req`. A handler can send several requests, and each must be checked only for its own headers.
     pub fn move_to_request(ctx: &Exchange, count_before: usize, req: &mut Request) {
-        if let Some(WatchedHeaders(all)) = ctx.locals().get_mut()
-            && all.len() > count_before
+        if let Some(RegisteredHeaders(registered)) = ctx.locals().get_mut()
+            && registered.len() > count_before
         {
-            let WatchedHeaders(request_headers) = req.extensions_mut().get_or_insert_default();
-            request_headers.extend(all.drain(count_before..));
+            let RegisteredHeaders(request_headers) = req.extensions_mut().get_or_insert_default();
+            request_headers.extend(registered.drain(count_before..));
         }
     }
 }
 
-/// The headers to check, stored in a call's locals or a request's extensions.
+/// The registered headers, stored in the exchange or in a request's extensions.
 #[derive(Clone, Default)]
-struct WatchedHeaders(Vec<AssignedHeader>);
+struct RegisteredHeaders(Vec<AssignedHeader>);
 
 /// Reports the watched headers that are missing in `outgoing_headers`.
 pub(super) fn report_dropped(
@@ -85,8 +86,8 @@ pub(super) fn report_dropped(
     outgoing_headers: &HeaderMap,
     rules: &ForwardLayer,
 ) {
-    let WatchedHeaders(mut watched) = ctx.locals().remove().unwrap_or_default();
-    if let Some(WatchedHeaders(request_headers)) = extensions.get() {
+    let RegisteredHeaders(mut watched) = ctx.locals().remove().unwrap_or_default();
+    if let Some(RegisteredHeaders(request_headers)) = extensions.get() {
         watched.extend_from_slice(request_headers);
     }
     for AssignedHeader {

@@ -83,7 +83,7 @@ impl ClientHeaders {
         affected: impl Fn(&HeaderName) -> bool,
     ) {
         let overrides: Self = ctx.request_locals().get().cloned().unwrap_or_default();
-        // Credentials that no authentication plugin accepted may be intended for the upstream.
+        // Remove credentials only if an authentication plugin accepted the request. Otherwise they may be intended for the upstream.
         if ctx.is_personal() {
             for (name, credential) in overrides
                 .credentials
@@ -118,6 +118,7 @@ impl ClientHeaders {
     }
 }
 
+/// Returns whether the header can reveal the client's IP address, identity or trace context.
 pub(super) fn describes_client(name: &HeaderName) -> bool {
     is_origin_header(name)
         || claims_identity(name)

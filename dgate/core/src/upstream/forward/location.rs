@@ -24,7 +24,7 @@ pub(super) fn rewrite(
         let text = value.as_bytes();
         let start = match *name {
             LOCATION | CONTENT_LOCATION => 0,
-            REFRESH => start_in_refresh(text),
+            REFRESH => refresh_url_offset(text),
             _ => continue,
         };
         let (before, mut url) = text.split_at(start);
@@ -59,14 +59,14 @@ pub(super) fn is_requested_url(headers: &HeaderMap, public: &PublicAddress, targ
         .path_and_query()
         .map_or("/", |target| target.as_str());
     url.scheme
-        .eq_ignore_ascii_case(scheme_of(public.https).as_bytes())
+        .eq_ignore_ascii_case(scheme_prefix(public.https).as_bytes())
         && without_default_port(url.authority).eq_ignore_ascii_case(host)
         && url.rest.strip_prefix(prefix.as_bytes()) == Some(target.as_bytes())
 }
 
 /// Returns the URL's offset in a `Refresh` value such as `3; url='…'`. `url=` and the quotes are
 /// optional.
-fn start_in_refresh(value: &[u8]) -> usize {
+fn refresh_url_offset(value: &[u8]) -> usize {
     let skip = |from: usize, bytes: &[u8]| {
         from + value[from..]
             .iter()
@@ -93,7 +93,7 @@ impl<'a> UrlParts<'a> {
     fn parse(url: &'a [u8]) -> Option<Self> {
         let (scheme, rest) = url.split_at(url.iter().position(|b| *b == b'/')?);
         let rest = rest.strip_prefix(b"//")?;
-        let authority_end = rest.iter().position(ends_part).unwrap_or(rest.len());
+        let authority_end = rest.iter().position(is_url_delimiter).unwrap_or(rest.len());
         let (authority, rest) = rest.split_at(authority_end);
         Some(Self {
             scheme,
@@ -103,7 +103,7 @@ impl<'a> UrlParts<'a> {
     }
 }
 
-fn ends_part(byte: &u8) -> bool {
+fn is_url_delimiter(byte: &u8) -> bool {
     b"/?#".contains(byte)
 }
 
@@ -147,7 +147,7 @@ fn public_url(
         return None;
     }
     let scheme = match scheme {
-        [] => scheme_of(endpoint.https()),
+        [] => scheme_prefix(endpoint.https()),
         explicit => std::str::from_utf8(explicit).ok()?,
     };
     let authority = std::str::from_utf8(authority).ok()?;
@@ -156,13 +156,13 @@ fn public_url(
         return None;
     }
     let rest = rest.strip_prefix(endpoint.base_path().as_bytes())?;
-    if !rest.first().is_none_or(ends_part) {
+    if !rest.first().is_none_or(is_url_delimiter) {
         return None;
     }
-    let outer = public.prefix.as_deref().unwrap_or("").trim_end_matches('/');
-    let scheme = scheme_of(public.https);
+    let proxy_prefix = public.prefix.as_deref().unwrap_or("").trim_end_matches('/');
+    let scheme = scheme_prefix(public.https);
     let host = public.host.to_str().ok()?;
-    let base = format!("{scheme}//{host}{outer}{stripped}");
+    let base = format!("{scheme}//{host}{proxy_prefix}{stripped}");
     Some([base.as_bytes(), rest].concat())
 }
 
@@ -181,6 +181,6 @@ fn is_same_server(origin: &Target, endpoint: &Target) -> bool {
     is_same_host && origin.port() == endpoint.port()
 }
 
-fn scheme_of(https: bool) -> &'static str {
+fn scheme_prefix(https: bool) -> &'static str {
     if https { "https:" } else { "http:" }
 }

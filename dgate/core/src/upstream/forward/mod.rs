@@ -77,8 +77,8 @@ impl ForwardLayer {
         }
         if let Some(service) = &self.hide_client_from {
             ClientHeaders::remove(&call.ctx, service, &mut request.headers, |_| true);
-        } else if let Some(timing) = &attempt.timing {
-            timing.propagate(&mut request.headers);
+        } else if let Some(span_guard) = &attempt.span_guard {
+            span_guard.propagate(&mut request.headers);
         }
         if call.ctx.has_passed_module() || call.ctx.has_deferred_hook() {
             assigned::report_dropped(&call.ctx, &call.head.extensions, &request.headers, self);
@@ -86,6 +86,7 @@ impl ForwardLayer {
         Ok(())
     }
 
+    /// Removes a response's hop-by-hop headers, rewrites its cookies and redirects, and logs a hint if it suggests that `preserve_host` is needed.
     fn finish(&self, call: &Call, attempt: &Attempt, response: &mut Response) -> Result<(), Error> {
         let has_urls = hop::process_response(response, self.response_via())?;
         if let Some(cookies) = &self.cookies {

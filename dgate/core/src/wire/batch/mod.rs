@@ -37,16 +37,17 @@ use std::task::{Poll, Waker};
 use stream::SharedWriter;
 
 /// Number of waiting connections that triggers a send. It bounds how long the first one waits.
-const MAX_SENDS: usize = 32;
+const MAX_BATCH_SIZE: usize = 32;
 
 thread_local! {
     static BATCH: RefCell<Option<Batch>> = const { RefCell::new(None) };
-    static STRICT: Cell<bool> = const { Cell::new(false) };
+    /// Whether flushing a stream sends its buffer immediately. Set by `strictly`.
+    static FLUSH_IMMEDIATELY: Cell<bool> = const { Cell::new(false) };
 }
 
 /// One thread's pending writes.
 struct Batch {
-    sends: Vec<Arc<SharedWriter>>,
+    writers: Vec<Arc<SharedWriter>>,
     /// Recycled write buffers, pooled here so that idle connections hold none.
     spare: Vec<Vec<u8>>,
     /// Wakes the task that sends after all other ready tasks have run.
@@ -58,8 +59,8 @@ struct Batch {
 pub fn start() {
     let guard = BatchingGuard;
     BATCH.set(Some(Batch {
-        sends: Vec::with_capacity(MAX_SENDS),
-        spare: Vec::with_capacity(MAX_SENDS),
+        writers: Vec::with_capacity(MAX_BATCH_SIZE),
+        spare: Vec::with_capacity(MAX_BATCH_SIZE),
         task: None,
     }));
     // The first waiting connection wakes this task, so it runs after all tasks that were ready at
@@ -80,8 +81,8 @@ pub fn start() {
 /// Sends all of this thread's batched writes. Call this before blocking the thread for a long time.
 pub fn flush() {
     let waiting = BATCH.with_borrow_mut(|batch| {
-        let sends = &mut batch.as_mut()?.sends;
-        (!sends.is_empty()).then(|| take(sends))
+        let writers = &mut batch.as_mut()?.writers;
+        (!writers.is_empty()).then(|| take(writers))
     });
     let Some(mut waiting) = waiting else {
         return;
@@ -91,9 +92,9 @@ pub fn flush() {
     }
     BATCH.with_borrow_mut(|batch| {
         if let Some(batch) = batch
-            && batch.sends.is_empty()
+            && batch.writers.is_empty()
         {
-            batch.sends = waiting;
+            batch.writers = waiting;
         }
     });
 }
@@ -102,9 +103,9 @@ pub fn flush() {
 /// reached the kernel.
 #[doc(alias = "without_batching")]
 pub fn strictly<T>(flush: impl FnOnce() -> T) -> T {
-    STRICT.set(true);
+    FLUSH_IMMEDIATELY.set(true);
     let result = flush();
-    STRICT.set(false);
+    FLUSH_IMMEDIATELY.set(false);
     result
 }
 
@@ -123,13 +124,13 @@ impl Drop for BatchingGuard {
 fn enqueue(writer: &Arc<SharedWriter>) -> Option<bool> {
     BATCH.with_borrow_mut(|batch| {
         let batch = batch.as_mut().filter(|b| b.task.is_some())?;
-        batch.sends.push(writer.clone());
-        if batch.sends.len() == 1
+        batch.writers.push(writer.clone());
+        if batch.writers.len() == 1
             && let Some(task) = &batch.task
         {
             task.wake_by_ref();
         }
-        Some(batch.sends.len() >= MAX_SENDS)
+        Some(batch.writers.len() >= MAX_BATCH_SIZE)
     })
 }
 
@@ -142,7 +143,7 @@ fn recycle_buffer(mut bytes: Vec<u8>) {
     bytes.clear();
     BATCH.with_borrow_mut(|batch| {
         if let Some(batch) = batch
-            && batch.spare.len() < MAX_SENDS
+            && batch.spare.len() < MAX_BATCH_SIZE
         {
             batch.spare.push(bytes);
         }

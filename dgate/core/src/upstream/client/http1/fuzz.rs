@@ -36,10 +36,10 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
 
 fn check(input: &[u8]) {
     let [single_read, split_reads @ ..] = cuts(input);
-    let (parsed, rest) = heads(&single_read);
+    let (parsed, rest) = parse_heads(&single_read);
     for reads in &split_reads {
-        let (other, other_rest) = heads(reads);
-        assert_eq!(parts(&other), parts(&parsed));
+        let (other, other_rest) = parse_heads(reads);
+        assert_eq!(comparable_parts(&other), comparable_parts(&parsed));
         assert_eq!(other_rest, rest);
     }
     parsed.iter().for_each(check_framing);
@@ -48,7 +48,7 @@ fn check(input: &[u8]) {
 }
 
 /// Parses heads up to and including the final response, and returns them with the remaining bytes.
-fn heads(reads: &[&[u8]]) -> (Vec<Response<()>>, Option<Vec<u8>>) {
+fn parse_heads(reads: &[&[u8]]) -> (Vec<Response<()>>, Option<Vec<u8>>) {
     let mut reader = HeadReader::default();
     let mut parsed = Vec::new();
     for (at, read) in reads.iter().enumerate() {
@@ -72,7 +72,9 @@ fn heads(reads: &[&[u8]]) -> (Vec<Response<()>>, Option<Vec<u8>>) {
     (parsed, None)
 }
 
-fn parts(heads: &[Response<()>]) -> Vec<(StatusCode, Version, Option<&ReasonPhrase>, &HeaderMap)> {
+fn comparable_parts(
+    heads: &[Response<()>],
+) -> Vec<(StatusCode, Version, Option<&ReasonPhrase>, &HeaderMap)> {
     let all = heads.iter();
     all.map(|head| {
         (

@@ -46,12 +46,12 @@ impl TlsErrorExplainer {
     /// Rewrites a handshake error's message, preserving its kind. Errors unrelated to TLS are
     /// returned unchanged.
     #[cold]
-    pub(super) fn in_handshake(self, error: io::Error) -> io::Error {
+    pub(super) fn explain_handshake_error(self, error: io::Error) -> io::Error {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         let message = match tls_error(&error) {
             Some(Error::InvalidMessage(
                 InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
-            )) => self.no_tls().to_owned(),
+            )) => self.plaintext_port_message().to_owned(),
             Some(cause) => self.explain(cause),
             None if matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof) => {
                 format!(
@@ -64,7 +64,7 @@ impl TlsErrorExplainer {
         io::Error::new(error.kind(), message)
     }
 
-    fn no_tls(self) -> &'static str {
+    fn plaintext_port_message(self) -> &'static str {
         match self.fields {
             TlsFields::Socket | TlsFields::Counters => {
                 "the upstream does not speak TLS on this port: connect without TLS, or use its port for TLS"
@@ -77,7 +77,7 @@ impl TlsErrorExplainer {
 
     /// Rewrites the message of an error on an established connection.
     #[cold]
-    pub(super) fn after_handshake(self, error: io::Error) -> io::Error {
+    pub(super) fn explain_stream_error(self, error: io::Error) -> io::Error {
         let message = match tls_error(&error) {
             Some(cause) => self.explain(cause),
             None if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -88,7 +88,7 @@ impl TlsErrorExplainer {
         io::Error::new(error.kind(), message)
     }
 
-    pub(super) fn invalid_name(self, name: &str) -> String {
+    pub(super) fn invalid_name_message(self, name: &str) -> String {
         let remedy = match self.fields {
             TlsFields::Service => {
                 "set `tls.server_name` to a host name without a scheme, port or wildcard"
@@ -99,7 +99,7 @@ impl TlsErrorExplainer {
         format!("`{name}` is not a valid name for TLS: {remedy}")
     }
 
-    pub(super) fn no_roots(self) -> String {
+    pub(super) fn empty_trust_store_message(self) -> String {
         let remedy = match self.fields.ca_cert() {
             Some(field) => format!("set `{field}`"),
             None => "set the variable SSL_CERT_FILE".to_owned(),
@@ -116,11 +116,11 @@ impl TlsErrorExplainer {
             Error::NoCertificatesPresented => {
                 "the upstream sent no certificate: configure one for this port".to_owned()
             }
-            Error::NoApplicationProtocol => self.no_http_version(),
+            Error::NoApplicationProtocol => self.alpn_mismatch_message(),
             Error::PeerIncompatible(
                 PeerIncompatible::ServerDoesNotSupportTls12Or13
                 | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig,
-            ) => self.old_version(),
+            ) => self.tls_version_message(),
             Error::PeerIncompatible(_) => {
                 format!("the upstream lacks a TLS feature that the gateway needs: {NEEDS_MODERN_TLS}")
             }
@@ -231,10 +231,10 @@ impl TlsErrorExplainer {
             | Alert::CertificateRevoked
             | Alert::CertificateUnknown
             | Alert::UnknownCA
-            | Alert::AccessDenied => self.rejected_client(),
-            Alert::DecryptError if self.has_client_cert => self.rejected_client(),
-            Alert::ProtocolVersion => self.old_version(),
-            Alert::NoApplicationProtocol => self.no_http_version(),
+            | Alert::AccessDenied => self.client_rejected_message(),
+            Alert::DecryptError if self.has_client_cert => self.client_rejected_message(),
+            Alert::ProtocolVersion => self.tls_version_message(),
+            Alert::NoApplicationProtocol => self.alpn_mismatch_message(),
             Alert::UnrecognisedName => format!(
                 "the upstream has no certificate for the requested name: {}",
                 self.name_remedy()
@@ -247,7 +247,7 @@ impl TlsErrorExplainer {
         }
     }
 
-    fn rejected_client(self) -> String {
+    fn client_rejected_message(self) -> String {
         let cause = if self.has_client_cert {
             "does not accept the client certificate"
         } else {
@@ -256,7 +256,7 @@ impl TlsErrorExplainer {
         format!("the upstream {cause}: {}", self.client_cert_remedy())
     }
 
-    fn old_version(self) -> String {
+    fn tls_version_message(self) -> String {
         let message = if self.requires_tls13 {
             "the upstream does not offer TLS 1.3: set `tls.min_version` to `1.2`"
         } else {
@@ -265,7 +265,7 @@ impl TlsErrorExplainer {
         message.to_owned()
     }
 
-    fn no_http_version(self) -> String {
+    fn alpn_mismatch_message(self) -> String {
         let remedy = match self.fields {
             TlsFields::Socket => {
                 return "the upstream offers none of the protocols in `ALPNProtocols`: check them and the port".to_owned();

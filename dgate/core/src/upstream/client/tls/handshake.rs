@@ -80,9 +80,11 @@ impl Tls {
         let explainer = TlsErrorExplainer::new(&self.settings, self.fields);
         let name = self.settings.server_name.as_deref();
         let name = name.unwrap_or(target.host());
-        let name = ServerName::try_from(name).map_err(|_| explainer.invalid_name(name))?;
+        let name = ServerName::try_from(name).map_err(|_| explainer.invalid_name_message(name))?;
         let handshake = tokio_rustls::TlsConnector::from(config).connect(name.to_owned(), tcp);
-        let stream = handshake.await.map_err(|e| explainer.in_handshake(e))?;
+        let stream = handshake
+            .await
+            .map_err(|e| explainer.explain_handshake_error(e))?;
         let is_http2 =
             stream.get_ref().1.alpn_protocol() == Some(b"h2") || (protocol == Protocol::Http2);
         Ok((SecureStream::new(stream, explainer), is_http2))
@@ -177,7 +179,9 @@ pub(super) fn roots(settings: &TlsConfig, fields: TlsFields) -> Result<RootCertS
     let Some(text) = &settings.ca_cert else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
-            return Err(TlsErrorExplainer::new(settings, fields).no_roots().into());
+            return Err(TlsErrorExplainer::new(settings, fields)
+                .empty_trust_store_message()
+                .into());
         }
         return Ok(roots);
     };

@@ -1,4 +1,4 @@
-//! TLS handshakes for module sockets, which have per-connection settings.
+//! TLS handshakes for raw sockets opened by JavaScript modules, where each connection has its own settings.
 //!
 //! Certificate errors are reported to the caller even with `skip_verify`. Session resumption is
 //! disabled so that the server presents its certificate on every connection.
@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 /// Performs handshakes and caches the system trust store after first use.
 #[derive(Default)]
 pub(crate) struct SocketTlsConnector {
-    system: OnceCell<Result<Arc<Verifier>, String>>,
+    system_verifier: OnceCell<Result<Arc<Verifier>, String>>,
 }
 
 impl SocketTlsConnector {
@@ -37,15 +37,15 @@ impl SocketTlsConnector {
         let explainer = TlsErrorExplainer::new(settings, fields);
         let name = settings.server_name.as_deref().unwrap_or_default();
         let Ok(name) = ServerName::try_from(name.to_owned()) else {
-            return Err(DialError::InvalidTls(explainer.invalid_name(name)));
+            return Err(DialError::InvalidTls(explainer.invalid_name_message(name)));
         };
         let provider = provider();
-        let mut fault = None;
+        let mut verification_error = None;
         let verifier = match self.verifier(settings, fields).await {
             Ok(verifier) => verifier,
             // An empty system trust store is acceptable when verification is disabled.
             Err(_) if settings.skip_verify && settings.ca_cert.is_none() => {
-                fault = Some(CertificateError::UnknownIssuer);
+                verification_error = Some(CertificateError::UnknownIssuer);
                 Arc::new(Verifier::accepting_all(&provider))
             }
             Err(reason) => return Err(DialError::InvalidTls(reason)),
@@ -53,8 +53,8 @@ impl SocketTlsConnector {
         let recorder = Arc::new(RecordingVerifier {
             verifier,
             checks_name: tls.checks_name,
-            accepts_all: settings.skip_verify,
-            fault: Mutex::new(fault),
+            skip_verify: settings.skip_verify,
+            verification_error: Mutex::new(verification_error),
         });
         let config = build_with_verifier(settings, fields, &provider, recorder.clone());
         let mut config = config.map_err(|error| DialError::InvalidTls(error.to_string()))?;
@@ -63,16 +63,21 @@ impl SocketTlsConnector {
 
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let handshake = connector.connect(name, tcp).await;
-        let fault = recorder.fault.lock().take().map(|error| CertificateFault {
-            code: openssl_code(&error),
-            message: explainer.certificate(&error),
-        });
-        let stream = match (handshake, &fault) {
+        let verification_error =
+            recorder
+                .verification_error
+                .lock()
+                .take()
+                .map(|error| CertificateFault {
+                    code: openssl_code(&error),
+                    message: explainer.certificate(&error),
+                });
+        let stream = match (handshake, &verification_error) {
             (Ok(stream), _) => stream,
-            (Err(_), Some(fault)) if !settings.skip_verify => {
-                return Err(DialError::Certificate(fault.clone()));
+            (Err(_), Some(verification_error)) if !settings.skip_verify => {
+                return Err(DialError::Certificate(verification_error.clone()));
             }
-            (Err(error), _) => return Err(explainer.in_handshake(error).into()),
+            (Err(error), _) => return Err(explainer.explain_handshake_error(error).into()),
         };
         let session = stream.get_ref().1;
         let certificates = session.peer_certificates().unwrap_or_default();
@@ -82,7 +87,7 @@ impl SocketTlsConnector {
         Ok(TlsConnection {
             stream: Box::new(SecureStream::new(stream, explainer)),
             chain,
-            fault,
+            fault: verification_error,
             is_tls13,
             protocol,
         })
@@ -94,12 +99,12 @@ impl SocketTlsConnector {
         fields: TlsFields,
     ) -> Result<Arc<Verifier>, String> {
         if settings.ca_cert.is_some() {
-            return trusting(settings.clone(), fields).await;
+            return load_verifier(settings.clone(), fields).await;
         }
-        let system = self
-            .system
-            .get_or_init(|| trusting(TlsConfig::default(), fields));
-        system.await.clone()
+        let system_verifier = self
+            .system_verifier
+            .get_or_init(|| load_verifier(TlsConfig::default(), fields));
+        system_verifier.await.clone()
     }
 }
 
@@ -108,7 +113,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Builds a verifier on a blocking thread, because loading a large trust store takes milliseconds.
-async fn trusting(settings: TlsConfig, fields: TlsFields) -> Result<Arc<Verifier>, String> {
+async fn load_verifier(settings: TlsConfig, fields: TlsFields) -> Result<Arc<Verifier>, String> {
     let read = move || -> Result<Verifier, BoxError> {
         Verifier::trusting(roots(&settings, fields)?, &provider())
     };
@@ -147,8 +152,8 @@ fn openssl_code(error: &CertificateError) -> &'static str {
 struct RecordingVerifier {
     verifier: Arc<Verifier>,
     checks_name: bool,
-    accepts_all: bool,
-    fault: Mutex<Option<CertificateError>>,
+    skip_verify: bool,
+    verification_error: Mutex<Option<CertificateError>>,
 }
 
 impl ServerCertVerifier for RecordingVerifier {
@@ -163,19 +168,19 @@ impl ServerCertVerifier for RecordingVerifier {
         let verified = self
             .verifier
             .verify_server_cert(cert, chain, name, ocsp, now);
-        let fault = match verified {
-            Err(rustls::Error::InvalidCertificate(fault)) => fault,
+        let verification_error = match verified {
+            Err(rustls::Error::InvalidCertificate(verification_error)) => verification_error,
             other => return other,
         };
         // The name is checked last, so the chain is valid.
-        if is_wrong_name(&fault) && !self.checks_name {
+        if is_wrong_name(&verification_error) && !self.checks_name {
             return Ok(ServerCertVerified::assertion());
         }
-        *self.fault.lock() = Some(fault.clone());
-        if self.accepts_all {
+        *self.verification_error.lock() = Some(verification_error.clone());
+        if self.skip_verify {
             return Ok(ServerCertVerified::assertion());
         }
-        Err(fault.into())
+        Err(verification_error.into())
     }
 
     fn verify_tls12_signature(

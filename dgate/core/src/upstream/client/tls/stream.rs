@@ -36,7 +36,7 @@ impl SecureStream {
             Poll::Ready(Err(alert)) if tls_error(&alert).is_some() => alert,
             _ => error,
         };
-        self.explainer.after_handshake(cause)
+        self.explainer.explain_stream_error(cause)
     }
 }
 
@@ -47,7 +47,7 @@ impl AsyncRead for SecureStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        read.map_err(|error| self.explainer.after_handshake(error))
+        read.map_err(|error| self.explainer.explain_stream_error(error))
     }
 }
 

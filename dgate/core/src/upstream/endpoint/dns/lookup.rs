@@ -25,24 +25,24 @@ const NXDOMAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of CNAME records between an SRV name and its records.
 const MAX_ALIASES: usize = 8;
 
-/// Resolves `host` and stores the results in the cache entry `name` as they arrive.
-pub(super) async fn look_up(system_config: &SystemConfig, host: &str, name: &super::CacheEntry) {
+/// Resolves `host` and stores the results in the cache `entry` as they arrive.
+pub(super) async fn look_up(system_config: &SystemConfig, host: &str, entry: &super::CacheEntry) {
     let parsed = parse(host);
     if let Ok(parsed) = &parsed
         && let Some(records) = look_up_in_hosts_file(system_config, parsed)
     {
-        return name.complete_lookup(records);
+        return entry.complete_lookup(records);
     }
     let mut last = [Records::Empty, Records::Empty];
     match (&system_config.dns, parsed) {
         (Ok(dns), Ok(parsed)) => {
             for candidate in candidates(dns, &parsed) {
-                let records = query_addresses(dns, &candidate, name).await;
+                let records = query_addresses(dns, &candidate, entry).await;
                 let found = records.iter().any(|h| matches!(h, Records::Addresses(..)));
                 let failed = records.iter().any(|h| matches!(h, Records::Failed(_)));
                 // Prefer stale addresses to addresses from a different search domain.
-                if found || name.keeps_addresses(&records) {
-                    return name.complete_lookup(records);
+                if found || entry.keeps_addresses(&records) {
+                    return entry.complete_lookup(records);
                 }
                 if failed {
                     last = records;
@@ -57,7 +57,7 @@ pub(super) async fn look_up(system_config: &SystemConfig, host: &str, name: &sup
     } else {
         None
     };
-    name.complete_lookup(others.unwrap_or(last));
+    entry.complete_lookup(others.unwrap_or(last));
 }
 
 /// Looks up the TXT records of a fully qualified name.
@@ -162,24 +162,35 @@ fn reason(error: &NetError) -> String {
 /// Extracts a name's SRV records from a response, with any IP addresses from the additional
 /// section.
 fn srv_records(answer: &Lookup, name: &Name, max_ttl: u32) -> Vec<SrvRecord> {
-    let mut extras: HashMap<&Name, Vec<&Record>> = HashMap::new();
-    for extra in answer.additionals() {
-        if extra.data.ip_addr().is_some() {
-            extras.entry(&extra.name).or_default().push(extra);
+    let mut additional_records: HashMap<&Name, Vec<&Record>> = HashMap::new();
+    for additional in answer.additionals() {
+        if additional.data.ip_addr().is_some() {
+            additional_records
+                .entry(&additional.name)
+                .or_default()
+                .push(additional);
         }
     }
     let read = |record: &Record| {
         let RData::SRV(srv) = &record.data else {
             return None;
         };
-        let extras = extras.get(&srv.target).map_or(&[][..], Vec::as_slice);
-        let seconds = extras.iter().map(|r| r.ttl).fold(record.ttl, u32::min);
+        let additional_records = additional_records
+            .get(&srv.target)
+            .map_or(&[][..], Vec::as_slice);
+        let seconds = additional_records
+            .iter()
+            .map(|r| r.ttl)
+            .fold(record.ttl, u32::min);
         Some(SrvRecord {
             priority: srv.priority,
             weight: srv.weight,
             port: srv.port,
             host: srv.target.to_ascii().to_ascii_lowercase(),
-            addresses: extras.iter().filter_map(|r| r.data.ip_addr()).collect(),
+            addresses: additional_records
+                .iter()
+                .filter_map(|r| r.data.ip_addr())
+                .collect(),
             ttl: Duration::from_secs(seconds.min(max_ttl).into()),
         })
     };
@@ -239,7 +250,7 @@ fn candidates(dns: &DnsConfig, name: &Name) -> Vec<Name> {
 }
 
 /// Queries the A and AAAA records of a fully qualified name concurrently.
-async fn query_addresses(dns: &DnsConfig, fqdn: &Name, name: &super::CacheEntry) -> [Records; 2] {
+async fn query_addresses(dns: &DnsConfig, fqdn: &Name, entry: &super::CacheEntry) -> [Records; 2] {
     let query = async |family: Family| {
         let kind = match family {
             Family::V4 => RecordType::A,
@@ -263,7 +274,7 @@ async fn query_addresses(dns: &DnsConfig, fqdn: &Name, name: &super::CacheEntry)
                 let now = std::time::Instant::now();
                 let ttl = answer.valid_until().saturating_duration_since(now);
                 if !addresses.is_empty() {
-                    name.add(family, addresses.clone());
+                    entry.add(family, addresses.clone());
                 }
                 Records::new(addresses, ttl)
             }

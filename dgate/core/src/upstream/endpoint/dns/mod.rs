@@ -54,7 +54,7 @@ const MAX_NAMES: usize = 1024;
 /// The default caching resolver.
 #[derive(Default)]
 pub(crate) struct SystemResolver {
-    names: Mutex<HashMap<Box<str>, Arc<CacheEntry>>>,
+    entries: Mutex<HashMap<Box<str>, Arc<CacheEntry>>>,
     files: SystemFiles,
 }
 
@@ -68,40 +68,40 @@ impl SystemResolver {
     /// Creates a resolver with its own cache that queries `servers` and ignores `/etc/resolv.conf`.
     fn with_servers(servers: &[SocketAddr]) -> Self {
         Self {
-            names: Mutex::default(),
+            entries: Mutex::default(),
             files: SystemFiles::with_servers(servers),
         }
     }
 
-    fn name(&self, host: &str) -> Arc<CacheEntry> {
-        let mut names = self.names.lock();
-        if let Some(known) = names.get(host) {
-            return known.clone();
+    fn entry(&self, host: &str) -> Arc<CacheEntry> {
+        let mut entries = self.entries.lock();
+        if let Some(cached) = entries.get(host) {
+            return cached.clone();
         }
-        if names.len() >= MAX_NAMES {
+        if entries.len() >= MAX_NAMES {
             let now = Instant::now();
-            names.retain(|_, name| name.state.lock().is_needed(now));
+            entries.retain(|_, entry| entry.state.lock().is_needed(now));
             // All entries are in use, so evict an arbitrary one. It is looked up again when needed.
-            if names.len() >= MAX_NAMES
-                && let Some(evicted) = names.keys().next().cloned()
+            if entries.len() >= MAX_NAMES
+                && let Some(evicted) = entries.keys().next().cloned()
             {
-                names.remove(&evicted);
+                entries.remove(&evicted);
             }
         }
-        let name = Arc::<CacheEntry>::default();
-        names.insert(host.into(), name.clone());
-        name
+        let entry = Arc::<CacheEntry>::default();
+        entries.insert(host.into(), entry.clone());
+        entry
     }
 }
 
 impl Resolve for SystemResolver {
     fn resolve(&self, host: &str) -> BoxFuture<Result<Resolved, BoxError>> {
-        let name = self.name(host);
+        let entry = self.entry(host);
         let stamp = self.files.stamp();
-        let begun = name.state.lock().begin_if_due(stamp);
+        let begun = entry.state.lock().begin_if_due(stamp);
         if let Some(since) = begun {
             let running = RunningLookup {
-                name: name.clone(),
+                entry: entry.clone(),
                 since,
             };
             let files = self.files.clone();
@@ -110,14 +110,14 @@ impl Resolve for SystemResolver {
             // dropped.
             tokio::spawn(async move {
                 let system_config = files.load(stamp).await;
-                lookup::look_up(&system_config, &host, &running.name).await;
+                lookup::look_up(&system_config, &host, &running.entry).await;
             });
         }
         Box::pin(async move {
             loop {
-                let mut updated = std::pin::pin!(name.updated.notified());
+                let mut updated = std::pin::pin!(entry.updated.notified());
                 updated.as_mut().enable();
-                let wait = match name.state.lock().try_result() {
+                let wait = match entry.state.lock().try_result() {
                     Ok(result) => return result,
                     Err(until) => until,
                 };
@@ -130,15 +130,15 @@ impl Resolve for SystemResolver {
     }
 
     fn outdated(&self, host: &str) {
-        let known = self.names.lock().get(host).cloned();
-        if let Some(known) = known {
-            known.state.lock().expire();
+        let cached = self.entries.lock().get(host).cloned();
+        if let Some(cached) = cached {
+            cached.state.lock().expire();
         }
     }
 
     fn lookup_failure(&self, host: &str) -> Option<String> {
-        let known = self.names.lock().get(host).cloned()?;
-        let state = known.state.lock();
+        let cached = self.entries.lock().get(host).cloned()?;
+        let state = cached.state.lock();
         if !state.is_stale {
             return None;
         }
@@ -199,7 +199,7 @@ struct CacheEntry {
 #[derive(Default)]
 struct LookupState {
     /// The most recent IP addresses, indexed by `Family`.
-    known: [Vec<IpAddr>; 2],
+    cached: [Vec<IpAddr>; 2],
     /// The start of the current lookup, if there is one.
     running_since: Option<Instant>,
     /// The time at which this lookup found its first addresses.
@@ -223,14 +223,15 @@ impl CacheEntry {
     /// Whether the lookup has failed for a family that has earlier addresses.
     fn keeps_addresses(&self, records: &[Records; 2]) -> bool {
         let state = self.state.lock();
-        let mut families = state.known.iter().zip(records);
-        families.any(|(known, records)| !known.is_empty() && matches!(records, Records::Failed(_)))
+        let mut families = state.cached.iter().zip(records);
+        families
+            .any(|(cached, records)| !cached.is_empty() && matches!(records, Records::Failed(_)))
     }
 
     /// Stores the addresses of one family. The other one may take longer.
     fn add(&self, family: Family, addresses: Vec<IpAddr>) {
         let mut state = self.state.lock();
-        state.known[family as usize] = addresses;
+        state.cached[family as usize] = addresses;
         state.first_found.get_or_insert_with(Instant::now);
         drop(state);
         self.updated.notify_waiters();
@@ -246,16 +247,16 @@ impl CacheEntry {
         let has_addresses = records
             .iter()
             .any(|records| matches!(records, Records::Addresses(..)));
-        for (known, records) in state.known.iter_mut().zip(records) {
+        for (cached, records) in state.cached.iter_mut().zip(records) {
             match records {
                 Records::Addresses(addresses, lifetime) => {
                     if addresses.iter().any(is_private) {
                         ttl = ttl.min(PRIVATE_TTL);
                     }
-                    *known = addresses;
+                    *cached = addresses;
                     ttl = ttl.min(lifetime);
                 }
-                Records::Empty => known.clear(),
+                Records::Empty => cached.clear(),
                 Records::Failed(reason) => {
                     ttl = ttl.min(RETRY_DELAY);
                     error = Some(reason);
@@ -299,7 +300,7 @@ impl LookupState {
         let now = Instant::now();
         // List IPv6 first, as RFC 6724 does when both families are routable. If one is not, the
         // other is tried immediately.
-        let addresses: Vec<IpAddr> = self.known.iter().rev().flatten().copied().collect();
+        let addresses: Vec<IpAddr> = self.cached.iter().rev().flatten().copied().collect();
         // Callers do not wait repeatedly for a name that was missing a moment ago.
         let missing = self.misses > 0
             && self
@@ -341,7 +342,7 @@ impl LookupState {
 
     /// Reduces the lifetime of the addresses to its minimum.
     fn expire(&mut self) {
-        if self.known.iter().any(|known| !known.is_empty())
+        if self.cached.iter().any(|cached| !cached.is_empty())
             && let Some(last) = &mut self.last_lookup
         {
             last.valid_until = last.valid_until.min(last.begun + MIN_TTL);
@@ -360,17 +361,17 @@ impl LookupState {
 /// Clears the running state on drop, so that the next caller starts a new lookup if a runtime
 /// shutdown cancels this one.
 struct RunningLookup {
-    name: Arc<CacheEntry>,
+    entry: Arc<CacheEntry>,
     since: Instant,
 }
 
 impl Drop for RunningLookup {
     fn drop(&mut self) {
-        let mut state = self.name.state.lock();
+        let mut state = self.entry.state.lock();
         if state.running_since == Some(self.since) {
             state.running_since = None;
             drop(state);
-            self.name.updated.notify_waiters();
+            self.entry.updated.notify_waiters();
         }
     }
 }
@@ -386,19 +387,20 @@ mod tests {
 
     /// A name with a running lookup.
     fn running_lookup() -> CacheEntry {
-        let name = CacheEntry::default();
+        let entry = CacheEntry::default();
         assert!(
-            name.state
+            entry
+                .state
                 .lock()
                 .begin_if_due(FileStamp::default())
                 .is_some()
         );
-        name
+        entry
     }
 
     /// The addresses that a caller gets now. `None` if it should wait.
-    fn current_addresses(name: &CacheEntry) -> Option<Vec<IpAddr>> {
-        let result = name.state.lock().try_result().ok()?;
+    fn current_addresses(entry: &CacheEntry) -> Option<Vec<IpAddr>> {
+        let result = entry.state.lock().try_result().ok()?;
         Some(result.map(|found| found.addresses).unwrap_or_default())
     }
 
@@ -408,65 +410,70 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_address_family_waits_briefly_for_the_other() {
-        let name = running_lookup();
-        assert_eq!(current_addresses(&name), None);
-        name.add(Family::V4, vec![V4]);
-        assert_eq!(current_addresses(&name), None);
+        let entry = running_lookup();
+        assert_eq!(current_addresses(&entry), None);
+        entry.add(Family::V4, vec![V4]);
+        assert_eq!(current_addresses(&entry), None);
         advance(RESOLUTION_DELAY).await;
-        assert_eq!(current_addresses(&name), Some(vec![V4]));
-        name.add(Family::V6, vec![V6]);
-        assert_eq!(current_addresses(&name), Some(vec![V6, V4]));
+        assert_eq!(current_addresses(&entry), Some(vec![V4]));
+        entry.add(Family::V6, vec![V6]);
+        assert_eq!(current_addresses(&entry), Some(vec![V6, V4]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_address_family_keeps_its_last_addresses_on_failure() {
-        let name = running_lookup();
+        let entry = running_lookup();
         let found = |ip| Records::Addresses(vec![ip], HOUR);
-        name.complete_lookup([found(V4), found(V6)]);
+        entry.complete_lookup([found(V4), found(V6)]);
         advance(PRIVATE_TTL - Duration::from_secs(1)).await;
         assert!(
-            name.state
+            entry
+                .state
                 .lock()
                 .begin_if_due(FileStamp::default())
                 .is_none()
         );
         advance(Duration::from_secs(1)).await;
         assert!(
-            name.state
+            entry
+                .state
                 .lock()
                 .begin_if_due(FileStamp::default())
                 .is_some()
         );
-        name.complete_lookup([failed(), found(V6)]);
-        assert_eq!(current_addresses(&name), Some(vec![V6, V4]));
+        entry.complete_lookup([failed(), found(V6)]);
+        assert_eq!(current_addresses(&entry), Some(vec![V6, V4]));
         // The family that failed is requested again soon.
         advance(RETRY_DELAY).await;
         assert!(
-            name.state
+            entry
+                .state
                 .lock()
                 .begin_if_due(FileStamp::default())
                 .is_some()
         );
-        name.complete_lookup([found(V4), Records::Empty]);
-        assert_eq!(current_addresses(&name), Some(vec![V4]));
+        entry.complete_lookup([found(V4), Records::Empty]);
+        assert_eq!(current_addresses(&entry), Some(vec![V4]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn keeps_public_addresses_for_a_minute_and_private_ones_for_seconds() {
         for (address, seconds) in [("203.0.113.7", 60), ("172.18.0.2", 5), ("fd00::2", 5)] {
-            let name = running_lookup();
+            let entry = running_lookup();
             let addresses = address.parse().into_iter().collect();
-            name.complete_lookup([Records::Addresses(addresses, HOUR), Records::Empty]);
+            entry.complete_lookup([Records::Addresses(addresses, HOUR), Records::Empty]);
             advance(Duration::from_secs(seconds - 1)).await;
             assert!(
-                name.state
+                entry
+                    .state
                     .lock()
                     .begin_if_due(FileStamp::default())
                     .is_none()
             );
             advance(Duration::from_secs(1)).await;
             assert!(
-                name.state
+                entry
+                    .state
                     .lock()
                     .begin_if_due(FileStamp::default())
                     .is_some()
@@ -476,38 +483,40 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failure_of_the_unused_family_does_not_end_the_search() {
-        let name = running_lookup();
-        name.complete_lookup([Records::Addresses(vec![V4], HOUR), failed()]);
-        assert!(!name.keeps_addresses(&[Records::Empty, failed()]));
-        assert!(name.keeps_addresses(&[failed(), Records::Empty]));
+        let entry = running_lookup();
+        entry.complete_lookup([Records::Addresses(vec![V4], HOUR), failed()]);
+        assert!(!entry.keeps_addresses(&[Records::Empty, failed()]));
+        assert!(entry.keeps_addresses(&[failed(), Records::Empty]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn uses_old_addresses_while_dns_does_not_respond() {
-        let name = running_lookup();
-        name.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Empty]);
-        name.state.lock().expire();
+        let entry = running_lookup();
+        entry.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Empty]);
+        entry.state.lock().expire();
         advance(MIN_TTL).await;
         assert!(
-            name.state
+            entry
+                .state
                 .lock()
                 .begin_if_due(FileStamp::default())
                 .is_some()
         );
-        assert_eq!(current_addresses(&name), None);
+        assert_eq!(current_addresses(&entry), None);
         advance(STALE_AFTER).await;
-        assert_eq!(current_addresses(&name), Some(vec![V4]));
+        assert_eq!(current_addresses(&entry), Some(vec![V4]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn limits_lookups_of_missing_names() {
-        let name = running_lookup();
-        name.complete_lookup([Records::Empty, Records::Empty]);
+        let entry = running_lookup();
+        entry.complete_lookup([Records::Empty, Records::Empty]);
         for _ in 0..10 {
-            name.state.lock().expire();
-            assert_eq!(current_addresses(&name), Some(Vec::new()));
+            entry.state.lock().expire();
+            assert_eq!(current_addresses(&entry), Some(Vec::new()));
             assert!(
-                name.state
+                entry
+                    .state
                     .lock()
                     .begin_if_due(FileStamp::default())
                     .is_none()
@@ -521,42 +530,45 @@ mod tests {
         ] {
             advance(wait - Duration::from_millis(1)).await;
             assert!(
-                name.state
+                entry
+                    .state
                     .lock()
                     .begin_if_due(FileStamp::default())
                     .is_none()
             );
             advance(Duration::from_millis(1)).await;
             assert!(
-                name.state
+                entry
+                    .state
                     .lock()
                     .begin_if_due(FileStamp::default())
                     .is_some()
             );
             // Callers get the cached negative result without waiting for the lookup.
-            assert_eq!(current_addresses(&name), Some(Vec::new()));
-            name.complete_lookup([Records::Empty, Records::Empty]);
+            assert_eq!(current_addresses(&entry), Some(Vec::new()));
+            entry.complete_lookup([Records::Empty, Records::Empty]);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn changed_files_trigger_a_new_lookup() {
-        let name = running_lookup();
-        name.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Empty]);
+        let entry = running_lookup();
+        entry.complete_lookup([Records::Addresses(vec![V4], HOUR), Records::Empty]);
         let other = [Some((std::time::SystemTime::UNIX_EPOCH, 7)), None];
-        assert!(name.state.lock().begin_if_due(other).is_some());
+        assert!(entry.state.lock().begin_if_due(other).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_aborted_lookup_lets_others_start_one() {
-        let name = Arc::<CacheEntry>::default();
-        let since = name.state.lock().begin_if_due(FileStamp::default());
+        let entry = Arc::<CacheEntry>::default();
+        let since = entry.state.lock().begin_if_due(FileStamp::default());
         drop(RunningLookup {
-            name: name.clone(),
+            entry: entry.clone(),
             since: since.expect("no lookup is running"),
         });
         assert!(
-            name.state
+            entry
+                .state
                 .lock()
                 .begin_if_due(FileStamp::default())
                 .is_some()

@@ -96,9 +96,9 @@ pub(super) async fn check_response(response: Response, service: &str) -> Result<
         Ok(body) => body,
         Err(error) if error.is::<LengthLimitError>() => return Err(GrpcFailure::Invalid),
         Err(error) => {
-            return Err(GrpcFailure::Incomplete(super::cause_of(&Error::classify(
-                error,
-            ))));
+            return Err(GrpcFailure::Incomplete(super::describe_cause(
+                &Error::classify(error),
+            )));
         }
     };
     check_status(body.trailers().ok_or(GrpcFailure::Invalid)?, service)?;

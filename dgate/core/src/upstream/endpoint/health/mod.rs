@@ -1,5 +1,6 @@
-//! Health of endpoints, determined by probe requests (active checks) and by the results of normal
-//! requests (passive checks).
+//! Tracks endpoint health with active checks (periodic probe requests) and passive checks (the results of real requests).
+//!
+//! Failed active checks mark an endpoint *unhealthy* until it passes again. Failed real requests *eject* it, which removes it from load balancing for a fixed time.
 
 mod config;
 #[cfg(any(test, dgate_fuzz))]
@@ -54,8 +55,8 @@ pub(super) struct Health {
     /// The number of current service versions that list the endpoint. Active checks are suspended
     /// while it is 0.
     pub(super) listings: AtomicUsize,
-    checking: AtomicBool,
-    checks: Mutex<Option<CheckTask>>,
+    has_started_checks: AtomicBool,
+    check_task: Mutex<Option<CheckTask>>,
 }
 
 #[derive(Debug)]
@@ -81,23 +82,24 @@ impl Health {
     /// how active checks connect. They start when the endpoint is added to its service or, outside
     /// a tokio runtime, on the first request.
     ///
-    /// `older` is the state from before a configuration change. Its results carry over for the
+    /// `previous` is the state from before a configuration change. Its results carry over for the
     /// kinds of check that remain enabled, so that the change does not send requests to a broken
     /// endpoint.
     pub(super) fn new(
         config: HealthConfig,
         names: Option<Names>,
         probe: Probe,
-        older: Option<&Self>,
+        previous: Option<&Self>,
     ) -> Arc<Self> {
-        let unhealthy = config.active.is_some() && older.is_some_and(|o| o.unhealthy.load(Relaxed));
+        let unhealthy =
+            config.active.is_some() && previous.is_some_and(|o| o.unhealthy.load(Relaxed));
         let mut ejected_until = 0;
-        if let Some(older) = older
+        if let Some(previous) = previous
             && let Some(passive) = &config.passive
             && passive.max_ejected > 0.0
         {
-            let older_until = older.ejected_until.load(Relaxed);
-            let remaining = older_until.saturating_sub(older.now());
+            let previous_until = previous.ejected_until.load(Relaxed);
+            let remaining = previous_until.saturating_sub(previous.now());
             ejected_until = remaining.min(passive.eject_for.as_millis() as u64);
         }
         // The old settings may have caused the failures, so one success with the new settings is
@@ -108,7 +110,8 @@ impl Health {
         };
         let active = config.active.as_ref();
         let must_pass = active.is_some_and(|active| probe.is_http_for_tcp(active));
-        let was_checked = older.is_some_and(|older| older.must_pass && !older.awaits_first_check());
+        let was_checked =
+            previous.is_some_and(|previous| previous.must_pass && !previous.awaits_first_check());
         Arc::new(Self {
             must_pass,
             awaits_first_check: AtomicBool::new(must_pass && !was_checked),
@@ -116,19 +119,19 @@ impl Health {
             names,
             epoch: Instant::now(),
             unhealthy: AtomicBool::new(unhealthy),
-            check_failure: Mutex::new(older.and_then(|o| o.check_failure.lock().clone())),
+            check_failure: Mutex::new(previous.and_then(|o| o.check_failure.lock().clone())),
             tier: AtomicUsize::new(0),
             streak: AtomicI64::new(streak),
             ejected_until: AtomicU64::new(ejected_until),
             failures: Mutex::default(),
             checks_end_ejection: AtomicBool::new(
-                older.is_some_and(|o| o.checks_end_ejection.load(Relaxed)),
+                previous.is_some_and(|o| o.checks_end_ejection.load(Relaxed)),
             ),
-            had_outage: AtomicBool::new(older.is_some_and(|o| o.had_outage.load(Relaxed))),
+            had_outage: AtomicBool::new(previous.is_some_and(|o| o.had_outage.load(Relaxed))),
             probe,
             listings: AtomicUsize::new(0),
-            checking: AtomicBool::new(false),
-            checks: Mutex::new(None),
+            has_started_checks: AtomicBool::new(false),
+            check_task: Mutex::new(None),
         })
     }
 
@@ -151,18 +154,18 @@ impl Health {
 
     /// Starts the active checks if they are enabled. Later calls cost one atomic load.
     pub(super) fn start_checks(self: &Arc<Self>) {
-        if self.checking.load(Relaxed) {
+        if self.has_started_checks.load(Relaxed) {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        if self.checking.swap(true, Relaxed) {
+        if self.has_started_checks.swap(true, Relaxed) {
             return;
         }
         if let Some(active) = &self.config.active {
             let task = probe::run(Arc::downgrade(self), active.clone(), self.probe.clone());
-            *self.checks.lock() = Some(CheckTask(runtime.spawn(task)));
+            *self.check_task.lock() = Some(CheckTask(runtime.spawn(task)));
         }
     }
 
@@ -196,10 +199,10 @@ impl Health {
         if self.now() < until {
             return true;
         }
-        let over = self
+        let cleared = self
             .ejected_until
             .compare_exchange(until, 0, Relaxed, Relaxed);
-        if over.is_ok() {
+        if cleared.is_ok() {
             self.log("back", None);
         }
         false
@@ -259,7 +262,7 @@ impl Health {
         let down =
             failures.iter().all(|failure| !failure.has_response) || self.streak.load(Relaxed) < 0;
         self.checks_end_ejection.store(down, Relaxed);
-        // Earlier successes do not end this ejection.
+        // Reset the success streak, so that only checks that pass from now on can end this ejection.
         let _ = self
             .streak
             .fetch_update(Relaxed, Relaxed, |streak| Some(streak.min(0)));
@@ -309,15 +312,15 @@ impl Health {
     /// Records the result of an active check.
     fn record_check(&self, active: &ActiveConfig, result: Result<(), String>) {
         let passed = result.is_ok();
-        let step = |streak: i64| {
+        let next_streak = |streak: i64| {
             if passed {
                 Some(streak.max(0) + 1)
             } else {
                 Some(streak.min(0) - 1)
             }
         };
-        let streak = self.streak.fetch_update(Relaxed, Relaxed, step);
-        let streak = streak.ok().and_then(step).unwrap_or_default();
+        let streak = self.streak.fetch_update(Relaxed, Relaxed, next_streak);
+        let streak = streak.ok().and_then(next_streak).unwrap_or_default();
         let reached_threshold = if self.awaits_first_check() {
             true
         } else if passed {
@@ -329,11 +332,12 @@ impl Health {
             *self.check_failure.lock() = Some(reason.clone());
             self.checks_end_ejection.store(true, Relaxed);
         }
-        let lifts = passed && reached_threshold && self.checks_end_ejection.load(Relaxed);
-        let lifted = lifts && self.ejected_until.swap(0, Relaxed) != 0;
+        let may_end_ejection =
+            passed && reached_threshold && self.checks_end_ejection.load(Relaxed);
+        let ended_ejection = may_end_ejection && self.ejected_until.swap(0, Relaxed) != 0;
         let changed = reached_threshold && self.unhealthy.swap(!passed, Relaxed) == passed;
         self.awaits_first_check.store(false, Release);
-        if changed || lifted {
+        if changed || ended_ejection {
             self.had_outage.fetch_or(!passed, Relaxed);
             let state = if passed { "back" } else { "unhealthy" };
             self.log(state, result.err().as_deref());
@@ -365,7 +369,7 @@ impl Health {
 }
 
 /// Returns the error's cause for the log, because its own message is written for clients.
-fn cause_of(error: &Error) -> String {
+fn describe_cause(error: &Error) -> String {
     error
         .cause_text()
         .unwrap_or_else(|| error.detail().to_owned())

@@ -7,7 +7,7 @@
 //! to the gRPC health service.
 
 use super::grpc::{self, GrpcFailure};
-use super::{ActiveConfig, Health, cause_of};
+use super::{ActiveConfig, Health, describe_cause};
 use crate::body::{Body, RequestBody, Response};
 use crate::error::{Error, ErrorKind, chain};
 use crate::target::Target;
@@ -117,7 +117,7 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
 /// Why a check has failed.
 #[derive(Debug, thiserror::Error)]
 enum CheckFailure {
-    #[error("health check: {}", cause_of(.0))]
+    #[error("health check: {}", describe_cause(.0))]
     NoResponse(#[from] Error),
     #[error("health check returned status {0}")]
     Status(StatusCode),

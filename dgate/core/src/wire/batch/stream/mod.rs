@@ -1,7 +1,7 @@
 //! A TCP stream that buffers small writes and sends them in one batch with the writes of other
 //! connections on the same thread.
 
-use super::{STRICT, enqueue, flush, recycle_buffer, spare};
+use super::{FLUSH_IMMEDIATELY, enqueue, flush, recycle_buffer, spare};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use socket2::SockRef;
@@ -38,15 +38,16 @@ pub struct BatchedStream {
 #[derive(Debug)]
 pub(super) struct SharedWriter {
     /// `None` only while the stream is dropped.
-    half: Option<OwnedWriteHalf>,
-    waiting: Mutex<Waiting>,
+    write_half: Option<OwnedWriteHalf>,
+    buffer: Mutex<WriteBuffer>,
     /// Whether the owner must finish a write that blocked, or collect an error. Written under the
     /// lock, read without it.
-    stuck: AtomicBool,
+    has_deferred_write: AtomicBool,
 }
 
+/// Bytes that the stream has accepted but not yet passed to the kernel.
 #[derive(Debug, Default)]
-struct Waiting {
+struct WriteBuffer {
     bytes: Vec<u8>,
     /// The number of leading bytes already sent.
     sent: usize,
@@ -64,9 +65,9 @@ impl BatchedStream {
         Self {
             read,
             writer: Arc::new(SharedWriter {
-                half: Some(write),
-                waiting: Mutex::default(),
-                stuck: AtomicBool::new(false),
+                write_half: Some(write),
+                buffer: Mutex::default(),
+                has_deferred_write: AtomicBool::new(false),
             }),
             max_bytes: MAX_BYTES,
         }
@@ -94,15 +95,15 @@ impl AsRef<TcpStream> for BatchedStream {
 
 impl SharedWriter {
     fn tcp(&self) -> Option<&TcpStream> {
-        self.half.as_ref().map(AsRef::as_ref)
+        self.write_half.as_ref().map(AsRef::as_ref)
     }
 
     /// Attempts one non-blocking write of the buffered bytes followed by `more`.
-    fn try_write(&self, waiting: &Waiting, more: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn try_write(&self, buffer: &WriteBuffer, more: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(tcp) = self.tcp() else {
             return Err(io::ErrorKind::NotConnected.into());
         };
-        let rest = &waiting.bytes[waiting.sent..];
+        let rest = &buffer.bytes[buffer.sent..];
         match more {
             [] => tcp.try_write(rest),
             [only] if rest.is_empty() => tcp.try_write(only),
@@ -118,37 +119,37 @@ impl SharedWriter {
 
     /// Sends the buffered bytes. Called when the batch is flushed.
     pub(super) fn send(&self) {
-        let mut waiting = self.waiting.lock();
-        waiting.queued = false;
-        let stopped = loop {
-            if waiting.sent == waiting.bytes.len() {
-                self.clear(&mut waiting);
+        let mut buffer = self.buffer.lock();
+        buffer.queued = false;
+        let write_error = loop {
+            if buffer.sent == buffer.bytes.len() {
+                self.clear(&mut buffer);
                 return;
             }
-            match self.try_write(&waiting, &[]) {
+            match self.try_write(&buffer, &[]) {
                 Ok(0) => break io::ErrorKind::WriteZero.into(),
-                Ok(sent) => waiting.sent += sent,
+                Ok(sent) => buffer.sent += sent,
                 Err(error) => break error,
             }
         };
-        if stopped.kind() != WouldBlock {
-            self.fail(&mut waiting, stopped);
+        if write_error.kind() != WouldBlock {
+            self.fail(&mut buffer, write_error);
         }
-        self.stuck.store(true, Relaxed);
-        if let Some(owner) = &waiting.owner {
+        self.has_deferred_write.store(true, Relaxed);
+        if let Some(owner) = &buffer.owner {
             owner.wake_by_ref();
         }
     }
 
     /// Sends the buffered bytes with `MSG_MORE`, so that the last packet can also carry the FIN.
     #[cfg(target_os = "linux")]
-    fn send_before_shutdown(&self, waiting: &mut Waiting) -> io::Result<()> {
-        let rest = &waiting.bytes[waiting.sent..];
+    fn send_before_shutdown(&self, buffer: &mut WriteBuffer) -> io::Result<()> {
+        let rest = &buffer.bytes[buffer.sent..];
         let Some(tcp) = self.tcp().filter(|_| !rest.is_empty()) else {
             return Ok(());
         };
         match SockRef::from(tcp).send_with_flags(rest, libc::MSG_MORE | libc::MSG_NOSIGNAL) {
-            Ok(sent) => waiting.sent += sent,
+            Ok(sent) => buffer.sent += sent,
             Err(error) if error.kind() == WouldBlock => {}
             Err(error) => return Err(error),
         }
@@ -156,36 +157,36 @@ impl SharedWriter {
     }
 
     /// Sends all buffered bytes.
-    fn poll_send(&self, waiting: &mut Waiting, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while waiting.sent < waiting.bytes.len() {
-            let sent = ready!(self.poll_write(waiting, &[], cx))?;
-            waiting.sent += sent;
+    fn poll_send(&self, buffer: &mut WriteBuffer, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while buffer.sent < buffer.bytes.len() {
+            let sent = ready!(self.poll_write(buffer, &[], cx))?;
+            buffer.sent += sent;
         }
-        self.clear(waiting);
+        self.clear(buffer);
         Poll::Ready(Ok(()))
     }
 
     /// Returns a deferred error or resumes a blocked write, if there is one.
     fn poll_deferred_write(
         &self,
-        waiting: &mut Waiting,
+        buffer: &mut WriteBuffer,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.stuck.load(Relaxed) {
+        if !self.has_deferred_write.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        if let Some(error) = waiting.error.take() {
-            self.stuck.store(false, Relaxed);
+        if let Some(error) = buffer.error.take() {
+            self.has_deferred_write.store(false, Relaxed);
             return Poll::Ready(Err(error));
         }
-        self.poll_send(waiting, cx)
+        self.poll_send(buffer, cx)
     }
 
     /// Resets the buffer after it was sent or after an error.
-    fn clear(&self, waiting: &mut Waiting) {
-        self.stuck.store(false, Relaxed);
-        waiting.sent = 0;
-        let bytes = take(&mut waiting.bytes);
+    fn clear(&self, buffer: &mut WriteBuffer) {
+        self.has_deferred_write.store(false, Relaxed);
+        buffer.sent = 0;
+        let bytes = take(&mut buffer.bytes);
         // Do not recycle large buffers, because a slow connection could take one and hold it for a
         // long time.
         if (1..MAX_COALESCED_BYTES).contains(&bytes.capacity()) {
@@ -193,21 +194,21 @@ impl SharedWriter {
         }
     }
 
-    fn fail(&self, waiting: &mut Waiting, error: io::Error) {
-        self.clear(waiting);
-        waiting.error = Some(error);
-        self.stuck.store(true, Relaxed);
+    fn fail(&self, buffer: &mut WriteBuffer, error: io::Error) {
+        self.clear(buffer);
+        buffer.error = Some(error);
+        self.has_deferred_write.store(true, Relaxed);
     }
 
     /// Like [`Self::try_write`], but waits until the socket is writable.
     fn poll_write(
         &self,
-        waiting: &Waiting,
+        buffer: &WriteBuffer,
         more: &[IoSlice<'_>],
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         loop {
-            match self.try_write(waiting, more) {
+            match self.try_write(buffer, more) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Err(error) if error.kind() == WouldBlock => match self.tcp() {
                     Some(tcp) => ready!(tcp.poll_write_ready(cx))?,
@@ -222,29 +223,29 @@ impl SharedWriter {
     /// is disabled.
     fn queue(
         self: &Arc<Self>,
-        mut waiting: MutexGuard<'_, Waiting>,
+        mut buffer: MutexGuard<'_, WriteBuffer>,
         bufs: &[IoSlice<'_>],
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        if waiting.bytes.capacity() == 0
+        if buffer.bytes.capacity() == 0
             && let Some(spare) = spare()
         {
-            waiting.bytes = spare;
+            buffer.bytes = spare;
         }
         for buf in bufs {
-            waiting.bytes.extend_from_slice(buf);
+            buffer.bytes.extend_from_slice(buf);
         }
-        if waiting.queued {
+        if buffer.queued {
             return Poll::Ready(Ok(()));
         }
         match enqueue(self) {
             Some(full) => {
-                waiting.queued = true;
-                match &mut waiting.owner {
+                buffer.queued = true;
+                match &mut buffer.owner {
                     Some(owner) => owner.clone_from(cx.waker()),
                     none => *none = Some(cx.waker().clone()),
                 }
-                drop(waiting);
+                drop(buffer);
                 if full {
                     flush();
                 }
@@ -252,9 +253,9 @@ impl SharedWriter {
             }
             None => {
                 // A later poll sends what the kernel does not accept now.
-                let sent = self.poll_send(&mut waiting, cx);
+                let sent = self.poll_send(&mut buffer, cx);
                 if sent.is_pending() {
-                    self.stuck.store(true, Relaxed);
+                    self.has_deferred_write.store(true, Relaxed);
                     return Poll::Ready(Ok(()));
                 }
                 sent
@@ -267,8 +268,8 @@ impl Drop for SharedWriter {
     fn drop(&mut self) {
         // Closing the socket is enough. Dropping the half would first shut it down, which costs
         // another system call.
-        if let Some(half) = self.half.take() {
-            half.forget();
+        if let Some(write_half) = self.write_half.take() {
+            write_half.forget();
         }
     }
 }
@@ -280,10 +281,10 @@ impl AsyncRead for BatchedStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // Resume blocked writes here too, because an idle connection is polled only for reads.
-        if self.writer.stuck.load(Relaxed) {
-            let mut waiting = self.writer.waiting.lock();
-            if let Poll::Ready(Err(error)) = self.writer.poll_deferred_write(&mut waiting, cx) {
-                self.writer.fail(&mut waiting, error);
+        if self.writer.has_deferred_write.load(Relaxed) {
+            let mut buffer = self.writer.buffer.lock();
+            if let Poll::Ready(Err(error)) = self.writer.poll_deferred_write(&mut buffer, cx) {
+                self.writer.fail(&mut buffer, error);
             }
         }
         Pin::new(&mut self.read).poll_read(cx, buf)
@@ -306,29 +307,29 @@ impl AsyncWrite for BatchedStream {
     ) -> Poll<io::Result<usize>> {
         let total = bufs.iter().map(|b| b.len()).sum();
         let writer = &self.writer;
-        let mut waiting = writer.waiting.lock();
-        ready!(writer.poll_deferred_write(&mut waiting, cx))?;
+        let mut buffer = writer.buffer.lock();
+        ready!(writer.poll_deferred_write(&mut buffer, cx))?;
         if total == 0 {
             return Poll::Ready(Ok(0));
         }
-        let buffered_len = waiting.bytes.len();
+        let buffered_len = buffer.bytes.len();
         if buffered_len + total <= self.max_bytes {
             if buffered_len + total > MAX_BYTES {
                 // Growing in steps would copy the frames again.
-                waiting.bytes.reserve_exact(self.max_bytes - buffered_len);
+                buffer.bytes.reserve_exact(self.max_bytes - buffered_len);
             }
-            return writer.queue(waiting, bufs, cx).map_ok(|()| total);
+            return writer.queue(buffer, bufs, cx).map_ok(|()| total);
         }
         loop {
-            let unsent = waiting.bytes.len() - waiting.sent;
-            let written = ready!(writer.poll_write(&waiting, bufs, cx))?;
+            let unsent = buffer.bytes.len() - buffer.sent;
+            let written = ready!(writer.poll_write(&buffer, bufs, cx))?;
             if written <= unsent {
                 // None of the new bytes were written.
-                waiting.sent += written;
+                buffer.sent += written;
                 continue;
             }
             if unsent > 0 {
-                writer.clear(&mut waiting);
+                writer.clear(&mut buffer);
             }
             return Poll::Ready(Ok(written - unsent));
         }
@@ -339,24 +340,24 @@ impl AsyncWrite for BatchedStream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let strict = STRICT.get();
-        if !strict && !self.writer.stuck.load(Relaxed) {
+        let flush_immediately = FLUSH_IMMEDIATELY.get();
+        if !flush_immediately && !self.writer.has_deferred_write.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        let mut waiting = self.writer.waiting.lock();
-        ready!(self.writer.poll_deferred_write(&mut waiting, cx))?;
-        if strict {
-            return self.writer.poll_send(&mut waiting, cx);
+        let mut buffer = self.writer.buffer.lock();
+        ready!(self.writer.poll_deferred_write(&mut buffer, cx))?;
+        if flush_immediately {
+            return self.writer.poll_send(&mut buffer, cx);
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut waiting = self.writer.waiting.lock();
-        ready!(self.writer.poll_deferred_write(&mut waiting, cx))?;
+        let mut buffer = self.writer.buffer.lock();
+        ready!(self.writer.poll_deferred_write(&mut buffer, cx))?;
         #[cfg(target_os = "linux")]
-        self.writer.send_before_shutdown(&mut waiting)?;
-        ready!(self.writer.poll_send(&mut waiting, cx))?;
+        self.writer.send_before_shutdown(&mut buffer)?;
+        ready!(self.writer.poll_send(&mut buffer, cx))?;
         Poll::Ready(SockRef::from(self.read.as_ref()).shutdown(Shutdown::Write))
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of batched writes, with real sockets.
 
 use super::*;
-use crate::wire::batch::{MAX_SENDS, start, strictly};
+use crate::wire::batch::{MAX_BATCH_SIZE, start, strictly};
 use std::future::poll_fn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -50,7 +50,7 @@ async fn strict_flush_shutdown_and_full_batch_send_immediately() {
     assert_eq!(readable_bytes(&server), 6);
 
     let mut pairs = Vec::new();
-    for _ in 0..MAX_SENDS {
+    for _ in 0..MAX_BATCH_SIZE {
         pairs.push(pair().await);
     }
     for (client, _) in &mut pairs {
