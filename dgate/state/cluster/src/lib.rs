@@ -208,7 +208,7 @@ impl Cluster {
         );
         let log = LogStore::new(id, ledger.clone(), machine.clone());
         let creates_cluster = start::check(id, &config, ledger, &machine, &peers).await?;
-        let is_new = !machine.has_state() || start::replaceable(ledger)?.is_some();
+        let is_new = !machine.has_state() || start::replaceable_changeset_count(ledger)?.is_some();
         let may_rejoin = config.expect.is_some();
         let membership = Membership::new(
             id,
@@ -322,7 +322,7 @@ impl Cluster {
             return Ok(());
         }
         if !is_initialized {
-            let origin = ClusterOrigin::now(!start::has_own_data(self.control.ledger())?);
+            let origin = ClusterOrigin::now(!start::has_standalone_data(self.control.ledger())?);
             self.machine.edit_applied_state(|applied_state| {
                 applied_state.cluster = random_id();
                 applied_state.origin = origin;

@@ -60,18 +60,18 @@ pub(crate) struct Spool {
     folder: PathBuf,
     name: String,
     file: File,
-    outlives_owner: AtomicBool,
+    keep_on_drop: AtomicBool,
 }
 
 impl Spool {
-    /// Opens a file left by a previous process. The file is [not deleted on drop](Self::keep).
+    /// Opens a file left by a previous process. The file is [not deleted on drop](Self::set_keep_on_drop).
     pub(super) fn open(ledger: Arc<Ledger>, folder: &Path, name: &str) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             ledger,
             folder: folder.to_owned(),
             name: name.to_owned(),
             file: File::open(folder.join(name))?,
-            outlives_owner: AtomicBool::new(true),
+            keep_on_drop: AtomicBool::new(true),
         }))
     }
 
@@ -104,8 +104,8 @@ impl Spool {
     }
 
     /// Sets whether the file stays on disk when this value is dropped.
-    pub(super) fn keep(&self, outlives_owner: bool) {
-        self.outlives_owner.store(outlives_owner, Relaxed);
+    pub(super) fn set_keep_on_drop(&self, keep_on_drop: bool) {
+        self.keep_on_drop.store(keep_on_drop, Relaxed);
     }
 
     /// Returns the decrypted lines. The iterator holds a weak reference, and fails once the file
@@ -127,7 +127,7 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        if !*self.outlives_owner.get_mut() {
+        if !*self.keep_on_drop.get_mut() {
             let _ = std::fs::remove_file(self.folder.join(&self.name));
         }
     }
@@ -169,7 +169,7 @@ impl SpoolWriter {
             folder: folder.to_owned(),
             file: File::create_new(folder.join(&name))?,
             name,
-            outlives_owner: AtomicBool::new(false),
+            keep_on_drop: AtomicBool::new(false),
         };
         Ok(Self {
             writer: BufWriter::with_capacity(BUFFER_SIZE, spool.file.try_clone()?),

@@ -10,10 +10,10 @@ const GRACE_PERIODS: u32 = 4;
 
 /// The position at which this node has remained while the leader was ahead.
 #[derive(Default)]
-pub(super) struct StallDetector(Mutex<Option<Standstill>>);
+pub(super) struct StallDetector(Mutex<Option<LastProgress>>);
 
 #[derive(Clone, Copy)]
-struct Standstill {
+struct LastProgress {
     applied: u64,
     since: Instant,
 }
@@ -32,21 +32,21 @@ impl Cluster {
             || self.machine.snapshot_space().problem().is_some();
         // One failed status request must not make a stalled node ready again.
         let has_quorum = self.quorum_problem().is_none();
-        let mut standstill = self.stall.0.lock();
-        standstill.take_if(|previous| previous.applied != applied);
+        let mut last_progress = self.stall.0.lock();
+        last_progress.take_if(|previous| previous.applied != applied);
         if lacks_space || !has_quorum {
-            *standstill = None;
-        } else if is_behind && standstill.is_none() {
+            *last_progress = None;
+        } else if is_behind && last_progress.is_none() {
             let since = Instant::now();
-            *standstill = Some(Standstill { applied, since });
+            *last_progress = Some(LastProgress { applied, since });
         }
     }
 
     pub(super) fn is_stalled(&self) -> bool {
-        let Some(standstill) = *self.stall.0.lock() else {
+        let Some(last_progress) = *self.stall.0.lock() else {
             return false;
         };
-        standstill.since.elapsed() > GRACE_PERIODS * self.timeouts.grace_period()
-            && standstill.applied == self.applied_index().unwrap_or(0)
+        last_progress.since.elapsed() > GRACE_PERIODS * self.timeouts.grace_period()
+            && last_progress.applied == self.applied_index().unwrap_or(0)
     }
 }

@@ -68,21 +68,26 @@ pub(super) fn claim_storage(
     let mut batch = Batch::new();
     let id = id.unwrap_or(derive_node_id(&storage));
     batch.put(IDENTITY_KEY, serde_json::to_vec(&(id, &storage))?);
-    batch.put(NEW_NODE_KEY, replaceable(ledger)?.unwrap_or(0).to_string());
+    batch.put(
+        NEW_NODE_KEY,
+        replaceable_changeset_count(ledger)?
+            .unwrap_or(0)
+            .to_string(),
+    );
     let store = ledger.storage().0;
     let stored = store.write(batch).and_then(|()| store.sync());
     stored.map_err(io::Error::other)?;
     Ok((id, storage))
 }
 
-/// The value of [`NEW_NODE_KEY`].
-pub(super) fn replaceable(ledger: &Ledger) -> io::Result<Option<u64>> {
+/// Returns how many changesets a join may overwrite, or `None` if [`NEW_NODE_KEY`] is not set.
+pub(super) fn replaceable_changeset_count(ledger: &Ledger) -> io::Result<Option<u64>> {
     read(ledger, NEW_NODE_KEY)
 }
 
 /// Returns whether a standalone storage contains changes that joining a cluster would overwrite.
-pub(super) fn has_own_data(ledger: &Ledger) -> io::Result<bool> {
-    Ok(ledger.last_applied() > replaceable(ledger)?.unwrap_or(0))
+pub(super) fn has_standalone_data(ledger: &Ledger) -> io::Result<bool> {
+    Ok(ledger.last_applied() > replaceable_changeset_count(ledger)?.unwrap_or(0))
 }
 
 /// Atomically removes all cluster metadata, so that the node can join as a new node. Its resources
@@ -120,7 +125,7 @@ pub(super) async fn check(
                 .iter()
                 .all(|seed| seed.status_if_in_cluster().is_none())
         };
-        if !may_create && has_own_data(ledger)? {
+        if !may_create && has_standalone_data(ledger)? {
             return Err(io::Error::other(
                 "this storage has its own data, which joining a cluster would replace: join with an empty storage.path, \
                  or create a new cluster with cluster.bootstrap",

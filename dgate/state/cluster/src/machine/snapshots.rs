@@ -67,7 +67,7 @@ pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
             .write(install_marker_batch(None))
             .and_then(|()| store.sync());
         synced.map_err(io::Error::other)?;
-        file.keep(false);
+        file.set_keep_on_drop(false);
         Ok(())
     };
     finish().map_err(|error| {
@@ -202,12 +202,12 @@ impl StateMachine {
         // After an error, `busy` stays set, so this node accepts no further snapshot until it
         // restarts.
         self.0.snapshots.progress.lock().busy = true;
-        file.keep(true);
+        file.set_keep_on_drop(true);
         record_installing(Some(&file))?;
         self.replace(&file, &applied_state)
             .map_err(io::Error::other)?;
         record_installing(None)?;
-        file.keep(false);
+        file.set_keep_on_drop(false);
         *self.0.applied_state.lock() = applied_state;
         self.mark_snapshot();
         self.0.snapshots.progress.lock().busy = false;
