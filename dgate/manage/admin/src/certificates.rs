@@ -11,19 +11,19 @@ use time::OffsetDateTime;
 /// How long before its expiry a certificate triggers a warning.
 const EXPIRY_WARNING: time::Duration = time::Duration::days(30);
 
-fn status(
+fn base_status(
     name: &str,
     source: CertificateSource,
-    facts: Option<&CertificateInfo>,
+    info: Option<&CertificateInfo>,
 ) -> CertificateStatus {
     CertificateStatus {
         name: name.to_owned(),
         source,
         namespace: String::new(),
         domain: None,
-        issuer: facts.map(|facts| facts.issuer.clone()),
-        serial: facts.map(|facts| facts.serial.clone()),
-        not_after: facts.map(|facts| rfc3339(facts.not_after)),
+        issuer: info.map(|info| info.issuer.clone()),
+        serial: info.map(|info| info.serial.clone()),
+        not_after: info.map(|info| rfc3339(info.not_after)),
         renew_at: None,
         error: None,
         next_try: None,
@@ -39,7 +39,7 @@ pub(super) fn certificate_statuses(gateway: &Gateway) -> Vec<CertificateStatus> 
         all.extend(domain.patterns.iter().map(|name| CertificateStatus {
             namespace: domain.namespace.clone(),
             domain: Some(domain.name.clone()),
-            ..status(
+            ..base_status(
                 &name.to_ascii_lowercase(),
                 CertificateSource::Own,
                 served.facts.as_deref(),
@@ -54,12 +54,12 @@ pub(super) fn certificate_statuses(gateway: &Gateway) -> Vec<CertificateStatus> 
             CertificateSource::Acme
         };
         CertificateStatus {
-            domain: domain_of(&certificate).map(str::to_owned),
+            domain: owning_domain(&certificate).map(str::to_owned),
             namespace: certificate.owner.namespace,
             renew_at: certificate.renew_at.map(rfc3339),
             error: certificate.error,
             next_try: certificate.next_try.map(rfc3339),
-            ..status(&certificate.name, source, certificate.facts.as_ref())
+            ..base_status(&certificate.name, source, certificate.facts.as_ref())
         }
     }));
     all.sort_by(|a, b| (&a.name, &a.namespace, &a.domain).cmp(&(&b.name, &b.namespace, &b.domain)));
@@ -79,7 +79,7 @@ pub(super) fn monitored(gateway: &Gateway) -> impl Iterator<Item = dgate_acme::S
 }
 
 #[cfg(feature = "run")]
-fn domain_of(status: &dgate_acme::Status) -> Option<&str> {
+fn owning_domain(status: &dgate_acme::Status) -> Option<&str> {
     (status.owner.kind == Kind::Domain).then_some(&status.owner.name)
 }
 
@@ -124,7 +124,7 @@ fn configured(gateway: &Gateway, status: &Status) -> Vec<ConfiguredCertificate> 
             not_after,
         }));
     };
-    let expiry = |served: &Served| served.facts.as_ref().map(|facts| facts.not_after);
+    let expiry = |served: &Served| served.facts.as_ref().map(|info| info.not_after);
     let default = gateway.default_certificate();
     add("proxy.tls", "", "", default.as_ref().and_then(expiry));
     add("admin.tls", "", "", status.certificate.not_after());
@@ -137,7 +137,7 @@ fn configured(gateway: &Gateway, status: &Status) -> Vec<ConfiguredCertificate> 
             && let Some(pem) = &tls.client_cert
             && let Ok(chain) = dgate_core::pem::certificates(pem.as_bytes())
         {
-            let not_after = CertificateInfo::from_chain(&chain).map(|facts| facts.not_after);
+            let not_after = CertificateInfo::from_chain(&chain).map(|info| info.not_after);
             add("service", &service.namespace, &service.name, not_after);
         }
     }
@@ -203,7 +203,7 @@ pub(super) fn publish(gateway: &Gateway, status: &Status) {
     #[cfg(feature = "run")]
     for certificate in monitored(gateway) {
         let timestamp = match &certificate.facts {
-            Some(facts) => facts.not_after.unix_timestamp(),
+            Some(info) => info.not_after.unix_timestamp(),
             // Report 0, so that expiry alerts also fire for a name that was never issued a
             // certificate.
             None if certificate.error.is_some() => 0,
@@ -211,7 +211,7 @@ pub(super) fn publish(gateway: &Gateway, status: &Status) {
         };
         let labels = ExpiryLabels {
             namespace: &certificate.owner.namespace,
-            domain: domain_of(&certificate).unwrap_or(""),
+            domain: owning_domain(&certificate).unwrap_or(""),
             name: &certificate.name,
             extra: None,
         };

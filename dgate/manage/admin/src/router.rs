@@ -1,5 +1,5 @@
 //! Builds the router from the [endpoint table](super::endpoints). Every request passes the source
-//! check, authentication, the role check and [`guard`], in that order, even if its path or method
+//! check, authentication, the role check and [`serve_api`], in that order, even if its path or method
 //! is unknown. The dashboard's static files contain no data, so they need no authentication.
 
 use super::auth::caller;
@@ -85,7 +85,7 @@ pub(super) fn router(shared: Shared) -> Router {
             },
             wrong_method,
         );
-        for path in paths(&operation) {
+        for path in expand_paths(&operation) {
             let route = routes.remove(&path);
             let route = route.unwrap_or_else(|| {
                 if operation.any_method {
@@ -135,7 +135,7 @@ fn method_not_allowed(path: &str) -> ApiError {
 }
 
 /// All paths of an operation.
-fn paths(operation: &Operation) -> Vec<String> {
+fn expand_paths(operation: &Operation) -> Vec<String> {
     let path = operation.path;
     if path.ends_with("{key}") {
         return KEY_PATTERNS.map(|key| path.replace("{key}", key)).into();
@@ -165,7 +165,7 @@ async fn serve(
     let state = shared.clone();
     let next = move |req: Request| async move {
         if is_api {
-            guard(state, rules, handler, req).await
+            serve_api(state, rules, handler, req).await
         } else {
             handler(state, req, rules).await.into_response()
         }
@@ -187,7 +187,7 @@ async fn dashboard(
 }
 
 /// Rejects invalid writes and large bodies, and adds the revision to all responses.
-async fn guard(
+async fn serve_api(
     shared: Shared,
     rules: EndpointRules,
     handler: Handler,
@@ -196,7 +196,7 @@ async fn guard(
     if is_oversized_restore(&req) {
         DefaultBodyLimit::max(MAX_RESTORE_SIZE.as_usize()).apply(&mut req);
     }
-    let result = match admit(&shared, rules, &req) {
+    let result = match validate_request(&shared, rules, &req) {
         Ok(flags) => call_handler(&shared, rules, handler, flags, req).await,
         Err(error) => Err(error),
     };
@@ -217,7 +217,11 @@ fn is_oversized_restore(req: &Request) -> bool {
 }
 
 /// Checks that a request may reach its handler, and returns its flags.
-fn admit(shared: &Shared, rules: EndpointRules, req: &Request) -> Result<Flags, ApiError> {
+fn validate_request(
+    shared: &Shared,
+    rules: EndpointRules,
+    req: &Request,
+) -> Result<Flags, ApiError> {
     let flags = Flags::from_uri(req.uri());
     let dry_run = flags.as_ref().is_ok_and(|flags| flags.dry_run);
     if let Some(error) = early_rejection(&shared.policy.load().config, rules, req, dry_run) {

@@ -15,7 +15,7 @@ use dgate_control::{ChangeSet, Control, Op};
 use dgate_core::query;
 use dgate_model::config::{Diagnostic, Node, Value};
 use dgate_model::resource::{Key, Kind, State};
-use dgate_model::site::{self, DEFAULT, NAME, Origin};
+use dgate_model::site::{self, DEFAULT, NAME as ALIAS, Origin};
 use http::request::Parts;
 use http::{Uri, header};
 use std::borrow::Cow;
@@ -34,8 +34,8 @@ pub(super) struct SiteAlias {
     /// Whether a real `app` namespace exists that has not yet been used to refer to the site. The
     /// alias then applies only to requests that concern the site, and other resources are stored in
     /// `app` itself.
-    is_undecided: bool,
-    content: BodyKind,
+    has_separate_namespace: bool,
+    body_kind: BodyKind,
 }
 
 /// The kind of request body, which determines how it is rewritten.
@@ -62,13 +62,13 @@ impl SiteAlias {
     /// Returns `None` if the alias is inactive or the caller has no grant for `default`.
     pub(super) fn find(control: &Control) -> Option<Self> {
         let state = control.state();
-        if !site::has_alias(&state) || caller().require_namespace(DEFAULT, NAME).is_err() {
+        if !site::has_alias(&state) || caller().require_namespace(DEFAULT, ALIAS).is_err() {
             return None;
         }
         Some(Self {
-            is_undecided: site::is_undecided(&state),
+            has_separate_namespace: site::is_undecided(&state),
             state,
-            content: BodyKind::Other,
+            body_kind: BodyKind::Other,
         })
     }
 
@@ -84,7 +84,7 @@ impl SiteAlias {
         let is_bundle = endpoint == APPLY.name;
         if is_bundle || endpoint == START_ROLLOUT.name || endpoint == APPLY_WITH_ROLLOUTS.name {
             if !replaces_namespaces(&head.uri) {
-                self.content = if is_bundle {
+                self.body_kind = if is_bundle {
                     BodyKind::Bundle
                 } else {
                     BodyKind::Rollout
@@ -92,17 +92,17 @@ impl SiteAlias {
             }
             return;
         }
-        let value_of = |name: &str| {
+        let path_parameter = |name: &str| {
             let parameter = path.iter().find(|(known, _)| known == name);
             parameter.map(|(_, value)| value.as_str())
         };
-        let kind = value_of("kind").and_then(Kind::parse);
+        let kind = path_parameter("kind").and_then(Kind::parse);
         let is_namespace = kind == Some(Kind::Namespace);
         let parameter = if is_namespace { "name" } else { "namespace" };
-        if value_of(parameter) != Some(NAME) {
+        if path_parameter(parameter) != Some(ALIAS) {
             return;
         }
-        let name = value_of("name").unwrap_or_default();
+        let name = path_parameter("name").unwrap_or_default();
         let is_put = endpoint == PUT_RESOURCE.name;
         let is_delete = endpoint == DELETE_RESOURCE.name;
         let is_conditional = head.headers.contains_key(header::IF_MATCH);
@@ -115,9 +115,9 @@ impl SiteAlias {
             }
             Some(Kind::Namespace) => !is_delete,
             Some(kind) if is_delete => {
-                !self.is_undecided && !site::is_unrelated(&self.state, kind, name)
+                !self.has_separate_namespace && !site::is_unrelated(&self.state, kind, name)
             }
-            _ if !self.is_undecided => true,
+            _ if !self.has_separate_namespace => true,
             _ if may_create => body().is_some_and(|body| site::uses_service(&body)),
             Some(kind) => site::is_site(kind, name),
             None => false,
@@ -128,7 +128,7 @@ impl SiteAlias {
         if let Some(kind) = kind
             && (is_put || endpoint == PATCH_RESOURCE.name)
         {
-            self.content = BodyKind::Resource(ResourceWrite {
+            self.body_kind = BodyKind::Resource(ResourceWrite {
                 kind,
                 name: name.to_owned(),
                 is_put,
@@ -144,14 +144,14 @@ impl SiteAlias {
 
     /// Resolves the namespace of a filter in the body.
     pub(super) fn resolve_name(&self, namespace: &mut String) {
-        if namespace == NAME && !self.is_undecided {
+        if namespace == ALIAS && !self.has_separate_namespace {
             DEFAULT.clone_into(namespace);
         }
     }
 
     /// Returns the URI with the alias resolved in its query.
     pub(super) fn resolve_query(&self, uri: &Uri) -> Uri {
-        let Some(text) = uri.query().filter(|_| !self.is_undecided) else {
+        let Some(text) = uri.query().filter(|_| !self.has_separate_namespace) else {
             return uri.clone();
         };
         let pairs: Vec<_> = text.split('&').map(resolve_parameter).collect();
@@ -161,11 +161,11 @@ impl SiteAlias {
 
     /// Whether [`Self::resolve_body`] may change the body.
     pub(super) fn applies_to_body(&self) -> bool {
-        !matches!(self.content, BodyKind::Other)
+        !matches!(self.body_kind, BodyKind::Other)
     }
 
     pub(super) fn resolve_body(&self, mut body: Node) -> Result<Node, Vec<Diagnostic>> {
-        match &self.content {
+        match &self.body_kind {
             BodyKind::Other => {}
             BodyKind::Bundle => {
                 if let Some(resolved) = self.resolve_bundle(&body)? {
@@ -200,6 +200,7 @@ impl SiteAlias {
         }
     }
 
+    /// Rewrites the body of a `PUT` or `PATCH`. An unconditional `PUT` is rejected if it would overwrite a resource in `default` that is unrelated to the site.
     fn resolve_resource(
         &self,
         write: &ResourceWrite,
@@ -224,8 +225,8 @@ impl SiteAlias {
         let Some(mut changes) = body.get("changes").cloned() else {
             return Ok(());
         };
-        if body.get("namespace").and_then(Node::as_str) == Some(NAME) {
-            changes = in_namespace(changes, NAME);
+        if body.get("namespace").and_then(Node::as_str) == Some(ALIAS) {
+            changes = in_namespace(changes, ALIAS);
         }
         if let Some(resolved) = self.resolve_bundle(&changes)? {
             site::resolve_field(body, "namespace");
@@ -247,7 +248,7 @@ fn resolve_parameter(pair: &str) -> String {
     let Some((name, value)) = pair.split_once('=') else {
         return pair.to_owned();
     };
-    let Some(rest) = value.strip_prefix(NAME) else {
+    let Some(rest) = value.strip_prefix(ALIAS) else {
         return pair.to_owned();
     };
     let is_namespace = name == "namespace" && rest.is_empty();
@@ -268,7 +269,7 @@ fn resolve_deletions(bundle: &mut Node) {
     };
     for deletion in deletions {
         let key = deletion.get("key").and_then(Node::as_str);
-        if let Some((NAME, name)) = key.and_then(|key| key.split_once('/')) {
+        if let Some((ALIAS, name)) = key.and_then(|key| key.split_once('/')) {
             let resolved = Value::String(format!("{DEFAULT}/{name}"));
             deletion.set(&["key"], Node::new(resolved));
         }
@@ -280,7 +281,7 @@ fn resolve_deletions(bundle: &mut Node) {
 /// resources.
 pub(super) fn deletion(alias: Option<&SiteAlias>, key: Key, cascade: bool) -> ChangeSet {
     match alias {
-        Some(alias) if cascade && !alias.is_undecided && key == Key::namespace(NAME) => {
+        Some(alias) if cascade && !alias.has_separate_namespace && key == Key::namespace(ALIAS) => {
             let mut keys = site::removable(&alias.state);
             if alias.state.get(&key).is_some() {
                 keys.push(key);

@@ -1,4 +1,6 @@
 //! Redacts errors and warnings, so that they do not reveal namespaces that the caller cannot read.
+//!
+//! Messages name a resource by its kind, followed by `namespace/name` in backticks. This module scans for that pattern.
 
 use dgate_model::resource::Kind;
 
@@ -11,9 +13,9 @@ pub(super) fn redact_hidden_namespaces(text: &str, can_read: impl Fn(&str) -> bo
     while let Some((before, after)) = rest.split_once('`')
         && let Some((path, after)) = after.split_once('`')
     {
-        let words = before.strip_suffix(' ').unwrap_or_default();
-        let word = words.rsplit(' ').next().unwrap_or_default();
-        let kind = Kind::parse(word);
+        let preceding_text = before.strip_suffix(' ').unwrap_or_default();
+        let last_word = preceding_text.rsplit(' ').next().unwrap_or_default();
+        let kind = Kind::parse(last_word);
         let namespace = match (kind, path.split_once('/')) {
             (Some(Kind::Namespace), None) => Some(path),
             // A relative import, such as `./lib/util`.
@@ -24,11 +26,13 @@ pub(super) fn redact_hidden_namespaces(text: &str, can_read: impl Fn(&str) -> bo
         let is_hidden = namespace.is_some_and(|name| !name.is_empty() && !can_read(name));
         let hidden_kind = if is_hidden { kind } else { None };
         match hidden_kind {
-            Some(kind) if redacted.is_empty() && words == word && after.starts_with(':') => {
+            Some(kind)
+                if redacted.is_empty() && preceding_text == last_word && after.starts_with(':') =>
+            {
                 return format!("the change conflicts with a {kind} of another team: ask an admin");
             }
             Some(kind) => {
-                redacted.push_str(&words[..words.len() - word.len()]);
+                redacted.push_str(&preceding_text[..preceding_text.len() - last_word.len()]);
                 redacted.push_str(&format!("a {kind} of another team"));
             }
             None => redacted.push_str(&rest[..rest.len() - after.len()]),

@@ -41,9 +41,9 @@ pub(super) fn first_exposing_module<'a>(
             .active_rollouts()
             .flat_map(|rollout| rollout.candidate.0.iter());
         namespace_modules.extend(candidates.filter_map(in_namespace));
-        let exposed = with_access_to_secrets(
+        let exposed = find_modules_with_secret_access(
             &namespace_modules,
-            configured_with_secrets(namespace, input, state),
+            find_plugins_with_secrets(namespace, input, state),
         );
         let found = changed
             .iter()
@@ -54,7 +54,7 @@ pub(super) fn first_exposing_module<'a>(
 
 /// Returns the namespace's modules that are used as plugins with a secret in their configuration.
 /// Searches the input, the stored state and active rollouts.
-fn configured_with_secrets<'a>(
+fn find_plugins_with_secrets<'a>(
     namespace: &str,
     input: &[&'a Spec],
     state: &'a State,
@@ -81,7 +81,7 @@ fn configured_with_secrets<'a>(
 
 /// Returns the modules that receive a secret, and all modules connected to them by imports in
 /// either direction.
-fn with_access_to_secrets<'a>(
+fn find_modules_with_secret_access<'a>(
     namespace_modules: &[&'a Module],
     configured: Vec<&'a str>,
 ) -> BTreeSet<&'a str> {

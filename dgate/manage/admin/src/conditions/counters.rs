@@ -1,4 +1,6 @@
 //! Status checks for rate limit counters, quota accounts and the Redis server that stores them.
+//!
+//! A quota account holds one consumer's usage of one quota. Accounts are pinned, meaning exempt from eviction, so their number is limited.
 
 use super::{Check, Components, problem};
 use dgate_core::condition::{Condition, Severity};
@@ -9,14 +11,14 @@ use dgate_core::quota::Period;
 const DATA_LOSS_SECONDS: u64 = 24 * 3600;
 
 pub(super) const CHECKS: &[Check] = &[
-    check_counters,
+    check_redis_available,
     check_quota_accounts,
     check_usage_report,
     check_data_loss,
     check_persistence,
 ];
 
-fn check_counters(node: &Components) -> Option<Condition> {
+fn check_redis_available(node: &Components) -> Option<Condition> {
     let cause = node.gateway.control().quota().store()?.failure()?;
     let summary = "Redis is unavailable, so this gateway enforces its limits locally";
     problem(

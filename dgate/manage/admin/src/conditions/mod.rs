@@ -4,6 +4,8 @@
 //! submodules, so they clear automatically. `monitor` registers these checks alongside the flags
 //! that plugins raise. The status endpoint, the log and the `dgate_condition` metric read only the
 //! registry.
+//!
+//! A condition is a current error, warning or notice about the gateway's health, identified by a stable code.
 
 pub(crate) mod bypasses;
 #[cfg(feature = "tls")]
@@ -39,6 +41,7 @@ pub(crate) struct Components {
 /// A check of the whole node. The registry hides its detail from callers with a limited role.
 type Check = fn(&Components) -> Option<Condition>;
 
+/// Builds the result of a check that found a problem. `subject` names the affected component.
 fn problem(
     severity: Severity,
     subject: &'static str,

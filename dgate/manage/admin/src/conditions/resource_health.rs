@@ -18,20 +18,21 @@ use std::time::{Duration, Instant};
 const CACHE_THRESHOLD: usize = 500;
 const MAX_AGE: Duration = Duration::from_secs(5);
 
+/// Returns the health of the resources that the caller can read, from the cache if possible.
 pub(crate) fn current(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHealth> {
     if !caller.can_read_all_namespaces() {
         return compute(node, state, caller);
     }
-    let mut last = node.status.resource_health.lock();
-    let is_current = |last: &&Arc<ResourceHealth>| {
-        last.revision == state.revision() && last.at.elapsed() < MAX_AGE
+    let mut cached = node.status.resource_health.lock();
+    let is_current = |cached: &&Arc<ResourceHealth>| {
+        cached.revision == state.revision() && cached.at.elapsed() < MAX_AGE
     };
-    if let Some(last) = last.as_ref().filter(is_current) {
-        return last.clone();
+    if let Some(cached) = cached.as_ref().filter(is_current) {
+        return cached.clone();
     }
     let resource_health = compute(node, state, caller);
     let is_large = state.all().nth(CACHE_THRESHOLD).is_some();
-    *last = is_large.then(|| resource_health.clone());
+    *cached = is_large.then(|| resource_health.clone());
     resource_health
 }
 
@@ -52,14 +53,14 @@ fn compute(node: &Components, state: &State, caller: &Caller) -> Arc<ResourceHea
     let certificates = super::certificates::alerts(node, caller);
     #[cfg(not(feature = "tls"))]
     let certificates = Vec::new();
-    let mut unreached_streams = node.gateway.control().stream_port_warnings();
-    unreached_streams.retain(|warning| caller.can_read(&warning.key));
+    let mut streams_without_listener = node.gateway.control().stream_port_warnings();
+    streams_without_listener.retain(|warning| caller.can_read(&warning.key));
     let found = [
         // These warnings need no filtering: they occur only without authentication, when every
         // caller can read all routes.
         resources::check_admin_routes(&node.gateway.control().admin_route_warnings()),
         resources::check_redirects(&unserved_redirects(node, state, caller)),
-        resources::check_stream_ports(&unreached_streams),
+        resources::check_stream_ports(&streams_without_listener),
         resources::check_endpoints(&endpoints),
         resources::check_circuits(&circuits),
         resources::check_certificates(&certificates),
@@ -113,7 +114,7 @@ pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
         .collect();
     // Requests to an unresolved host usually fail too, so its endpoints are merged into its item.
     down.retain(|names, (state, _)| {
-        let Some(reason) = host_names(names).and_then(|host| unresolved.get_mut(&host)) else {
+        let Some(reason) = host_metric_key(names).and_then(|host| unresolved.get_mut(&host)) else {
             return true;
         };
         reason.push_str(&format!("; {} is {state}", names[2]));
@@ -137,7 +138,7 @@ pub(crate) fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
 
 /// Replaces the endpoint label in a metric key with its hostname. The label is the URL, followed by
 /// any resolved IP address.
-fn host_names([namespace, service, label]: &Names) -> Option<Names> {
+fn host_metric_key([namespace, service, label]: &Names) -> Option<Names> {
     let target = Target::service_endpoint(label.split(' ').next()?).ok()?;
     Some([namespace.clone(), service.clone(), target.host().into()])
 }

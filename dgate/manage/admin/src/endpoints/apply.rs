@@ -1,5 +1,7 @@
 //! `POST /api/v1/apply`: applies a bundle of resources atomically, or previews the changes from a
 //! bundle or a reload.
+//!
+//! A bundle is a set of resources, grouped by kind. With `owner`, it replaces all resources that this owner, such as a deployment pipeline, applied earlier. `part` marks a request that contains only some of the owner's resources.
 
 use super::deletions;
 use super::restore::{self, Restore};
@@ -29,7 +31,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> ApiResult {
     let query = call.query.clone();
     let (mut bundle, mut deleted) = match restore::read_by_item(&call, is_backup).await? {
         Some(bundle) => (bundle, Vec::new()),
-        None => read(&call)?,
+        None => parse_bundle(&call)?,
     };
     let identity = read_identity(&call)?;
     drop(call);
@@ -86,9 +88,9 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
     if call.control().ledger().log().is_some() {
         identity.site_hosts.clear();
     }
-    let holders = identity.resources.values();
-    for holder in holders.chain(identity.documents.values()) {
-        if let ledger::Ownership::Pipeline(owner) = holder {
+    let ownerships = identity.resources.values();
+    for ownership in ownerships.chain(identity.documents.values()) {
+        if let ledger::Ownership::Pipeline(owner) = ownership {
             check_owner(&owner.name).map_err(ApiError::malformed)?;
         }
     }
@@ -96,7 +98,7 @@ fn read_identity(call: &Call<ApplyQuery>) -> ApiResult<Option<Identity>> {
 }
 
 /// Reads the bundle and the keys that it deletes.
-fn read(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
+fn parse_bundle(call: &Call<ApplyQuery>) -> ApiResult<(Bundle, Vec<Key>)> {
     // Avoid building a syntax tree for all documents, which would be as large as the bundle. Other
     // formats and invalid syntax fall back to the general parser.
     if call.format() == Format::Json

@@ -34,19 +34,19 @@ pub(super) async fn list(call: Call<BudgetQuery>) -> ApiResult {
         None => Position::default(),
     };
     let limit = page_size(query.limit);
-    let selection = AccountFilter {
+    let filter = AccountFilter {
         snapshot,
         namespaces: namespaces(query.namespace),
         consumer: query.consumer,
     };
-    let mut rows =
-        run_blocking(move || ApiResult::Ok(selection.rows_after(&after, limit + 1))).await?;
+    let mut entries =
+        run_blocking(move || ApiResult::Ok(filter.entries_after(&after, limit + 1))).await?;
     let mut next = None;
-    if rows.len() > limit {
-        rows.truncate(limit);
-        next = rows.last().map(AccountEntry::cursor);
+    if entries.len() > limit {
+        entries.truncate(limit);
+        next = entries.last().map(AccountEntry::cursor);
     }
-    let items = join_all(rows.into_iter().map(AccountEntry::read)).await;
+    let items = join_all(entries.into_iter().map(AccountEntry::fetch_balance)).await;
     let items: Vec<_> = items
         .iter()
         .flatten()
@@ -71,7 +71,8 @@ struct ListedBudget {
 }
 
 impl ListedBudget {
-    fn place(&self) -> &str {
+    /// Where the budget is configured, such as `route/orders` or `global`.
+    fn location_label(&self) -> &str {
         match &*self.terms.place {
             "" if self.namespace.is_some() => "namespace",
             "" => "global",
@@ -83,7 +84,7 @@ impl ListedBudget {
         let namespace = self.namespace.as_deref().unwrap_or_default();
         format!(
             "{namespace} {} {} {:x}",
-            self.place(),
+            self.location_label(),
             self.terms.count,
             self.terms.id
         )
@@ -151,7 +152,8 @@ impl AccountEntry {
         BASE64URL_NOPAD.encode(json!(position).to_string().as_bytes())
     }
 
-    async fn read(self) -> Option<BudgetItem> {
+    /// Fetches the account's balance. Returns `None` for an unused account that should be omitted.
+    async fn fetch_balance(self) -> Option<BudgetItem> {
         let balance = self.budget.view.clone().balance(self.account.clone()).await;
         if balance.spent == 0.0 && !balance.is_exhausted && !self.is_always_listed {
             return None;
@@ -159,7 +161,7 @@ impl AccountEntry {
         let terms = &self.budget.terms;
         Some(BudgetItem {
             namespace: self.namespace().map(str::to_owned),
-            budget: self.budget.place().to_owned(),
+            budget: self.budget.location_label().to_owned(),
             by: self.holder.by.to_owned(),
             source: self.source(),
             name: self.holder.name,
@@ -191,22 +193,26 @@ struct AccountFilter {
 }
 
 impl AccountFilter {
-    fn rows_after(
+    fn entries_after(
         &self,
         [last_budget, last_account]: &Position,
         limit: usize,
     ) -> Vec<AccountEntry> {
-        let mut rows = Vec::new();
+        let mut entries = Vec::new();
         for (key, budget) in self.budgets().split_off(last_budget) {
             let accounts = self.accounts(&budget).into_iter();
             let after_cursor =
                 accounts.filter(|(account, _)| key != *last_budget || account > last_account);
-            rows.extend(after_cursor.map(|(_, row)| row).take(limit - rows.len()));
-            if rows.len() == limit {
+            entries.extend(
+                after_cursor
+                    .map(|(_, entry)| entry)
+                    .take(limit - entries.len()),
+            );
+            if entries.len() == limit {
                 break;
             }
         }
-        rows
+        entries
     }
 
     /// Returns the matching budgets by sort key, which deduplicates shared zones.
@@ -227,26 +233,29 @@ impl AccountFilter {
 
     /// Returns a budget's matching accounts by sort key.
     fn accounts(&self, budget: &Arc<ListedBudget>) -> BTreeMap<String, AccountEntry> {
-        // Later rows overwrite earlier rows for the same holder, because their limits are more
+        // Later entries overwrite earlier entries for the same holder, because their limits are more
         // accurate.
-        let mut rows = self.requested_consumer(budget);
+        let mut entries = self.requested_consumer(budget);
         for (holder, key) in budget.view.recent_holders() {
-            rows.push(AccountEntry {
+            entries.push(AccountEntry {
                 holder,
                 ..AccountEntry::new(budget, BudgetAccount::Recent(key), false)
             });
         }
         match budget.terms.by {
-            "consumer" => rows.extend(self.declared_consumers(budget)),
-            "route" => rows.extend(self.routes(budget)),
-            "global" => rows.push(AccountEntry::new(budget, BudgetAccount::Global, true)),
+            "consumer" => entries.extend(self.declared_consumers(budget)),
+            "route" => entries.extend(self.routes(budget)),
+            "global" => entries.push(AccountEntry::new(budget, BudgetAccount::Global, true)),
             _ => {}
         }
-        if !rows.iter().any(|row| row.is_always_listed) {
-            rows.push(AccountEntry::new(budget, BudgetAccount::Unused, true));
+        if !entries.iter().any(|entry| entry.is_always_listed) {
+            entries.push(AccountEntry::new(budget, BudgetAccount::Unused, true));
         }
-        rows.retain(|row| self.matches_row(row));
-        rows.into_iter().map(|row| (row.sort_key(), row)).collect()
+        entries.retain(|entry| self.matches_entry(entry));
+        entries
+            .into_iter()
+            .map(|entry| (entry.sort_key(), entry))
+            .collect()
     }
 
     /// Returns the possible accounts of the consumer named in the query. Users of an external
@@ -295,9 +304,10 @@ impl AccountFilter {
             .collect()
     }
 
-    fn matches_row(&self, row: &AccountEntry) -> bool {
-        let is_requested_consumer = row.holder.by == "consumer" && row.holder.name == self.consumer;
-        self.matches_namespace(row.namespace())
+    fn matches_entry(&self, entry: &AccountEntry) -> bool {
+        let is_requested_consumer =
+            entry.holder.by == "consumer" && entry.holder.name == self.consumer;
+        self.matches_namespace(entry.namespace())
             && (self.consumer.is_none() || is_requested_consumer)
     }
 

@@ -40,26 +40,34 @@ pub(super) async fn check(call: Call<CheckQuery>) -> ApiResult<Checked> {
             text.map_err(|error| ApiError::malformed(format!("cannot decode the body: {error}")))?;
         let node = match parse(&text, format) {
             Ok(node) => node,
-            Err(errors) => return Ok(invalid(&errors)),
+            Err(errors) => return Ok(result_with_errors(&errors)),
         };
-        let mut checked = checked(&control, &caller, kind, &node)?;
+        let mut checked = validate_resource(&control, &caller, kind, &node)?;
         checked.parsed = wants_parsed.then(|| node.to_json());
         ApiResult::Ok(checked)
     })
     .await
 }
 
-fn invalid(errors: &[Diagnostic]) -> Checked {
+fn result_with_errors(errors: &[Diagnostic]) -> Checked {
     Checked {
-        errors: reportable(errors).into_iter().map(finding).collect(),
+        errors: reportable(errors)
+            .into_iter()
+            .map(error_to_finding)
+            .collect(),
         ..Checked::default()
     }
 }
 
-fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiResult<Checked> {
+fn validate_resource(
+    control: &Control,
+    caller: &Caller,
+    kind: Kind,
+    node: &Node,
+) -> ApiResult<Checked> {
     let spec = match Spec::read(kind, node, "") {
         Ok(spec) => spec,
-        Err(errors) => return Ok(invalid(&errors)),
+        Err(errors) => return Ok(result_with_errors(&errors)),
     };
     let key = spec.key();
     caller.require_visible(&key)?;
@@ -100,26 +108,26 @@ fn checked(control: &Control, caller: &Caller, kind: Kind, node: &Node) -> ApiRe
                 code: applied
                     .access_finding_for(entry)
                     .map(|access_finding| access_finding.code),
-                ..warning(entry, &key)
+                ..warning_to_finding(entry, &key)
             });
             checked.warnings = warnings.collect();
         }
         Err(Rejection::Invalid(errors) | Rejection::Conflict(errors)) => {
             let errors = reportable(&errors).into_iter();
             checked.errors = errors
-                .map(|e| finding(with_position(e, node, &key)))
+                .map(|e| error_to_finding(with_position(e, node, &key)))
                 .collect();
         }
         Err(other) => return Err(other.into()),
     }
     if kind == Kind::Module {
-        hide_secrets(&mut checked.errors, &control.state(), &key.namespace);
+        redact_secrets(&mut checked.errors, &control.state(), &key.namespace);
     }
     Ok(checked)
 }
 
 /// Redacts secret values, because an exception from a module's top-level code may quote its `env`.
-fn hide_secrets(errors: &mut [Finding], state: &State, namespace: &str) {
+fn redact_secrets(errors: &mut [Finding], state: &State, namespace: &str) {
     for (key, stored) in state.of_kind(Kind::Secret) {
         let Spec::Secret(secret) = &stored.spec else {
             continue;
@@ -147,7 +155,7 @@ fn with_position(mut error: Diagnostic, node: &Node, key: &Key) -> Diagnostic {
     error
 }
 
-fn finding(error: Diagnostic) -> Finding {
+fn error_to_finding(error: Diagnostic) -> Finding {
     // For any other pointer, the position refers to a module that imports this module.
     let within = if error.pointer == "/source" {
         error.within
@@ -155,21 +163,22 @@ fn finding(error: Diagnostic) -> Finding {
         None
     };
     Finding {
-        position: error.span.map(position),
-        source_position: within.as_ref().map(|within| position(within.span)),
+        position: error.span.map(span_to_position),
+        source_position: within.as_ref().map(|within| span_to_position(within.span)),
         detail: within.map_or(error.detail, |within| within.detail),
         pointer: error.pointer,
         code: None,
     }
 }
 
-fn warning(warning: &Warning, key: &Key) -> Finding {
-    let in_source = || {
-        let (place, detail) = warning.detail.split_once(": ")?;
-        let (line, column) = place.split_once(':')?;
+/// Converts a warning, extracting the `LINE:COLUMN: ` prefix that refers to a module's source.
+fn warning_to_finding(warning: &Warning, key: &Key) -> Finding {
+    let parse_source_position = || {
+        let (location, detail) = warning.detail.split_once(": ")?;
+        let (line, column) = location.split_once(':')?;
         Some((Span::new(line.parse().ok()?, column.parse().ok()?), detail))
     };
-    let (pointer, detail, span) = match in_source() {
+    let (pointer, detail, span) = match parse_source_position() {
         _ if warning.key != *key => ("", format!("{}: {}", warning.key, warning.detail), None),
         Some((span, detail)) => ("/source", detail.to_owned(), Some(span)),
         None => ("", warning.detail.clone(), None),
@@ -178,12 +187,12 @@ fn warning(warning: &Warning, key: &Key) -> Finding {
         pointer: pointer.to_owned(),
         detail,
         position: None,
-        source_position: span.map(position),
+        source_position: span.map(span_to_position),
         code: None,
     }
 }
 
-fn position(span: Span) -> Position {
+fn span_to_position(span: Span) -> Position {
     Position {
         line: span.line,
         column: span.col,

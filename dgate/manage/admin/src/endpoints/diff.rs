@@ -1,5 +1,7 @@
 //! `GET /api/v1/rollout/{id}/diff`: reports how the live and candidate responses differed during a
 //! rollout's `shadow` step.
+//!
+//! In that step, the candidate (the new configuration) receives copies of live requests, and its responses are compared instead of returned.
 
 use super::rollouts;
 use crate::auth::caller;
@@ -48,7 +50,7 @@ pub(super) async fn get(call: Call<DiffQuery>) -> ApiResult<RolloutDiff> {
         id,
         namespace: rollout.settings.namespace.clone(),
         routes: routes
-            .map(|(name, diff)| route(name, diff, &ignored))
+            .map(|(name, diff)| summarize_route(name, diff, &ignored))
             .collect(),
         skipped: skipped.into(),
         missing_nodes: missing,
@@ -56,7 +58,7 @@ pub(super) async fn get(call: Call<DiffQuery>) -> ApiResult<RolloutDiff> {
 }
 
 /// Summarizes a route's differences, most frequent first.
-fn route(name: &str, diff: &RouteDiff, ignored: &[IgnoreRule]) -> RouteDifferences {
+fn summarize_route(name: &str, diff: &RouteDiff, ignored: &[IgnoreRule]) -> RouteDifferences {
     let statuses = diff
         .statuses
         .iter()
@@ -73,13 +75,13 @@ fn route(name: &str, diff: &RouteDiff, ignored: &[IgnoreRule]) -> RouteDifferenc
             name: name.clone(),
             count,
         });
-    let items = format!(".{ITEMS}");
+    let array_segment = format!(".{ITEMS}");
     let paths = diff
         .paths
         .iter()
         .filter(|(path, _)| !ignored.iter().any(|i| i.covers(path)))
         .map(|(path, &count)| PathDifference {
-            path: path.replace(&items, ITEMS),
+            path: path.replace(&array_segment, ITEMS),
             count,
         });
     let mut route = RouteDifferences {
@@ -109,20 +111,20 @@ struct IgnoreRule<'a> {
 impl<'a> IgnoreRule<'a> {
     fn new(text: &'a str) -> Option<Self> {
         let text = text.trim();
-        let keys = keys(text);
+        let keys = split_json_path(text);
         (!keys.is_empty()).then_some(Self { text, keys })
     }
 
     fn covers(&self, path: &str) -> bool {
         let matches = |(pattern, key): (&&str, &&str)| *pattern == "*" || pattern == key;
-        let path = keys(path);
+        let path = split_json_path(path);
         let mut parts = path.windows(self.keys.len());
         parts.any(|part| self.keys.iter().zip(part).all(matches))
     }
 }
 
 /// Splits a JSON path into object keys, dropping array subscripts.
-fn keys(path: &str) -> Vec<&str> {
+fn split_json_path(path: &str) -> Vec<&str> {
     let keys = path.split('.').filter_map(|key| key.split('[').next());
     keys.filter(|key| !key.is_empty()).collect()
 }

@@ -35,18 +35,18 @@ pub(super) async fn export(call: Call<ExportQuery>) -> ApiResult {
             let detail = format!("namespace `{name}` does not exist");
             return Err(ApiError::not_found(detail));
         }
-        let mut contents = ExportReader::new(control, namespaces);
-        let is_small = contents.fits_in(PAGE_BYTES)?;
+        let mut reader = ExportReader::new(control, namespaces);
+        let is_small = reader.fits_in(PAGE_BYTES)?;
         if !is_small {
             // The export marker stops `${…}` from being expanded when the bundle is applied. Always
             // add it when streaming, because a later document may contain such text.
-            export_mark::add(&mut contents.resources);
+            export_mark::add(&mut reader.resources);
         }
         Ok(match (format, is_small) {
-            (ExportFormat::Json, true) => contents.bundle()?.to_string().into(),
-            (ExportFormat::Yaml, true) => to_yaml(&contents.bundle()?).into(),
-            (ExportFormat::Json, false) => streamed(contents.json()),
-            (ExportFormat::Yaml, false) => streamed(contents.yaml()),
+            (ExportFormat::Json, true) => reader.into_bundle()?.to_string().into(),
+            (ExportFormat::Yaml, true) => to_yaml(&reader.into_bundle()?).into(),
+            (ExportFormat::Json, false) => streamed(reader.into_json_chunks()),
+            (ExportFormat::Yaml, false) => streamed(reader.into_yaml_chunks()),
         })
     };
     let body = run_blocking(read).await?;
@@ -81,7 +81,7 @@ struct ExportReader {
     state: Arc<resource::State>,
     namespaces: Option<BTreeSet<String>>,
     /// The pages that were read in advance.
-    read: VecDeque<Vec<StoredDocument>>,
+    prefetched: VecDeque<Vec<StoredDocument>>,
     after: Option<Key>,
     ended: bool,
 }
@@ -101,7 +101,7 @@ impl ExportReader {
             control,
             state,
             namespaces,
-            read: VecDeque::new(),
+            prefetched: VecDeque::new(),
             after: None,
             ended: false,
         }
@@ -111,15 +111,15 @@ impl ExportReader {
     fn fits_in(&mut self, limit: usize) -> Result<bool, LedgerError> {
         let mut size = 0;
         while size <= limit
-            && let Some(page) = self.page()?
+            && let Some(page) = self.read_page()?
         {
             size += page.iter().map(|d| document_json(d).len()).sum::<usize>();
-            self.read.push_back(page);
+            self.prefetched.push_back(page);
         }
         Ok(size <= limit)
     }
 
-    fn page(&mut self) -> Result<Option<Vec<StoredDocument>>, LedgerError> {
+    fn read_page(&mut self) -> Result<Option<Vec<StoredDocument>>, LedgerError> {
         while !self.ended {
             let mut page = documents_in(
                 self.control.ledger(),
@@ -145,7 +145,7 @@ impl ExportReader {
     }
 
     /// Builds the entire bundle in memory.
-    fn bundle(mut self) -> Result<Value, LedgerError> {
+    fn into_bundle(mut self) -> Result<Value, LedgerError> {
         let mut bundle = self.resources.take();
         let mut documents = Vec::new();
         for page in self {
@@ -159,7 +159,7 @@ impl ExportReader {
     }
 
     /// Serializes the bundle as JSON chunks.
-    fn json(mut self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
+    fn into_json_chunks(mut self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
         let mut head = self.resources.take().to_string();
         let mut pages = self.peekable();
         let has_documents = pages.peek().is_some();
@@ -178,7 +178,7 @@ impl ExportReader {
     }
 
     /// Serializes the bundle as YAML chunks. The export must contain at least one document.
-    fn yaml(self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
+    fn into_yaml_chunks(self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
         const LIST: &str = "documents:\n";
         let head = to_yaml(&self.resources) + LIST;
         once(Ok(head)).chain(self.map(|page| {
@@ -195,9 +195,9 @@ impl Iterator for ExportReader {
     type Item = Result<Vec<StoredDocument>, LedgerError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.read.pop_front() {
+        match self.prefetched.pop_front() {
             Some(page) => Some(Ok(page)),
-            None => self.page().transpose(),
+            None => self.read_page().transpose(),
         }
     }
 }

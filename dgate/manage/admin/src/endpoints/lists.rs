@@ -31,7 +31,7 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
         }),
     };
     if kind == Kind::Document {
-        return documents(&shared, query, after, limit).await;
+        return list_documents(&shared, query, after, limit).await;
     }
     if query.collection.is_some() {
         let detail = "collection is only valid for documents";
@@ -43,7 +43,7 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
         let found = state
             .of_kind(kind)
             .filter(|(key, _)| is_in_namespaces(key, namespaces.as_ref()))
-            .filter(|(_, stored)| owner(&query).is_none_or(|owner| stored.owner() == owner))
+            .filter(|(_, stored)| owner_filter(&query).is_none_or(|owner| stored.owner() == owner))
             .filter(|(_, stored)| {
                 query
                     .tag
@@ -69,7 +69,7 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
 }
 
 /// Returns the query's owner filter. `Some(None)` selects resources without an owner.
-fn owner(query: &ListQuery) -> Option<Option<&str>> {
+fn owner_filter(query: &ListQuery) -> Option<Option<&str>> {
     let name = query.owner.as_deref()?;
     Some((name != "none").then_some(name))
 }
@@ -127,7 +127,7 @@ pub(super) fn documents_in(
 }
 
 /// A page of documents.
-async fn documents(
+async fn list_documents(
     shared: &Shared,
     query: ListQuery,
     after: Option<Key>,
@@ -148,7 +148,7 @@ async fn documents(
                 control.ledger(),
                 namespaces.as_ref(),
                 &DocumentQuery {
-                    owner: owner(&query),
+                    owner: owner_filter(&query),
                     collection: query.collection.as_deref(),
                     after,
                     limit,

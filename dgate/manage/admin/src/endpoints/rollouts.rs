@@ -1,4 +1,6 @@
 //! `/api/v1/rollout`: starts, lists and controls rollouts (canary releases).
+//!
+//! A rollout serves a candidate (a changed configuration) alongside the live configuration, and increases the candidate's share of traffic in steps.
 
 use super::deletions;
 use crate::auth::{Caller, author, caller};
@@ -25,7 +27,7 @@ use std::sync::Arc;
 pub(super) async fn start(call: Call<WriteQuery>) -> ApiResult {
     let mut body = call.body_tree()?;
     let to_delete = take_field(&mut body, "delete");
-    let (mut settings, bundle) = read(body).map_err(ApiError::invalid)?;
+    let (mut settings, bundle) = parse_rollout_body(body).map_err(ApiError::invalid)?;
     let deleted = match to_delete {
         Some(list) => deletions::read_list(&list, "/delete", &bundle)?,
         None => Vec::new(),
@@ -86,8 +88,9 @@ async fn deletion_ops(call: &Call<WriteQuery>, mut keys: Vec<Key>) -> ApiResult<
     Ok(keys.into_iter().map(Op::Delete).collect())
 }
 
+/// Applies a bundle, starting, continuing or aborting rollouts as its changes require.
 pub(super) async fn apply(call: Call<PruneQuery>) -> ApiResult {
-    let (settings, bundle) = read(call.body_tree()?).map_err(ApiError::invalid)?;
+    let (settings, bundle) = parse_rollout_body(call.body_tree()?).map_err(ApiError::invalid)?;
     let bundle = authorize_bundle(&call, bundle).await?;
     let files = Files {
         bundle,
@@ -159,7 +162,7 @@ fn take_field(node: &mut Node, name: &str) -> Option<Node> {
 }
 
 /// Reads the body of a new rollout, and reports all its errors.
-fn read(mut node: Node) -> Result<(Settings, Bundle), Vec<Diagnostic>> {
+fn parse_rollout_body(mut node: Node) -> Result<(Settings, Bundle), Vec<Diagnostic>> {
     let changes = take_field(&mut node, "changes");
     let (settings, mut errors) = match typed::<Settings>(&node) {
         Ok(settings) => (settings.clone(), settings.check()),

@@ -70,18 +70,18 @@ impl OperationDescriber {
         }
         if operation.name == "LIST_REVISIONS" {
             let description = "For a stream: the last revision that the client has received.";
-            parameters.push(header("Last-Event-ID", description));
+            parameters.push(header_parameter("Last-Event-ID", description));
         }
         let makes_revision = operation.method != Method::GET && kind != Some(Kind::Document);
         if operation.path.ends_with("{key}") && makes_revision {
             let description = "Comment for the revision, percent-encoded.";
-            parameters.push(header("X-DGate-Message", description));
+            parameters.push(header_parameter("X-DGate-Message", description));
         }
         let responses = self.responses(operation, kind, &path, has_etag);
         let mut operation_json = json!({
             "operationId": with_kind(&operation.name.to_lowercase()),
             "summary": with_kind(operation.summary),
-            "tags": [tag(&path)],
+            "tags": [tag_for_path(&path)],
             "parameters": parameters,
             "responses": responses,
         });
@@ -156,7 +156,7 @@ impl OperationDescriber {
 
 /// Returns an operation's tag, based on the first path segment. Client generators create one module
 /// per tag.
-fn tag(path: &str) -> &'static str {
+fn tag_for_path(path: &str) -> &'static str {
     let subject = path
         .strip_prefix(API)
         .and_then(|rest| rest.split('/').nth(1));
@@ -176,9 +176,9 @@ fn add_content(
     target: &mut Value,
     content: Content,
     kind: Option<Kind>,
-    types: &mut SchemaGenerator,
+    generator: &mut SchemaGenerator,
 ) {
-    let mention = |target: &mut Value, media: &str| {
+    let mention_media_type = |target: &mut Value, media: &str| {
         let description = target["description"]
             .as_str()
             .map(|description| format!("{description}. "));
@@ -187,21 +187,24 @@ fn add_content(
     };
     match content {
         Content::Empty => {}
-        Content::Json(shape) => target["content"][JSON]["schema"] = schema(shape, kind, types),
+        Content::Json(shape) => {
+            target["content"][JSON]["schema"] = body_schema(shape, kind, generator)
+        }
         Content::JsonOrYaml(shape) => {
-            target["content"][JSON]["schema"] = schema(shape, kind, types);
-            mention(target, "application/yaml");
+            target["content"][JSON]["schema"] = body_schema(shape, kind, generator);
+            mention_media_type(target, "application/yaml");
         }
         Content::Events(shape) => {
             // OpenAPI has `itemSchema` only from version 3.2.
-            target["content"]["text/event-stream"] =
-                json!({"schema": {"type": "string"}, "x-itemSchema": schema(shape, kind, types)});
+            target["content"]["text/event-stream"] = json!({"schema": {"type": "string"}, "x-itemSchema": body_schema(shape, kind, generator)});
         }
         Content::MergePatch => {
             target["content"][JSON]["schema"] = reference("MergePatch");
-            mention(target, "application/merge-patch+json");
+            mention_media_type(target, "application/merge-patch+json");
         }
-        Content::Other(media) if target["content"].get(JSON).is_some() => mention(target, media),
+        Content::Other(media) if target["content"].get(JSON).is_some() => {
+            mention_media_type(target, media)
+        }
         Content::Other(media) => {
             target["content"][media]["schema"] = if media.starts_with("text/") {
                 json!({"type": "string"})
@@ -231,14 +234,14 @@ fn add_dry_run(response: &mut Value, content: Content) {
     response["description"] = "OK. A dry run returns `Applied`.".into();
 }
 
-fn schema(shape: BodySchema, kind: Option<Kind>, types: &mut SchemaGenerator) -> Value {
+fn body_schema(shape: BodySchema, kind: Option<Kind>, generator: &mut SchemaGenerator) -> Value {
     match (shape, kind) {
-        (BodySchema::Typed(describe), _) => describe(types).to_value(),
+        (BodySchema::Typed(describe), _) => describe(generator).to_value(),
         (BodySchema::Named(name), _) => reference(name),
         (BodySchema::Resource, Some(kind)) => reference(&name_of(kind)),
         (BodySchema::Resource | BodySchema::Object, _) => json!({"type": "object"}),
         (BodySchema::LogPage, _) => {
-            let mut page = schema(BodySchema::PageOf(&BodySchema::Object), kind, types);
+            let mut page = body_schema(BodySchema::PageOf(&BodySchema::Object), kind, generator);
             let time = |text: &str| json!({"description": text, "type": "string"});
             page["properties"]["complete_since"] =
                 time("Present if matching lines up to this time may have been evicted.");
@@ -247,8 +250,8 @@ fn schema(shape: BodySchema, kind: Option<Kind>, types: &mut SchemaGenerator) ->
             page
         }
         (BodySchema::PageOf(item), _) => {
-            let mut page = types.subschema_for::<Page<Value>>().to_value();
-            page["properties"]["items"]["items"] = schema(*item, kind, types);
+            let mut page = generator.subschema_for::<Page<Value>>().to_value();
+            page["properties"]["items"]["items"] = body_schema(*item, kind, generator);
             page
         }
     }
@@ -319,18 +322,19 @@ fn query_parameters(operation: &Operation, kind: Option<Kind>) -> Vec<Value> {
     fields.map(parameter).collect()
 }
 
-fn header(name: &str, description: &str) -> Value {
+fn header_parameter(name: &str, description: &str) -> Value {
     json!({"name": name, "in": "header", "description": description, "schema": {"type": "string"}})
 }
 
 fn preconditions(method: &Method) -> impl Iterator<Item = Value> {
     let description = "An `ETag` or `*`. Fails with 412 if it does not match.";
-    let if_match = (method != Method::GET).then(|| header("If-Match", description));
+    let if_match = (method != Method::GET).then(|| header_parameter("If-Match", description));
     let if_none_match = match *method {
         Method::GET => Some("An `ETag`. The response is 304 if it matches."),
         Method::PUT => Some("`*`: fails with 412 if the resource exists."),
         _ => None,
     };
-    let if_none_match = if_none_match.map(|description| header("If-None-Match", description));
+    let if_none_match =
+        if_none_match.map(|description| header_parameter("If-None-Match", description));
     if_match.into_iter().chain(if_none_match)
 }

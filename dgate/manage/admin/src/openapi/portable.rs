@@ -21,61 +21,64 @@ pub(super) fn components(mut all: Map<String, Value>) -> Map<String, Value> {
 
 /// Rewrites one schema.
 pub(super) fn schema(schema: &mut Value) {
-    walk(schema, &mut |rules| {
+    walk(schema, &mut |keywords| {
         // Generators prefer a title to the name of a component, and titles are not unique.
-        rules.remove("title");
-        describe_default(rules);
-        allow_unknown_fields(rules);
-        join_constants(rules);
-        split_short_form(rules);
+        keywords.remove("title");
+        describe_default(keywords);
+        allow_unknown_fields(keywords);
+        join_constants(keywords);
+        split_object_or_string(keywords);
     });
 }
 
 /// Moves `default` into the description, because generated clients would send the value or make the
 /// field required.
-fn describe_default(rules: &mut Map<String, Value>) {
+fn describe_default(keywords: &mut Map<String, Value>) {
     let is_empty = |value: &Value| [json!(null), json!(""), json!([]), json!({})].contains(value);
-    match rules.remove("default") {
+    match keywords.remove("default") {
         Some(value) if is_empty(&value) => {}
-        Some(Value::String(text)) => append_description(rules, &format!("Default: `{text}`.")),
-        Some(value) => append_description(rules, &format!("Default: `{value}`.")),
+        Some(Value::String(text)) => append_description(keywords, &format!("Default: `{text}`.")),
+        Some(value) => append_description(keywords, &format!("Default: `{value}`.")),
         None => {}
     }
 }
 
-fn append_description(rules: &mut Map<String, Value>, paragraph: &str) {
-    let description = match rules.get("description").and_then(Value::as_str) {
+fn append_description(keywords: &mut Map<String, Value>, paragraph: &str) {
+    let description = match keywords.get("description").and_then(Value::as_str) {
         Some(description) => format!("{description}\n\n{paragraph}"),
         None => paragraph.to_owned(),
     };
-    rules.insert("description".to_owned(), description.into());
+    keywords.insert("description".to_owned(), description.into());
 }
 
 /// Allows fields added by later releases. An object without declared properties must explicitly
 /// allow additional ones.
-fn allow_unknown_fields(rules: &mut Map<String, Value>) {
-    let keywords = ["additionalProperties", "unevaluatedProperties"];
-    rules.retain(|keyword, value| !keywords.contains(&keyword.as_str()) || *value != false);
-    let has_fields = ["properties", "additionalProperties", "anyOf", "oneOf"];
-    if types(rules).contains(&"object") && !has_fields.iter().any(|k| rules.contains_key(*k)) {
-        rules.insert("additionalProperties".to_owned(), true.into());
+fn allow_unknown_fields(keywords: &mut Map<String, Value>) {
+    let closing_keywords = ["additionalProperties", "unevaluatedProperties"];
+    keywords
+        .retain(|keyword, value| !closing_keywords.contains(&keyword.as_str()) || *value != false);
+    let field_keywords = ["properties", "additionalProperties", "anyOf", "oneOf"];
+    if types(keywords).contains(&"object")
+        && !field_keywords.iter().any(|k| keywords.contains_key(*k))
+    {
+        keywords.insert("additionalProperties".to_owned(), true.into());
     }
     // An open object can match several alternatives, which `oneOf` forbids.
-    if let Some(choices) = rules.remove("oneOf") {
-        rules.insert("anyOf".to_owned(), choices);
+    if let Some(choices) = keywords.remove("oneOf") {
+        keywords.insert("anyOf".to_owned(), choices);
     }
 }
 
 /// Merges string constants into one `enum`, because openapi-python-client reads only the first of
 /// several `const` alternatives.
-fn join_constants(rules: &mut Map<String, Value>) {
-    if let Some(text) = rules.get("const").filter(|value| value.is_string()) {
-        rules.insert("enum".to_owned(), json!([text]));
-        rules.insert("type".to_owned(), "string".into());
-        rules.remove("const");
+fn join_constants(keywords: &mut Map<String, Value>) {
+    if let Some(text) = keywords.get("const").filter(|value| value.is_string()) {
+        keywords.insert("enum".to_owned(), json!([text]));
+        keywords.insert("type".to_owned(), "string".into());
+        keywords.remove("const");
     }
     let is_enum = |choice: &Value| choice["type"] == "string" && choice["enum"].is_array();
-    let choices = rules.get("anyOf").and_then(Value::as_array);
+    let choices = keywords.get("anyOf").and_then(Value::as_array);
     let Some(choices) = choices.filter(|choices| choices.iter().all(is_enum)) else {
         return;
     };
@@ -89,23 +92,23 @@ fn join_constants(rules: &mut Map<String, Value>) {
             lines.push(format!("- `{value}`: {description}"));
         }
     }
-    rules.remove("anyOf");
-    rules.insert("type".to_owned(), "string".into());
-    rules.insert("enum".to_owned(), values.into());
+    keywords.remove("anyOf");
+    keywords.insert("type".to_owned(), "string".into());
+    keywords.insert("enum".to_owned(), values.into());
     if !lines.is_empty() {
-        append_description(rules, &lines.join("\n"));
+        append_description(keywords, &lines.join("\n"));
     }
 }
 
 /// Rewrites `type: [object, string]` as an `anyOf`.
-fn split_short_form(rules: &mut Map<String, Value>) {
-    if types(rules) != ["object", "string"] {
+fn split_object_or_string(keywords: &mut Map<String, Value>) {
+    if types(keywords) != ["object", "string"] {
         return;
     }
-    let mut object_form = std::mem::take(rules);
-    rules.extend(object_form.remove_entry("description"));
+    let mut object_form = std::mem::take(keywords);
+    keywords.extend(object_form.remove_entry("description"));
     object_form.insert("type".to_owned(), "object".into());
-    rules.insert("anyOf".to_owned(), json!([{"type": "string"}, object_form]));
+    keywords.insert("anyOf".to_owned(), json!([{"type": "string"}, object_form]));
 }
 
 /// Extracts each inline object in a component's `anyOf` into a named component. Generators would

@@ -91,7 +91,7 @@ pub(super) fn run(control: &Control, task: TestRun) -> ApiResult<Tried> {
     };
     let started;
     if let Some(mut request) = task.request {
-        let ctx = begin(&mut request);
+        let ctx = prepare_request(&mut request);
         ctx.set_revision(state.revision());
         let route = MatchedRoute::find(control, &state, &module, &ctx, &mut request);
         report.route = route.as_ref().map(|route| route.spec.name.clone());
@@ -122,7 +122,7 @@ pub(super) fn run(control: &Control, task: TestRun) -> ApiResult<Tried> {
         started = Instant::now();
         runtime.block_on(async {
             let stack = parts.assemble(&state, &ctx)?;
-            exchange(&stack, ctx, request, started + TIME_LIMIT, &mut report).await;
+            send_and_record(&stack, ctx, request, started + TIME_LIMIT, &mut report).await;
             report.duration_ms = started.elapsed().as_secs_f64() * 1000.0;
             // Wait for `waitUntil` tasks, so that their log output is captured.
             let _ = timeout_at(started + TIME_LIMIT, record.wait_until_idle()).await;
@@ -150,7 +150,7 @@ pub(super) fn run(control: &Control, task: TestRun) -> ApiResult<Tried> {
 }
 
 /// Prepares the request as if a listener had received it from 127.0.0.1.
-fn begin(request: &mut Request) -> Exchange {
+fn prepare_request(request: &mut Request) -> Exchange {
     let uri = std::mem::take(request.uri_mut());
     let path = uri.path_and_query().cloned();
     *request.uri_mut() = path.unwrap_or(PathAndQuery::from_static("/")).into();
@@ -179,7 +179,7 @@ fn begin(request: &mut Request) -> Exchange {
 }
 
 /// Sends the request and records as much of the response as arrives before `deadline`.
-async fn exchange(
+async fn send_and_record(
     stack: &Pipeline,
     ctx: Exchange,
     request: Request,

@@ -61,17 +61,17 @@ impl MatchedRoute {
         let Spec::Route(spec) = &state.get(&key)?.spec else {
             return None;
         };
-        let mut owners = vec![Key::namespace(&spec.namespace)];
-        owners.extend(
+        let mut plugin_scopes = vec![Key::namespace(&spec.namespace)];
+        plugin_scopes.extend(
             spec.service
                 .as_deref()
                 .map(|name| Key::new(Kind::Service, &*spec.namespace, name)),
         );
-        owners.push(key.clone());
-        let configs: Vec<_> = owners
+        plugin_scopes.push(key.clone());
+        let configs: Vec<_> = plugin_scopes
             .iter()
-            .filter_map(|owner| state.get(owner))
-            .flat_map(|owner| owner.spec.plugins())
+            .filter_map(|scope| state.get(scope))
+            .flat_map(|scope| scope.spec.plugins())
             .filter(|usage| usage.module() == Some(module.name.as_str()))
             .map(|usage| usage.config.clone())
             .collect();
@@ -189,13 +189,13 @@ impl StackParts<'_> {
         } else if !route.placement.is_in_modules {
             route_hooks.insert(0, self.compiled.clone());
         }
-        let mut modules = self.plugin_entries()?;
+        let mut modules = self.instantiate_plugins()?;
         modules.extend(route_hooks);
         Ok(stack::without_plugins(&modules, path.as_ref(), upstream))
     }
 
     /// Instantiates the module under test once for each plugin configuration.
-    fn plugin_entries(&self) -> ApiResult<Vec<Arc<dyn Hooks>>> {
+    fn instantiate_plugins(&self) -> ApiResult<Vec<Arc<dyn Hooks>>> {
         let mut entries = Vec::<Arc<dyn Hooks>>::new();
         for config in &self.placement.configs {
             let schema = self
@@ -219,8 +219,8 @@ impl StackParts<'_> {
         let echo = Upstream::builder()
             .unmonitored()
             .endpoint("http://upstream");
-        let echo = self.upstream(echo, false)?;
-        let mut hooks = self.plugin_entries()?;
+        let echo = self.build_recording_upstream(echo, false)?;
+        let mut hooks = self.instantiate_plugins()?;
         if self.placement.is_in_modules {
             hooks.push(self.compiled.clone());
         }
@@ -242,12 +242,16 @@ impl StackParts<'_> {
         if uses_network && let Some(tls) = tls_with_secrets(service, state) {
             builder = builder.tls(tls);
         }
-        let client = self.upstream(builder, uses_network)?;
+        let client = self.build_recording_upstream(builder, uses_network)?;
         let prefixes = &route.compiled.info.internals.prefixes;
         Ok(Some(upstream::for_route(&client, spec, prefixes)))
     }
 
-    fn upstream(&self, builder: UpstreamBuilder, uses_network: bool) -> ApiResult<Upstream> {
+    fn build_recording_upstream(
+        &self,
+        builder: UpstreamBuilder,
+        uses_network: bool,
+    ) -> ApiResult<Upstream> {
         let builder = if uses_network {
             builder.resolver(self.resolvers.clone())
         } else {

@@ -159,14 +159,14 @@ impl Scheduler {
         // An unreadable directory is reported below, when writing or pruning fails.
         let times = series.times().unwrap_or_default();
         let newest = times.into_iter().rfind(|time| *time <= now);
-        let next_at = self.report(settings, newest);
+        let next_at = self.publish_schedule(settings, newest);
         if now < next_at {
             return Ok(next_at);
         }
         let passphrase = settings.config.passphrase.reveal();
         let path = series.add(now, |file| self.write_backup(file, passphrase))?;
         tracing::info!(target: LOG_TARGET, file = %path.display(), "backup written");
-        let next_at = self.report(settings, Some(now));
+        let next_at = self.publish_schedule(settings, Some(now));
         series.prune(now, settings.config.keep as usize)?;
         Ok(next_at)
     }
@@ -191,7 +191,11 @@ impl Scheduler {
 
     /// Publishes the newest backup's time to the status and metrics. Returns when the next backup
     /// is due.
-    fn report(&self, settings: &Settings, newest: Option<OffsetDateTime>) -> OffsetDateTime {
+    fn publish_schedule(
+        &self,
+        settings: &Settings,
+        newest: Option<OffsetDateTime>,
+    ) -> OffsetDateTime {
         let next_at = newest
             .and_then(|time| settings.schedule.next_after(time.unix_timestamp()))
             .and_then(|second| OffsetDateTime::from_unix_timestamp(second).ok())

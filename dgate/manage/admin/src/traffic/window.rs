@@ -25,9 +25,9 @@ const PERIODS: usize = 10;
 const MAX_LISTED_ROUTES: usize = 10;
 /// Latency histograms use far more memory than counters, so they are kept only for this many of the
 /// busiest routes and this many of the routes with the most errors.
-const MAX_TIMED_ROUTES: usize = 100;
+const MAX_ROUTE_HISTOGRAMS: usize = 100;
 /// Each history step keeps latency histograms only for this many of the busiest namespaces.
-const MAX_TIMED_NAMESPACES: usize = 50;
+const MAX_NAMESPACE_HISTOGRAMS: usize = 50;
 
 /// A route is reported as a problem if it has at least this many errors and more than one in
 /// `REQUESTS_PER_ERROR` requests fail. The `DGateErrors` alert in `examples/monitoring` uses the
@@ -73,6 +73,7 @@ struct EndedStep {
     namespaces: HashMap<Arc<str>, Traffic>,
 }
 
+/// The ring buffer of per-period statistics for one route or the whole gateway.
 #[derive(Default)]
 struct Periods {
     counts: [Counts; PERIODS],
@@ -143,8 +144,8 @@ impl Window {
         if self.steps.is_multiple_of(STEPS_IN_PERIOD) {
             self.begin_period(now);
         }
-        if self.routes.len() > MAX_TIMED_ROUTES {
-            self.drop_latencies();
+        if self.routes.len() > MAX_ROUTE_HISTOGRAMS {
+            self.evict_histograms();
         }
     }
 
@@ -163,13 +164,13 @@ impl Window {
         self.routes.shrink_to(2 * self.routes.len());
     }
 
-    fn drop_latencies(&mut self) {
+    fn evict_histograms(&mut self) {
         let sums = self.sums();
-        let busiest = top_routes(&sums, MAX_TIMED_ROUTES, |sum| sum.requests).items;
-        let failing = top_routes(&sums, MAX_TIMED_ROUTES, |sum| sum.errors).items;
-        let timed: HashSet<Route> = busiest.into_iter().chain(failing).cloned().collect();
+        let busiest = top_routes(&sums, MAX_ROUTE_HISTOGRAMS, |sum| sum.requests).items;
+        let failing = top_routes(&sums, MAX_ROUTE_HISTOGRAMS, |sum| sum.errors).items;
+        let with_histograms: HashSet<Route> = busiest.into_iter().chain(failing).cloned().collect();
         for (route, periods) in &mut self.routes {
-            if !periods.latencies.is_empty() && !timed.contains(route) {
+            if !periods.latencies.is_empty() && !with_histograms.contains(route) {
                 periods.latencies = Vec::new();
             }
         }
@@ -252,7 +253,13 @@ impl Window {
             failing: list(MAX_LISTED_ROUTES, |sum| sum.errors),
             tokens: None,
         };
-        let unhealthy_routes = list(1, |sum| if sum.is_problem() { sum.errors } else { 0 });
+        let unhealthy_routes = list(1, |sum| {
+            if sum.exceeds_error_threshold() {
+                sum.errors
+            } else {
+                0
+            }
+        });
         Report {
             stats,
             unhealthy_routes,
@@ -292,7 +299,7 @@ impl Step {
     fn end(mut self, end: Instant, time: OffsetDateTime) -> EndedStep {
         let mut busiest: Vec<_> = self.namespaces.values_mut().collect();
         busiest.sort_unstable_by_key(|traffic| Reverse(traffic.requests()));
-        for traffic in busiest.into_iter().skip(MAX_TIMED_NAMESPACES) {
+        for traffic in busiest.into_iter().skip(MAX_NAMESPACE_HISTOGRAMS) {
             traffic.latency = Latencies::default();
         }
         let length = end.duration_since(self.start);
@@ -392,7 +399,7 @@ impl Counts {
         self.client_errors += other.client_errors;
     }
 
-    fn is_problem(&self) -> bool {
+    fn exceeds_error_threshold(&self) -> bool {
         self.errors >= MIN_PROBLEM_ERRORS && self.errors * REQUESTS_PER_ERROR > self.requests
     }
 }
@@ -453,8 +460,8 @@ mod tests {
         let mut window = Window::new(now);
         window.add((1..=10_000).map(|n| failures(&n.to_string(), n)), 0);
         window.end_step(now, OffsetDateTime::UNIX_EPOCH);
-        let timed = window.routes.values().filter(|r| !r.latencies.is_empty());
-        assert_eq!(timed.count(), MAX_TIMED_ROUTES);
+        let with_histograms = window.routes.values().filter(|r| !r.latencies.is_empty());
+        assert_eq!(with_histograms.count(), MAX_ROUTE_HISTOGRAMS);
         let busiest = window.report(now).stats.busiest;
         assert_eq!((&*busiest.items[0].route, busiest.omitted), ("10000", 9990));
     }

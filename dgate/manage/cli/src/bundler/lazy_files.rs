@@ -23,20 +23,20 @@ use dgate_typescript::{Language, transpile};
 pub(super) const PART_BYTES: usize = 256 * 1024;
 
 /// The markers in esbuild's output for a wrapper's start, each of its statements, and its end.
-const START: &str = " = __esm({\n";
-const INDENT: &str = "\n    ";
-const END: &str = "\n  }\n});\n";
+const WRAPPER_START: &str = " = __esm({\n";
+const STATEMENT_INDENT: &str = "\n    ";
+const WRAPPER_END: &str = "\n  }\n});\n";
 
 /// Splits each large wrapper in the bundle into a chain of smaller wrappers.
 pub(super) fn split_large_wrappers(code: &str) -> String {
     let mut output = String::with_capacity(code.len());
     let mut parts = 0;
     let mut rest = code;
-    while let Some((before, wrapper)) = rest.split_once(START) {
+    while let Some((before, wrapper)) = rest.split_once(WRAPPER_START) {
         let (head, body) = wrapper.split_at(wrapper.find('\n').unwrap_or(wrapper.len()));
-        output.extend([before, START, head]);
+        output.extend([before, WRAPPER_START, head]);
         rest = body;
-        while let Some(end) = end_of_part(rest) {
+        while let Some(end) = find_split_offset(rest) {
             parts += 1;
             let next = format!("__dgate_part{parts}");
             output.push_str(&rest[..end]);
@@ -51,9 +51,9 @@ pub(super) fn split_large_wrappers(code: &str) -> String {
 ///
 /// A template literal may contain text that looks like the end of a statement or wrapper, so each
 /// candidate is verified by parsing.
-fn end_of_part(body: &str) -> Option<usize> {
+fn find_split_offset(body: &str) -> Option<usize> {
     let parses_up_to = |end| transpile("part", &body[..end], Language::JavaScript).is_ok();
-    let mut wrapper_ends = body.match_indices(END).map(|(at, _)| at).peekable();
+    let mut wrapper_ends = body.match_indices(WRAPPER_END).map(|(at, _)| at).peekable();
     let mut min_size = PART_BYTES;
     loop {
         let boundary = statement_boundary(body, min_size)?;
@@ -73,9 +73,11 @@ fn end_of_part(body: &str) -> Option<usize> {
 /// statements.
 fn statement_boundary(body: &str, from: usize) -> Option<usize> {
     let from = (from..body.len()).find(|at| body.is_char_boundary(*at))?;
-    let mut line_breaks = body[from..].match_indices(INDENT).map(|(at, _)| from + at);
+    let mut line_breaks = body[from..]
+        .match_indices(STATEMENT_INDENT)
+        .map(|(at, _)| from + at);
     line_breaks.find(|at| {
-        let next = &body[at + INDENT.len()..];
+        let next = &body[at + STATEMENT_INDENT.len()..];
         let continues = next.starts_with([' ', '}', ']', ')']) || next.starts_with("else");
         body[..*at].ends_with([';', '}']) && !continues
     })

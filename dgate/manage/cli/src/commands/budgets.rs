@@ -102,7 +102,7 @@ impl Budgets {
                 (None, None) => "there are no budgets: add `rate-limit` with `period`, `count: tokens`, `count: cost` or `limit_from`".to_owned(),
             });
         }
-        Ok(output.show(&json_list(&items), |_| table(&items))?)
+        Ok(output.show(&json_list(&items), |_| format_table(&items))?)
     }
 }
 
@@ -129,8 +129,8 @@ pub(super) fn require_support(
     }
 }
 
-fn table(items: &[WithRawJson<BudgetItem>]) -> String {
-    let head = [
+fn format_table(items: &[WithRawJson<BudgetItem>]) -> String {
+    let columns = [
         "namespace",
         "budget",
         "account",
@@ -140,24 +140,24 @@ fn table(items: &[WithRawJson<BudgetItem>]) -> String {
         "left",
         "refused",
     ];
-    listing(&head, items, |item| {
+    listing(&columns, items, |item| {
         vec![
             item.namespace.clone().unwrap_or_default(),
             item.budget.clone(),
-            account(item),
+            account_label(item),
             item.count.clone(),
             match &item.period {
-                Some(period) => format!("{} per {period}", amount(item.limit)),
-                None => format!("{} in {}", amount(item.limit), item.window),
+                Some(period) => format!("{} per {period}", format_amount(item.limit)),
+                None => format!("{} in {}", format_amount(item.limit), item.window),
             },
-            amount(item.spent),
-            amount(item.remaining),
+            format_amount(item.spent),
+            format_amount(item.remaining),
             rejection_period(item),
         ]
     })
 }
 
-fn account(item: &BudgetItem) -> String {
+fn account_label(item: &BudgetItem) -> String {
     if let (Some(name), Some(source)) = (&item.name, &item.source)
         && source != "declared"
     {
@@ -173,12 +173,13 @@ fn account(item: &BudgetItem) -> String {
 
 /// Formats an amount. Values below 1 get extra decimals, because a single call often costs less
 /// than a cent.
-fn amount(value: f64) -> String {
+fn format_amount(value: f64) -> String {
     let decimals = if value < 1.0 { 6 } else { 2 };
     let text = format!("{value:.decimals$}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
+/// Describes how long the account's requests will be rejected. Empty if they are accepted.
 fn rejection_period(item: &BudgetItem) -> String {
     if item.enforce == Some(false) {
         return "never".to_owned();

@@ -8,17 +8,17 @@ use serde_json::Value;
 const PLACEHOLDER: &str = "//# sourceMappingURL=(not shown)";
 
 /// A line with more characters is shortened.
-const MAX_WIDTH: usize = 240;
+const MAX_LINE_CHARS: usize = 240;
 
 /// The characters that a shortened line keeps before its first difference.
 const LEADING_CONTEXT: usize = 60;
 
 /// Blocks with more lines than this are elided in the middle. The end is kept, because it contains
 /// the application's own code.
-const MAX_BLOCK: usize = 200;
+const MAX_BLOCK_LINES: usize = 200;
 
 /// Returns the code preceding a trailing source map, or `None` if there is no such map.
-fn code(source: &str) -> Option<&str> {
+fn strip_source_map(source: &str) -> Option<&str> {
     let (code, last_line) = source.trim_end().rsplit_once('\n')?;
     let url = last_line.strip_prefix(COMMENT)?;
     // Any other character could end the comment, and a reviewer would not see the code after it.
@@ -28,13 +28,16 @@ fn code(source: &str) -> Option<&str> {
 
 /// Whether the source of a module ends with a source map.
 pub(super) fn has_map(module: &Value) -> bool {
-    module["source"].as_str().and_then(code).is_some()
+    module["source"]
+        .as_str()
+        .and_then(strip_source_map)
+        .is_some()
 }
 
 /// A copy of a module without its source map.
 pub(super) fn without_map(module: &Value) -> Value {
     let mut module = module.clone();
-    if let Some(code) = module["source"].as_str().and_then(code) {
+    if let Some(code) = module["source"].as_str().and_then(strip_source_map) {
         module["source"] = format!("{}\n{PLACEHOLDER}\n", escape_unprintable(code)).into();
     }
     module
@@ -63,10 +66,10 @@ fn escape_unprintable(code: &str) -> String {
 /// diff.
 pub(super) fn shortened(lines: &[&str], others: &[&str]) -> Vec<String> {
     let shorten = |at: usize| excerpt(lines[at].trim_end(), others.get(at).unwrap_or(&""));
-    if lines.len() <= MAX_BLOCK {
+    if lines.len() <= MAX_BLOCK_LINES {
         return (0..lines.len()).map(shorten).collect();
     }
-    let edge_lines = MAX_BLOCK / 4;
+    let edge_lines = MAX_BLOCK_LINES / 4;
     let mut output: Vec<_> = (0..edge_lines).map(shorten).collect();
     let omitted_count = lines.len() - 2 * edge_lines;
     output.push(format!(
@@ -79,7 +82,7 @@ pub(super) fn shortened(lines: &[&str], others: &[&str]) -> Vec<String> {
 /// The part of a long line around its first difference from `other`.
 fn excerpt(line: &str, other: &str) -> String {
     let length = line.chars().count();
-    if length <= MAX_WIDTH {
+    if length <= MAX_LINE_CHARS {
         return line.to_owned();
     }
     let pairs = line.chars().zip(other.chars());
@@ -89,8 +92,8 @@ fn excerpt(line: &str, other: &str) -> String {
     if start > 0 {
         text += &format!("  ({start} characters) …");
     }
-    text.extend(line.chars().skip(start).take(MAX_WIDTH));
-    let rest = length.saturating_sub(start + MAX_WIDTH);
+    text.extend(line.chars().skip(start).take(MAX_LINE_CHARS));
+    let rest = length.saturating_sub(start + MAX_LINE_CHARS);
     if rest > 0 {
         text += &format!("… ({rest} more characters)");
     }

@@ -14,7 +14,7 @@ const CONTEXT: usize = 2;
 
 /// Computes the diff hunks. `TextDiff` is equivalent, but would link five more algorithms into the
 /// binary.
-fn hunks(before: &[&str], after: &[&str]) -> Vec<Vec<DiffOp>> {
+fn compute_hunks(before: &[&str], after: &[&str]) -> Vec<Vec<DiffOp>> {
     let mut found = Compact::new(Replace::new(Capture::new()), before, after);
     let Ok(()) = myers::diff(&mut found, before, 0..before.len(), after, 0..after.len());
     group_diff_ops(found.into_inner().into_inner().into_ops(), CONTEXT)
@@ -39,9 +39,9 @@ pub(super) fn detailed(changes: &[Change], colors: Colors) -> String {
         if change.op != "delete" {
             let is_bundled = change.kind == "module" && (has_map(before) || has_map(after));
             if is_bundled {
-                text += &bundled_lines(before, after, colors);
+                text += &format_bundled_diff(before, after, colors);
             } else {
-                text += &lines(before, after, colors, all_lines);
+                text += &format_yaml_diff(before, after, colors, all_lines);
             }
         }
         if after.is_object() && before == after {
@@ -60,7 +60,7 @@ pub(super) fn setting(change: &SettingChange, colors: Colors) -> String {
     if change.needs_restart {
         headline += " (needs a restart)";
     }
-    let mut body = lines(&change.before, &change.after, colors, all_lines);
+    let mut body = format_yaml_diff(&change.before, &change.after, colors, all_lines);
     if body.is_empty() {
         body += "    (the changed value is hidden)\n";
     }
@@ -99,9 +99,9 @@ fn revert_line(reverted: &RevertedChange) -> String {
     format!("! reverts revision {revision}, in which {author} {action} by hand")
 }
 
-/// Like [`lines`], for a module with a source map.
-fn bundled_lines(before: &Value, after: &Value, colors: Colors) -> String {
-    let text = lines(&without_map(before), &without_map(after), colors, shortened);
+/// Like [`format_yaml_diff`], for a module with a source map.
+fn format_bundled_diff(before: &Value, after: &Value, colors: Colors) -> String {
+    let text = format_yaml_diff(&without_map(before), &without_map(after), colors, shortened);
     if text.is_empty() && before != after {
         return "    (only the source map changes)\n".to_owned();
     }
@@ -110,14 +110,14 @@ fn bundled_lines(before: &Value, after: &Value, colors: Colors) -> String {
 
 /// Selects the lines of a block to display. The second argument is the block on the other side of
 /// the diff.
-type Selection = fn(&[&str], &[&str]) -> Vec<String>;
+type LineFilter = fn(&[&str], &[&str]) -> Vec<String>;
 
 fn all_lines(lines: &[&str], _: &[&str]) -> Vec<String> {
     lines.iter().map(|line| (*line).to_owned()).collect()
 }
 
 /// The lines that differ between two values in YAML.
-fn lines(before: &Value, after: &Value, colors: Colors, select: Selection) -> String {
+fn format_yaml_diff(before: &Value, after: &Value, colors: Colors, select: LineFilter) -> String {
     let yaml = |value: &Value| {
         if value.is_null() {
             String::new()
@@ -132,7 +132,7 @@ fn lines(before: &Value, after: &Value, colors: Colors, select: Selection) -> St
     let before = before.tokenize_lines();
     let after = after.tokenize_lines();
     let mut text = String::new();
-    for (at, group) in hunks(&before, &after).iter().enumerate() {
+    for (at, group) in compute_hunks(&before, &after).iter().enumerate() {
         if at > 0 {
             text += "    …\n";
         }
@@ -140,17 +140,17 @@ fn lines(before: &Value, after: &Value, colors: Colors, select: Selection) -> St
             let old = before.get(op.old_range()).unwrap_or_default();
             let new = after.get(op.new_range()).unwrap_or_default();
             if op.tag() == DiffTag::Equal {
-                text += &block(' ', &select(old, &[]), colors);
+                text += &format_block(' ', &select(old, &[]), colors);
             } else {
-                text += &block('-', &select(old, new), colors);
-                text += &block('+', &select(new, old), colors);
+                text += &format_block('-', &select(old, new), colors);
+                text += &format_block('+', &select(new, old), colors);
             }
         }
     }
     text
 }
 
-fn block(sign: char, lines: &[String], colors: Colors) -> String {
+fn format_block(sign: char, lines: &[String], colors: Colors) -> String {
     let mut text = String::new();
     for line in lines {
         let line = format!("    {sign} {}", sanitize(line));

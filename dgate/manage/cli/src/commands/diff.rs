@@ -99,7 +99,7 @@ impl Diff {
         for change in response["changes"].as_array_mut().into_iter().flatten() {
             fill_missing_values(change, &api, |key| {
                 let all =
-                    declared.get_or_insert_with(|| declarations(&merged.json_with_documents()));
+                    declared.get_or_insert_with(|| index_resources(&merged.json_with_documents()));
                 all.remove(key).unwrap_or_default()
             })?;
         }
@@ -215,7 +215,7 @@ fn fill_missing_values(
 
 /// The resources of a bundle by kind and key, in the format of the gateway's responses: without
 /// defaults and sensitive fields.
-fn declarations(bundle: &Value) -> HashMap<(Kind, String), Value> {
+fn index_resources(bundle: &Value) -> HashMap<(Kind, String), Value> {
     let of_kind = |kind: Kind| {
         let specs = array_items(&bundle[kind.plural()])
             .iter()

@@ -86,7 +86,7 @@ impl Drain {
             Some(undo) => format!("set the weight of {url} in {target} to 0; to revert: {undo}"),
             None => format!("{url} already has weight 0 in {target}"),
         })?;
-        self.wait(&api, &target, &url, revision, &operation)
+        self.wait_until_drained(&api, &target, &url, revision, &operation)
             .map_err(|failure| {
                 let failure = failure.with_field("revision", revision.into());
                 match &undo {
@@ -111,7 +111,7 @@ impl Drain {
     }
 
     /// Sets the endpoint's weight to 0. The write is conditional on the service's revision, so two
-    /// concurrent drains cannot undo each other or drain all endpoints. endpoints.
+    /// concurrent drains cannot undo each other or drain all endpoints.
     fn set_weight(
         &self,
         api: &Api,
@@ -127,7 +127,7 @@ impl Drain {
             let url = find_url(&endpoints, &self.url, operation)?;
             for endpoint in endpoints
                 .iter_mut()
-                .filter(|endpoint| is_same_url(url_of(endpoint), &url))
+                .filter(|endpoint| is_same_url(endpoint_url(endpoint), &url))
             {
                 if endpoint.is_string() {
                     *endpoint = json!({"url": endpoint.take()});
@@ -170,7 +170,7 @@ impl Drain {
         }
     }
 
-    fn wait(
+    fn wait_until_drained(
         &self,
         api: &Api,
         target: &Target,
@@ -263,7 +263,7 @@ fn sends_to(service: &Value, url: &str) -> bool {
     // If every endpoint has weight 0, the load balancer ignores the weights.
     let weights_are_ignored = endpoints.iter().all(is_drained);
     endpoints.iter().any(|endpoint| {
-        is_same_url(url_of(endpoint), url) && (weights_are_ignored || !is_drained(endpoint))
+        is_same_url(endpoint_url(endpoint), url) && (weights_are_ignored || !is_drained(endpoint))
     })
 }
 
@@ -305,7 +305,7 @@ fn warn_of_remaining_traffic(api: &Api, service: &Value, url: &str) {
 
 /// Finds the URL that the argument names, either in full or by its host and port.
 fn find_url(endpoints: &[Value], argument: &str, operation: &str) -> Result<String, Failure> {
-    let urls: Vec<_> = endpoints.iter().map(url_of).collect();
+    let urls: Vec<_> = endpoints.iter().map(endpoint_url).collect();
     if let Some(url) = urls.iter().find(|url| is_same_url(url, argument)) {
         return Ok((*url).to_owned());
     }
@@ -340,7 +340,7 @@ fn is_same_url(first: &str, second: &str) -> bool {
     }
 }
 
-fn url_of(endpoint: &Value) -> &str {
+fn endpoint_url(endpoint: &Value) -> &str {
     endpoint
         .get("url")
         .unwrap_or(endpoint)

@@ -38,7 +38,7 @@ impl ReportFormat {
         } else {
             document("invalid", "check: the input is invalid", errors)
         };
-        json["warnings"] = findings(warnings);
+        json["warnings"] = parse_diagnostics(warnings);
         // Ignore write errors, because the exit code still reports the result.
         let _ = print(&format_record(&json, self.form));
     }
@@ -46,16 +46,19 @@ impl ReportFormat {
 
 /// Builds a JSON object with the fields common to all results.
 pub(super) fn document(code: &str, detail: &str, errors: &[String]) -> Value {
-    json!({"code": code, "detail": detail, "errors": findings(errors)})
+    json!({"code": code, "detail": detail, "errors": parse_diagnostics(errors)})
 }
 
-fn findings(texts: &[String]) -> Value {
-    let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
-    lines.filter(|line| !line.is_empty()).map(finding).collect()
+fn parse_diagnostics(messages: &[String]) -> Value {
+    let lines = messages.iter().flat_map(|text| text.lines()).map(str::trim);
+    lines
+        .filter(|line| !line.is_empty())
+        .map(parse_diagnostic)
+        .collect()
 }
 
 /// Parses `FILE:LINE:COLUMN: detail`, `FILE: detail` or a bare detail. Missing parts are null.
-fn finding(text: &str) -> Value {
+fn parse_diagnostic(text: &str) -> Value {
     // Both the file name and the detail may contain colons, so use the shortest prefix that is an
     // existing file.
     let mut splits = text.match_indices(':').map(|(at, _)| text.split_at(at));

@@ -105,7 +105,7 @@ pub fn run() -> Option<ExitCode> {
 
 impl LegacyCommand {
     fn run(mut self) -> Result<(), Failure> {
-        let (values, origin) = self.fields()?;
+        let (values, version) = self.parse_fields()?;
         let kind = self.kind;
         let action = self.action;
         if self.all && (kind, action) != (Kind::Document, Action::Delete) {
@@ -129,7 +129,7 @@ impl LegacyCommand {
             let hint = format!("this command takes the fields [{}]", key.join(", "));
             return Err(Failure::usage(format!("field `{name}`"), "unknown", &hint));
         }
-        let key = key.iter().map(|name| segment(&values, name));
+        let key = key.iter().map(|name| key_segment(&values, name));
         let key = key.collect::<Result<Vec<_>, _>>()?;
         self.prompt_for_password()?;
         let api = self.client.connection.open()?;
@@ -151,7 +151,7 @@ impl LegacyCommand {
         let result = match action {
             Action::List => list()?.into(),
             Action::Get => get(&api, &target(&key)?)?,
-            Action::Create => create(&api, &target(&key)?, &values.clone().into(), origin)?,
+            Action::Create => create(&api, &target(&key)?, &values.clone().into(), version)?,
             Action::Delete if self.all => {
                 return list()?.iter().try_for_each(|document| {
                     let DocumentFields { id, .. } = parse(document)?;
@@ -173,9 +173,9 @@ impl LegacyCommand {
 
     /// Parses the field arguments and infers the DGate version. Only version 2 had underscores in
     /// names, JSON lists after a plain `=`, and `/:name`.
-    fn fields(&self) -> Result<(Map<String, Value>, OldVersion), Failure> {
+    fn parse_fields(&self) -> Result<(Map<String, Value>, OldVersion), Failure> {
         let mut values = Map::new();
-        let mut origin = OldVersion::One;
+        let mut version = OldVersion::One;
         let options = [
             ("namespace", &self.namespace),
             ("collection", &self.collection),
@@ -206,14 +206,14 @@ impl LegacyCommand {
             let is_json_list = LIST_FIELDS.contains(&name) && text.starts_with('[');
             let has_parameter = name.starts_with("paths") && text.contains("/:");
             if name.contains('_') || is_json_list || has_parameter {
-                origin = OldVersion::Two;
+                version = OldVersion::Two;
             }
-            let (name, value) = field(self.kind, name, text)
+            let (name, value) = parse_field(self.kind, name, text)
                 .map_err(|cause| Failure::usage(format!("field `{name}`"), cause, SYNTAX_HINT))?;
             values.insert(name.to_owned(), value);
         }
         values.retain(|name, value| name != "namespace" || *value != "");
-        Ok((values, origin))
+        Ok((values, version))
     }
 
     /// Completes `--auth USER` from the terminal, or from the first line of stdin.
@@ -235,7 +235,7 @@ impl LegacyCommand {
 }
 
 /// Parses a field from the strings before and after its first `=`.
-fn field<'a>(kind: Kind, name: &'a str, text: &str) -> Result<(&'a str, Value), String> {
+fn parse_field<'a>(kind: Kind, name: &'a str, text: &str) -> Result<(&'a str, Value), String> {
     if let Some(name) = name.strip_suffix('@') {
         let content = read_argument(text).map_err(|error| format!("{text}: {error}"))?;
         let name = if name == "payload" {
@@ -260,7 +260,7 @@ fn field<'a>(kind: Kind, name: &'a str, text: &str) -> Result<(&'a str, Value), 
 }
 
 /// The value of a field that is a part of the key.
-fn segment(values: &Map<String, Value>, name: &str) -> Result<String, Failure> {
+fn key_segment(values: &Map<String, Value>, name: &str) -> Result<String, Failure> {
     let cause = match values.get(name).map(Value::as_str) {
         None if name == "namespace" => return Ok("default".to_owned()),
         None | Some(Some("")) => "is missing",
@@ -282,7 +282,7 @@ fn create(
     api: &Api,
     target: &Target,
     values: &Value,
-    origin: OldVersion,
+    version: OldVersion,
 ) -> Result<Value, Failure> {
     let operation = format!("create {target}");
     let mut notes = Notes::default();
@@ -295,7 +295,7 @@ fn create(
             UNCHANGED,
         ));
     }
-    let parts = old::resource(target.kind.singular(), values, origin, &mut notes);
+    let parts = old::resource(target.kind.singular(), values, version, &mut notes);
     let parts = parts.map_err(|cause| Failure::invalid(&operation, vec![format!("  {cause}")]))?;
     if !notes.unknown.is_empty() {
         let names = notes.unknown.iter().filter_map(|at| at.rsplit(": ").next());
@@ -305,7 +305,7 @@ fn create(
         return Err(Failure::invalid(&operation, lines.collect()).with_second_hint(hint));
     }
     for number in 2..=parts.len() {
-        if let PartName::UsedByOtherRoute(other) = look_up_part(api, target, number)? {
+        if let PartNameStatus::UsedByOtherRoute(other) = look_up_part(api, target, number)? {
             let cause = format!(
                 "  {other} exists, and a part of this route needs its name: rename one of them"
             );
@@ -351,7 +351,7 @@ fn delete(api: &Api, target: &Target, cascade: bool) -> Result<(), Failure> {
 /// whether any existed.
 fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failure> {
     let mut number = first;
-    while let PartName::UsedByPart(part) = look_up_part(api, target, number)? {
+    while let PartNameStatus::UsedByPart(part) = look_up_part(api, target, number)? {
         delete(api, &part, false)?;
         number += 1;
     }
@@ -359,30 +359,30 @@ fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failur
 }
 
 /// Whether the name generated for a part of a split route is already in use.
-enum PartName {
+enum PartNameStatus {
     Free,
     UsedByPart(Target),
     UsedByOtherRoute(Target),
 }
 
 /// Checks whether the gateway has a route named like part `number` of `target`.
-fn look_up_part(api: &Api, target: &Target, number: usize) -> Result<PartName, Failure> {
+fn look_up_part(api: &Api, target: &Target, number: usize) -> Result<PartNameStatus, Failure> {
     if target.kind != Kind::Route {
-        return Ok(PartName::Free);
+        return Ok(PartNameStatus::Free);
     }
     let [namespace, name] = target.segments()[..] else {
-        return Ok(PartName::Free);
+        return Ok(PartNameStatus::Free);
     };
     let key = format!("{namespace}/{}", part_name(name, number));
     let part = Target::parse(Kind::Route, &key)?;
     let response = api.call(&part.get(), None)?;
     if response.status == StatusCode::NOT_FOUND {
-        return Ok(PartName::Free);
+        return Ok(PartNameStatus::Free);
     }
     let stored: Value = response.or_fail(&format!("get {part}"), &list_hint(part.kind))?;
     if is_part(&stored) {
-        Ok(PartName::UsedByPart(part))
+        Ok(PartNameStatus::UsedByPart(part))
     } else {
-        Ok(PartName::UsedByOtherRoute(part))
+        Ok(PartNameStatus::UsedByOtherRoute(part))
     }
 }

@@ -142,19 +142,19 @@ impl Logs {
         }
         // The API returns the newest line first, but a log is read from top to bottom.
         for line in lines.iter().rev() {
-            print(&self.line(line))?;
+            print(&self.format_line(line))?;
         }
         if limit != Some(lines.len()) {
-            note_gaps(&coverage(&api, &query));
+            warn_of_gaps(&fetch_coverage(&api, &query));
         }
         Ok(())
     }
 
     fn rank(&self, api: &Api, mut query: LogQuery, grouping: Grouping) -> Result<(), Failure> {
         note_unknown_name(api, &query, "logs");
-        let coverage = coverage(api, &query);
+        let coverage = fetch_coverage(api, &query);
         if self.since.is_some() {
-            note_gaps(&coverage);
+            warn_of_gaps(&coverage);
         }
         // Failed and slow requests are kept for longer, so older lines would distort the shares.
         query.since = coverage.complete_since.or(query.since);
@@ -181,7 +181,7 @@ impl Logs {
         }
         note_unknown_name(api, &query, "logs");
         if self.since.is_some() {
-            note_gaps(&coverage(api, &query));
+            warn_of_gaps(&fetch_coverage(api, &query));
         }
         query.limit = Some(limit.min(MAX_LIMIT));
         let stream = match api.events(&LOGS.line_with_query(&query))? {
@@ -211,7 +211,7 @@ impl Logs {
                     data: Some(data), ..
                 })) => {
                     let line: Value = serde_json::from_str(&data).unwrap_or(Value::String(data));
-                    print(&self.line(&line))?;
+                    print(&self.format_line(&line))?;
                 }
                 Ok(None) => {
                     // A stream also ends when its credentials are no longer valid.
@@ -235,7 +235,7 @@ impl Logs {
         }
     }
 
-    fn line(&self, line: &Value) -> String {
+    fn format_line(&self, line: &Value) -> String {
         match self.client.output.form {
             OutputFormat::Table => format_log_line(line, Colors::for_stdout()),
             form => format_record(line, form),
@@ -244,7 +244,7 @@ impl Logs {
 }
 
 /// Fetches the period that the buffer covers for this query. Gateways before 3.4 report no gaps.
-fn coverage(api: &Api, query: &LogQuery) -> LogCoverage {
+fn fetch_coverage(api: &Api, query: &LogQuery) -> LogCoverage {
     let line = LOGS.line_with_query(query).with_parameter("limit", "1");
     // The request for the lines reports any failure.
     let Ok(response) = api.call(&line, None) else {
@@ -253,7 +253,7 @@ fn coverage(api: &Api, query: &LogQuery) -> LogCoverage {
     serde_json::from_str(&response.text()).unwrap_or_default()
 }
 
-fn note_gaps(coverage: &LogCoverage) {
+fn warn_of_gaps(coverage: &LogCoverage) {
     if let Some(since) = &coverage.complete_since {
         note(&format!(
             "logs: lines before {} may be missing, because the buffer has dropped some: the gateway's stderr has the full log",

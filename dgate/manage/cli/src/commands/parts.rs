@@ -72,11 +72,11 @@ pub(super) fn unsplit_body(merged: &MergedBundle, query: &ApplyQuery) -> String 
     let lists = merged.json.as_object().into_iter().flatten();
     let identity = merged.identity.as_ref().filter(|_| query.restore);
     let documents = merged.documents().iter().map(PackedDocument::json);
-    body(identity, lists, documents)
+    build_body(identity, lists, documents)
 }
 
 /// Builds a request body from resource lists and already serialized documents.
-fn body<'a>(
+fn build_body<'a>(
     identity: Option<&Identity>,
     lists: impl IntoIterator<Item = (&'a String, &'a Value)>,
     documents: impl Iterator<Item = &'a str> + Clone,
@@ -120,12 +120,12 @@ pub(super) fn send(
     merged: &MergedBundle,
     query: &ApplyQuery,
 ) -> Result<Value, Failure> {
-    let mut parts = PartSender::new(api, operation, merged, query)?;
+    let mut sender = PartSender::new(api, operation, merged, query)?;
     if query.dry_run {
-        return parts.run(true);
+        return sender.send_resources_then_documents(true);
     }
     if merged.is_restore() {
-        return parts.restore().map_err(|failure| match parts.applied_count {
+        return sender.restore().map_err(|failure| match sender.applied_count {
             None => failure,
             Some(count) => failure.with_second_hint(&format!(
                 "{count} documents are applied, and the routes change in the last step: run the same command again to \
@@ -133,11 +133,11 @@ pub(super) fn send(
             )),
         });
     }
-    parts.run(true)?;
+    sender.send_resources_then_documents(true)?;
     note(
         "the files are too large for one change: applying the resources first, then the documents in batches",
     );
-    parts.run(false).map_err(|failure| match parts.applied_count {
+    sender.send_resources_then_documents(false).map_err(|failure| match sender.applied_count {
         None => failure,
         Some(count) => failure.with_second_hint(&format!(
             "the resources and {count} documents are applied, the other documents are not: run the same command again \
@@ -161,6 +161,7 @@ struct UnsentDocument {
     index: Option<usize>,
 }
 
+/// Sends the requests for one bundle, and tracks how much has been applied.
 struct PartSender<'a> {
     api: &'a Api,
     operation: &'a str,
@@ -180,7 +181,7 @@ struct PartSender<'a> {
 
 /// The kind of content in one request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum PartKind {
     /// The namespaces and collections of a backup.
     Containers,
     Documents,
@@ -246,7 +247,7 @@ impl<'a> PartSender<'a> {
         })
     }
 
-    fn run(&mut self, dry_run: bool) -> Result<Value, Failure> {
+    fn send_resources_then_documents(&mut self, dry_run: bool) -> Result<Value, Failure> {
         let mut pass = Pass::new(dry_run, self.send_resources(dry_run)?);
         pass.sent_count = self.inline_documents.len();
         if dry_run {
@@ -294,8 +295,8 @@ impl<'a> PartSender<'a> {
         // backup's secret key. Once it stores documents, a gateway counts as in use and keeps its
         // own key.
         containers["collections"] = self.merged.json["collections"].clone();
-        let response = self.post(&containers, &[], false, Step::Containers)?;
-        let response = response.map_err(|problem| self.failure(*problem, &[]))?;
+        let response = self.post(&containers, &[], false, PartKind::Containers)?;
+        let response = response.map_err(|problem| self.to_failure(*problem, &[]))?;
         // The dry run has already checked the precondition, so advance it past this command's own
         // change.
         let applied: Applied = parse(&response)?;
@@ -314,8 +315,8 @@ impl<'a> PartSender<'a> {
             .iter()
             .map(|at| UnsentDocument::at(self.merged, *at))
             .collect();
-        let result = self.post(resources, &inline_documents, dry_run, Step::Resources)?;
-        result.map_err(|problem| self.failure(*problem, &inline_documents))
+        let result = self.post(resources, &inline_documents, dry_run, PartKind::Resources)?;
+        result.map_err(|problem| self.to_failure(*problem, &inline_documents))
     }
 
     /// Iterates over the documents accepted by `predicate`, excluding any that are sent with the
@@ -371,7 +372,7 @@ impl<'a> PartSender<'a> {
             &pass.pending_containers,
             items,
             pass.dry_run,
-            Step::Documents,
+            PartKind::Documents,
         )? {
             Ok(response) => response,
             Err(problem) if problem.is_too_large() && items.len() > 1 => {
@@ -380,17 +381,17 @@ impl<'a> PartSender<'a> {
                 self.send_batch(pass, left)?;
                 return self.send_batch(pass, right);
             }
-            Err(problem) => return Err(self.failure(*problem, items)),
+            Err(problem) => return Err(self.to_failure(*problem, items)),
         };
         if let Some(applied_count) = &mut self.applied_count {
             *applied_count += items.len();
         }
         pass.add_response(&response, items)?;
-        self.report(pass);
+        self.report_progress(pass);
         Ok(())
     }
 
-    fn report(
+    fn report_progress(
         &self,
         Pass {
             sent_count,
@@ -422,18 +423,20 @@ impl<'a> PartSender<'a> {
         resources: &Map<String, Value>,
         items: &[UnsentDocument],
         dry_run: bool,
-        step: Step,
+        part_kind: PartKind,
     ) -> Result<Result<Value, Box<Problem>>, Failure> {
-        let (part, stage) = match step {
-            Step::Containers => (Part::Documents, Some(RestoreStage::Containers)),
-            Step::Documents => (Part::Documents, None),
-            Step::Resources => (Part::Resources, Some(RestoreStage::Resources)),
+        let (part, stage) = match part_kind {
+            PartKind::Containers => (Part::Documents, Some(RestoreStage::Containers)),
+            PartKind::Documents => (Part::Documents, None),
+            PartKind::Resources => (Part::Resources, Some(RestoreStage::Resources)),
         };
         let mut query = ApplyQuery {
             dry_run,
-            prune: self.query.prune && step == Step::Resources,
+            prune: self.query.prune && part_kind == PartKind::Resources,
             // Documents have no revisions.
-            unchanged_since: self.unchanged_since.filter(|_| step != Step::Documents),
+            unchanged_since: self
+                .unchanged_since
+                .filter(|_| part_kind != PartKind::Documents),
             part: self.query.owner.is_some().then_some(part),
             ..self.query.clone()
         };
@@ -441,22 +444,22 @@ impl<'a> PartSender<'a> {
         let identity = self.merged.identity.as_ref().filter(|_| self.query.restore);
         let identity =
             identity.map(|all| restore::identity_of_part(all, stage, resources, documents.clone()));
-        let body = body(identity.as_ref(), resources, documents);
-        let has_responded = step != Step::Resources || self.applied_count.is_some();
-        let result = self.call_until_available(&query, &body, has_responded)?;
+        let body = build_body(identity.as_ref(), resources, documents);
+        let has_responded = part_kind != PartKind::Resources || self.applied_count.is_some();
+        let result = self.send_with_retries(&query, &body, has_responded)?;
         let is_too_large = result.as_ref().is_err_and(|problem| problem.is_too_large());
-        let can_split = step == Step::Documents && items.len() > 1;
+        let can_split = part_kind == PartKind::Documents && items.len() > 1;
         if !is_too_large || can_split || !self.merged.is_restore() {
             return Ok(result);
         }
         // This is safe with older gateways, which reject the size again before reading the
         // parameters.
         query.oversized = true;
-        self.call_until_available(&query, &body, true)
+        self.send_with_retries(&query, &body, true)
     }
 
     /// Repeats a request while the gateway is unavailable.
-    fn call_until_available(
+    fn send_with_retries(
         &self,
         query: &ApplyQuery,
         body: &str,
@@ -487,7 +490,7 @@ impl<'a> PartSender<'a> {
     }
 
     /// Converts a part's error response, mapping document errors back to their file positions.
-    fn failure(&self, problem: Problem, items: &[UnsentDocument]) -> Failure {
+    fn to_failure(&self, problem: Problem, items: &[UnsentDocument]) -> Failure {
         let hint = match self.applied_count {
             None => hint(&problem, self.merged, self.query),
             Some(_) => "the gateway rejected one of the batches",

@@ -18,7 +18,7 @@ use dgate_model::resource::{
 
 /// The fields of a document in a backup, without its data.
 #[derive(Deserialize)]
-struct DocumentHead {
+struct DocumentMetadata {
     namespace: String,
     collection: String,
     id: String,
@@ -66,13 +66,14 @@ pub(super) fn identity_of_part<'a>(
     resources: &Map<String, Value>,
     documents: impl Iterator<Item = &'a str>,
 ) -> Identity {
-    let mut part = Identity::new(identity.keys.clone());
-    part.stage = stage;
-    part.site_hosts.clone_from(&identity.site_hosts);
+    let mut subset = Identity::new(identity.keys.clone());
+    subset.stage = stage;
+    subset.site_hosts.clone_from(&identity.site_hosts);
     if stage.is_some() {
-        part.resources.clone_from(&identity.resources);
-        part.deleted.clone_from(&identity.deleted);
-        part.past
+        subset.resources.clone_from(&identity.resources);
+        subset.deleted.clone_from(&identity.deleted);
+        subset
+            .past
             .deleted_declarations
             .clone_from(&identity.past.deleted_declarations);
     }
@@ -80,16 +81,18 @@ pub(super) fn identity_of_part<'a>(
         // This stage creates namespaces without their plugins, so omit their ownership records.
         // Those contain a digest of the full declaration, which would make a configuration reload
         // consider the namespace up to date and never add the plugins.
-        part.resources
+        subset
+            .resources
             .retain(|name, _| !name.starts_with(Kind::Namespace.singular()));
         // Send only document deletions, because older releases ignore `stage` and would delete a
         // route before its replacement exists.
-        part.deleted
+        subset
+            .deleted
             .retain(|key| key.starts_with(Kind::Document.singular()));
     }
     if stage == Some(RestoreStage::Resources) {
-        part.credentials.clone_from(&identity.credentials);
-        part.past.rollouts.clone_from(&identity.past.rollouts);
+        subset.credentials.clone_from(&identity.credentials);
+        subset.past.rollouts.clone_from(&identity.past.rollouts);
     }
     for kind in Kind::all() {
         for item in resources
@@ -104,33 +107,33 @@ pub(super) fn identity_of_part<'a>(
                 _ => Key::new(kind, namespace, name),
             };
             if let Some(authorship) = identity.authorship(&key) {
-                part.set_authorship(&key, authorship.clone());
+                subset.set_authorship(&key, authorship.clone());
             }
         }
     }
     for json in documents {
-        let Some(head) = read_head(json) else {
+        let Some(metadata) = parse_metadata(json) else {
             continue;
         };
-        let key = Key::document(&head.namespace, &head.collection, &head.id);
-        let holder = head.owner.or_else(|| identity.ownership(&key).cloned());
-        part.set_ownership(&key, holder.unwrap_or_default());
+        let key = Key::document(&metadata.namespace, &metadata.collection, &metadata.id);
+        let ownership = metadata.owner.or_else(|| identity.ownership(&key).cloned());
+        subset.set_ownership(&key, ownership.unwrap_or_default());
         let stored_authorship = identity.authorship(&key).cloned();
         if let Some(authorship) =
             stored_authorship.or_else(|| serde_json::from_str::<Authorship>(json).ok())
         {
-            part.set_authorship(&key, authorship);
+            subset.set_authorship(&key, authorship);
         }
     }
-    part
+    subset
 }
 
 /// Whether a document is an internal plugin or ACME record.
 pub(super) fn is_record(json: &str) -> bool {
     json.contains(PLUGIN_RECORDS)
-        && read_head(json).is_some_and(|head| head.namespace == PLUGIN_RECORDS)
+        && parse_metadata(json).is_some_and(|metadata| metadata.namespace == PLUGIN_RECORDS)
 }
 
-fn read_head(json: &str) -> Option<DocumentHead> {
+fn parse_metadata(json: &str) -> Option<DocumentMetadata> {
     serde_json::from_str(json).ok()
 }

@@ -46,7 +46,10 @@ impl Settings {
                 return Err(Failure::new("settings", cause, hint).with_code("not_found"));
             }
         }
-        Ok(self.client.output.show(&json, as_message(text))?)
+        Ok(self
+            .client
+            .output
+            .show(&json, as_message(format_settings))?)
     }
 }
 
@@ -56,7 +59,7 @@ pub(super) fn fetch(api: &Api) -> Result<Value, Failure> {
     response.or_fail("settings", "the gateway must run version 3.3 or later")
 }
 
-fn text(settings: &ServerSettings) -> String {
+fn format_settings(settings: &ServerSettings) -> String {
     let head = labelled(&[
         (
             "file",
@@ -73,12 +76,16 @@ fn text(settings: &ServerSettings) -> String {
         ("pending restart", settings.pending_restart.join(", ")),
     ]);
     let table = listing(&["setting", "source", "value"], &settings.items, |item| {
-        vec![item.name.clone(), source(item), format_value(&item.value)]
+        vec![
+            item.name.clone(),
+            format_source(item),
+            format_value(&item.value),
+        ]
     });
     format!("{head}\n{table}")
 }
 
-fn source(setting: &Setting) -> String {
+fn format_source(setting: &Setting) -> String {
     let source = format_value(&json!(setting.source));
     if setting.variables.is_empty() {
         return source;

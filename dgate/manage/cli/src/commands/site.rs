@@ -1,6 +1,8 @@
 //! Resolves keys such as `app/app` to the resources that `dgate serve --domain` created in the
 //! `default` namespace. Only 3.1.0 gateways need this, because later releases resolve the
 //! [alias](dgate_model::site) themselves.
+//!
+//! Those resources (a domain, a route and a service) are called the site.
 
 use dgate_model::resource::Kind;
 use dgate_model::site::{KINDS, NAME, TAG};

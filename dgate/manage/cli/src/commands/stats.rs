@@ -22,12 +22,12 @@ impl Stats {
             .open()?
             .call(&STATS.line_with_path(&[]), None)?;
         let stats = response.or_fail("stats", "`dgate healthcheck` checks the gateway")?;
-        Ok(self.client.output.show(&stats, as_message(tables))?)
+        Ok(self.client.output.show(&stats, as_message(format_tables))?)
     }
 }
 
 /// A table for each list in the response. Columns without values are omitted.
-fn tables(stats: &messages::Stats) -> String {
+fn format_tables(stats: &messages::Stats) -> String {
     let lists = [
         ("namespace", &stats.namespaces),
         ("route", &stats.routes),
@@ -54,7 +54,7 @@ fn tables(stats: &messages::Stats) -> String {
         ]);
         for row in rows {
             table.row(vec![
-                name(row),
+                row_label(row),
                 row.requests.to_string(),
                 row.errors.to_string(),
                 ms(row.latency.p50),
@@ -79,7 +79,7 @@ fn tables(stats: &messages::Stats) -> String {
 }
 
 /// Formats a row's label: `namespace/name`, followed by the endpoint or the rollout ID.
-fn name(row: &StatsRow) -> String {
+fn row_label(row: &StatsRow) -> String {
     let parts = [&row.namespace, &row.service, &row.name, &row.url];
     let mut words: Vec<&str> = parts.into_iter().filter_map(Option::as_deref).collect();
     words.retain(|word| !word.is_empty());
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn prints_a_table_for_each_list() {
         let mut stats = json!({"since": "", "namespaces": [], "routes": [], "services": [], "endpoints": [], "modules": []});
-        assert_eq!(as_message(tables)(&stats), "no requests yet\n");
+        assert_eq!(as_message(format_tables)(&stats), "no requests yet\n");
         stats["routes"] = json!([{
             "namespace": "a", "name": "r", "requests": 3, "errors": 1, "later": true,
             "latency": {"p50": 0.001, "p99": 0.002, "unit": "seconds"},
@@ -107,11 +107,14 @@ mod tests {
             "namespace": "a", "service": "s", "url": "http://x", "requests": 3, "errors": 0, "latency": {"unit": "seconds"},
         }]);
         let wanted = "ROUTE  COUNT  ERRORS  P50     P99\na/r    3      1       1.0 ms  2.0 ms\n\nENDPOINT      COUNT  ERRORS\na/s/http://x  3      0\n";
-        assert_eq!(as_message(tables)(&stats), wanted);
+        assert_eq!(as_message(format_tables)(&stats), wanted);
     }
 
     #[test]
     fn prints_a_response_of_another_form_as_yaml() {
-        assert_eq!(as_message(tables)(&json!({"later": 1})), "later: 1\n");
+        assert_eq!(
+            as_message(format_tables)(&json!({"later": 1})),
+            "later: 1\n"
+        );
     }
 }

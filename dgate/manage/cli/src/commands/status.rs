@@ -39,7 +39,7 @@ impl Status {
             .call(&STATUS.line_with_path(&[]), None)?;
         let hint = "`dgate healthcheck` also checks a gateway of an older release";
         let status = response.or_fail("status", hint)?;
-        ignore_closed_output(self.client.output.show(&status, as_message(text)))?;
+        ignore_closed_output(self.client.output.show(&status, as_message(format_report)))?;
         if self.exit_code && has_problem(&status) {
             Ok(ExitCode::from(EXIT_UNHEALTHY))
         } else {
@@ -58,16 +58,16 @@ fn has_problem(status: &Value) -> bool {
 }
 
 /// Formats the full report, omitting empty sections.
-fn text(status: &GatewayStatus) -> String {
+fn format_report(status: &GatewayStatus) -> String {
     let mut paragraphs = vec![
         health_summary(status),
-        notices(status),
-        overview(status),
-        listeners(status),
+        format_notices(status),
+        format_overview(status),
+        listener_table(status),
     ];
-    paragraphs.extend(lists(status));
-    paragraphs.extend(in_flight(status));
-    paragraphs.extend(module_memory(status));
+    paragraphs.extend(alert_tables(status));
+    paragraphs.extend(in_flight_table(status));
+    paragraphs.extend(module_memory_table(status));
     paragraphs.retain(|paragraph| !paragraph.is_empty());
     paragraphs.join("\n")
 }
@@ -91,7 +91,7 @@ fn health_summary(status: &GatewayStatus) -> String {
     text
 }
 
-fn notices(status: &GatewayStatus) -> String {
+fn format_notices(status: &GatewayStatus) -> String {
     let label = Colors::for_stdout().bold("notice:");
     let mut text = String::new();
     for notice in &status.notices {
@@ -103,7 +103,7 @@ fn notices(status: &GatewayStatus) -> String {
     text
 }
 
-fn overview(status: &GatewayStatus) -> String {
+fn format_overview(status: &GatewayStatus) -> String {
     let counts = status.resources;
     let traffic = &status.traffic;
     let resources = [
@@ -111,7 +111,7 @@ fn overview(status: &GatewayStatus) -> String {
         pluralize(counts.services as u64, "service"),
         pluralize(counts.modules as u64, "module"),
     ];
-    let cluster = status.cluster.as_ref().map(cluster);
+    let cluster = status.cluster.as_ref().map(format_cluster);
     let backup = status.backups.as_ref().map(newest_backup);
     let overview = [
         ("version:", status.version.clone()),
@@ -124,10 +124,10 @@ fn overview(status: &GatewayStatus) -> String {
         ("backup:", backup.unwrap_or_default()),
         (
             "traffic:",
-            requests(traffic, status.requests_in_flight.unwrap_or(0)),
+            format_requests(traffic, status.requests_in_flight.unwrap_or(0)),
         ),
-        ("errors:", errors(traffic).unwrap_or_default()),
-        ("latency:", latency(traffic).unwrap_or_default()),
+        ("errors:", format_errors(traffic).unwrap_or_default()),
+        ("latency:", format_latency(traffic).unwrap_or_default()),
     ];
     let known = overview.iter().filter(|(_, value)| !value.is_empty());
     known
@@ -146,7 +146,7 @@ fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn cluster(cluster: &ClusterSummary) -> String {
+fn format_cluster(cluster: &ClusterSummary) -> String {
     let leader = match cluster.leader {
         Some(id) if id == cluster.node => String::new(),
         Some(id) => format!("node {id} leads, "),
@@ -164,7 +164,7 @@ fn cluster(cluster: &ClusterSummary) -> String {
     )
 }
 
-fn requests(traffic: &WindowFigures, in_flight: u64) -> String {
+fn format_requests(traffic: &WindowFigures, in_flight: u64) -> String {
     // The window covers about 5 minutes, so a much shorter one means that the gateway has just
     // started.
     let time = if traffic.seconds < 270.0 {
@@ -186,7 +186,7 @@ fn requests(traffic: &WindowFigures, in_flight: u64) -> String {
     }
 }
 
-fn errors(traffic: &WindowFigures) -> Option<String> {
+fn format_errors(traffic: &WindowFigures) -> Option<String> {
     // Rounding must not hide that there are errors.
     let rate = match traffic.error_rate? * 100.0 {
         rate if rate > 0.0 && rate < 0.01 => "below 0.01".to_owned(),
@@ -203,7 +203,7 @@ fn errors(traffic: &WindowFigures) -> Option<String> {
     ))
 }
 
-fn latency(WindowFigures { latency, .. }: &WindowFigures) -> Option<String> {
+fn format_latency(WindowFigures { latency, .. }: &WindowFigures) -> Option<String> {
     Some(format!(
         "p50 {}, p95 {}, p99 {}",
         milliseconds(latency.latency_p50_ms?),
@@ -212,7 +212,7 @@ fn latency(WindowFigures { latency, .. }: &WindowFigures) -> Option<String> {
     ))
 }
 
-fn listeners(status: &GatewayStatus) -> String {
+fn listener_table(status: &GatewayStatus) -> String {
     let mut table = Table::new(vec!["listener", "address", "protocols"]);
     for listener in &status.listeners {
         let tls = if listener.tls { " over TLS" } else { "" };
@@ -226,9 +226,9 @@ fn listeners(status: &GatewayStatus) -> String {
     table.text()
 }
 
-fn lists(status: &GatewayStatus) -> [String; 4] {
-    let head = ["endpoint down", "service", "state"];
-    let endpoints = list(head, &status.endpoints_down, |item| {
+fn alert_tables(status: &GatewayStatus) -> [String; 4] {
+    let columns = ["endpoint down", "service", "state"];
+    let endpoints = truncated_table(columns, &status.endpoints_down, |item| {
         let service = format!("{}/{}", item.namespace, item.service);
         let state = match &item.reason {
             Some(reason) => format!("{} ({reason})", item.state),
@@ -236,8 +236,8 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
         };
         [item.url.clone(), service, state]
     });
-    let head = ["circuit", "endpoint", "state"];
-    let circuits = list(head, &status.open_circuits, |item| {
+    let columns = ["circuit", "endpoint", "state"];
+    let circuits = truncated_table(columns, &status.open_circuits, |item| {
         let service = format!("{}/{}", item.namespace, item.service);
         [
             service,
@@ -245,8 +245,8 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
             item.state.replace('_', "-"),
         ]
     });
-    let head = ["certificate", "kind", "state", "expires"];
-    let mut certificates = list(head, &status.certificates, |item| {
+    let columns = ["certificate", "kind", "state", "expires"];
+    let mut certificates = truncated_table(columns, &status.certificates, |item| {
         let name = match &item.namespace {
             Some(namespace) if item.kind != "automatic" => format!("{namespace}/{}", item.name),
             _ => item.name.clone(),
@@ -264,7 +264,7 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
             certificates += &(sanitize(&format!("{}: {error}", item.name)) + "\n");
         }
     }
-    let head = [
+    let columns = [
         "rollout",
         "namespace",
         "status",
@@ -272,7 +272,7 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
         "step",
         "next step",
     ];
-    let rollouts = list(head, &status.rollouts, |item| {
+    let rollouts = truncated_table(columns, &status.rollouts, |item| {
         [
             item.id.to_string(),
             item.namespace.clone(),
@@ -285,20 +285,24 @@ fn lists(status: &GatewayStatus) -> [String; 4] {
     [endpoints, circuits, certificates, rollouts]
 }
 
-fn in_flight(status: &GatewayStatus) -> Option<String> {
-    let head = ["endpoint", "service", "in flight", "awaiting response"];
-    Some(list(head, status.in_flight.as_ref()?, |item| {
-        [
-            item.url.clone(),
-            format!("{}/{}", item.namespace, item.service),
-            item.requests.to_string(),
-            item.awaiting_response.to_string(),
-        ]
-    }))
+fn in_flight_table(status: &GatewayStatus) -> Option<String> {
+    let columns = ["endpoint", "service", "in flight", "awaiting response"];
+    Some(truncated_table(
+        columns,
+        status.in_flight.as_ref()?,
+        |item| {
+            [
+                item.url.clone(),
+                format!("{}/{}", item.namespace, item.service),
+                item.requests.to_string(),
+                item.awaiting_response.to_string(),
+            ]
+        },
+    ))
 }
 
-fn module_memory(status: &GatewayStatus) -> Option<String> {
-    Some(list(
+fn module_memory_table(status: &GatewayStatus) -> Option<String> {
+    Some(truncated_table(
         ["module", "memory"],
         status.module_memory.as_ref()?,
         |item| {
@@ -312,12 +316,12 @@ fn module_memory(status: &GatewayStatus) -> Option<String> {
 
 /// Formats a table, followed by the number of omitted rows. Returns an empty string if there are no
 /// items.
-fn list<T, const N: usize>(
-    head: [&'static str; N],
+fn truncated_table<T, const N: usize>(
+    columns: [&'static str; N],
     list: &Shortened<T>,
     cells: impl Fn(&T) -> [String; N],
 ) -> String {
-    let mut table = Table::new(head.into());
+    let mut table = Table::new(columns.into());
     list.items
         .iter()
         .for_each(|item| table.row(cells(item).into()));

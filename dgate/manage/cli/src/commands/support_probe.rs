@@ -24,7 +24,7 @@ impl SupportProbe {
         if line.method.is_safe() || line.is_for(APPLY.path) {
             return None;
         }
-        let owners = || {
+        let owner_filter_probe = || {
             LIST_RESOURCES
                 .line_with_path(&["namespace"])
                 .with_parameter("owner", "none")
@@ -34,8 +34,8 @@ impl SupportProbe {
             (true, false) if line.is_for(ROLLBACK.path) => {
                 ("--dry-run", LIST_ROLLOUTS.line_with_path(&[]))
             }
-            (true, _) => ("--dry-run", owners()),
-            (false, true) => ("--message", owners()),
+            (true, _) => ("--dry-run", owner_filter_probe()),
+            (false, true) => ("--message", owner_filter_probe()),
             (false, false) => return None,
         };
         let line = read.with_parameter("limit", "1");

@@ -23,24 +23,24 @@ const COMMON_FIELDS: &Table = &[
 pub const KINDS: [(&str, &Table); 8] = [
     ("namespace", &[]),
     ("domain", &[
-        ("patterns", To("patterns")), ("priority", With("priority", number)),
+        ("patterns", To("patterns")), ("priority", With("priority", convert_number)),
         ("cert", To("cert")), ("cert_file", To("cert_file")), ("key", To("key")), ("key_file", To("key_file")),
     ]),
     ("service", &[
-        ("urls", To("urls")), ("retries", With("retry.attempts", number)),
-        ("retryTimeout", With("retry.backoff.base", nanos)), ("retry_timeout_ms", With("retry.backoff.base", millis)),
-        ("connectTimeout", With("timeouts.connect", nanos)), ("connect_timeout_ms", With("timeouts.connect", millis)),
-        ("requestTimeout", With("timeouts.request", nanos)), ("request_timeout_ms", With("timeouts.request", millis)),
+        ("urls", To("urls")), ("retries", With("retry.attempts", convert_number)),
+        ("retryTimeout", With("retry.backoff.base", convert_nanos)), ("retry_timeout_ms", With("retry.backoff.base", convert_millis)),
+        ("connectTimeout", With("timeouts.connect", convert_nanos)), ("connect_timeout_ms", With("timeouts.connect", convert_millis)),
+        ("requestTimeout", With("timeouts.request", convert_nanos)), ("request_timeout_ms", With("timeouts.request", convert_millis)),
         ("tlsSkipVerify", With("tls.skip_verify", unless_false)), ("http2Only", With("_http2", unless_false)),
         ("hideDGateHeaders", With("hide_dgate_headers", unless_false)),
         ("disableQueryParams", With("disable_query_params", unless_false)),
     ]),
     ("module", &[
-        ("payload", With("source", source)), ("payloadRaw", To("source")), ("payloadFile", To("source_file")),
+        ("payload", With("source", decode_payload)), ("payloadRaw", To("source")), ("payloadFile", To("source_file")),
         ("moduleType", With("type", names)),
     ]),
     ("route", &[
-        ("paths", To("paths")), ("methods", With("methods", methods)),
+        ("paths", To("paths")), ("methods", With("methods", convert_methods)),
         ("service", With("service", names)), ("modules", With("modules", names)),
         ("stripPath", With("strip_path", unless_false)), ("preserveHost", With("preserve_host", unless_false)),
     ]),
@@ -53,7 +53,7 @@ pub const KINDS: [(&str, &Table); 8] = [
 pub fn resource(
     kind: &str,
     old: &Value,
-    origin: OldVersion,
+    version: OldVersion,
     notes: &mut Notes,
 ) -> Result<Vec<Value>, String> {
     let table = KINDS.iter().find(|(known, _)| *known == kind);
@@ -84,7 +84,7 @@ pub fn resource(
                 "{location}: `methods` is empty, which would now allow every method: list the methods, or use `*`"
             ));
         }
-        "route" => return Ok(routes::split(new, origin, &location, notes)),
+        "route" => return Ok(routes::split(new, version, &location, notes)),
         "collection" => {
             // The legacy `public` meant visible in the Admin API. In the current format, it would
             // expose the collection to modules in all namespaces.
@@ -107,7 +107,7 @@ pub fn resource(
 /// empty list allows all hosts.
 pub fn bundle(
     old: &Value,
-    origin: OldVersion,
+    version: OldVersion,
     hosts: &[Value],
     notes: &mut Notes,
 ) -> Result<Value, String> {
@@ -136,7 +136,7 @@ pub fn bundle(
                 );
                 notes.add(&location, &reason);
             }
-            list.extend(resource(kind, item, origin, notes)?);
+            list.extend(resource(kind, item, version, notes)?);
         }
         list.retain(|item| {
             let has_no_handler = kind == "route" && item["service"].is_null() && item["modules"].is_null();
@@ -147,7 +147,7 @@ pub fn bundle(
         });
         if kind == "route" {
             routes::rename_parts(&mut list);
-            if origin == OldVersion::Two {
+            if version == OldVersion::Two {
                 routes::keep_order(&mut list, notes);
             }
         }
@@ -158,7 +158,7 @@ pub fn bundle(
     let unordered = one_or_many(&new["routes"])
         .iter()
         .filter(|route| route["priority"].is_null());
-    if origin == OldVersion::Two && unordered.count() > 1 {
+    if version == OldVersion::Two && unordered.count() > 1 {
         notes.access("routes", "the most specific route wins instead of the first match: set `priority` where paths overlap");
     }
     restrict_hosts(&mut new, hosts, notes);
@@ -268,13 +268,13 @@ pub fn unless_false(old: &Value) -> Value {
     }
 }
 
-fn number(old: &Value) -> Value {
+fn convert_number(old: &Value) -> Value {
     text(old)
         .parse::<i64>()
         .map_or_else(|_| old.clone(), Value::from)
 }
 
-fn methods(old: &Value) -> Value {
+fn convert_methods(old: &Value) -> Value {
     let upper = |method: String| {
         if method.contains("${") {
             method
@@ -291,14 +291,14 @@ fn methods(old: &Value) -> Value {
 
 /// Decodes a base64 module payload. Version 1 files contain plain source, which is returned
 /// unchanged.
-fn source(old: &Value) -> Value {
+fn decode_payload(old: &Value) -> Value {
     let decoded = base64::decode(text(old).replace(['\r', '\n'], ""));
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.map_or_else(|| old.clone(), Value::from)
 }
 
 /// Converts a duration given with a unit or as nanoseconds. 0 selects the default.
-fn nanos(old: &Value) -> Value {
+fn convert_nanos(old: &Value) -> Value {
     let units = [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us")];
     match text(old).parse::<u64>() {
         Ok(0) => Value::Null,
@@ -313,7 +313,7 @@ fn nanos(old: &Value) -> Value {
     }
 }
 
-fn millis(old: &Value) -> Value {
+fn convert_millis(old: &Value) -> Value {
     if *old == 0 {
         Value::Null
     } else {

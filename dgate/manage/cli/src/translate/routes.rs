@@ -1,4 +1,6 @@
 //! Translates the routes of DGate 1 and 2, and the order in which they match, to current routes.
+//!
+//! One legacy route may be split into several routes. The additional routes are called parts.
 
 use super::OldVersion;
 use super::notes::Notes;
@@ -21,7 +23,7 @@ pub(crate) fn part_name(name: &str, number: usize) -> String {
 /// them all.
 pub(super) fn split(
     mut new: Value,
-    origin: OldVersion,
+    version: OldVersion,
     location: &str,
     notes: &mut Notes,
 ) -> Vec<Value> {
@@ -32,7 +34,7 @@ pub(super) fn split(
     let strips_path = !new["strip_path"].is_null();
     let paths = one_or_many(&new["paths"])
         .iter()
-        .flat_map(|old| match origin {
+        .flat_map(|old| match version {
             OldVersion::One => from_version_1(&text(old)),
             OldVersion::Two => from_version_2(&text(old), strips_path),
         });
@@ -40,7 +42,7 @@ pub(super) fn split(
     let mut groups = BTreeMap::<(bool, usize), Vec<String>>::new();
     let mut seen = HashSet::new();
     for path in paths.filter(|path| seen.insert(canonical_form(path))) {
-        if origin == OldVersion::One && strips_path && path.replace("${", "").contains('{') {
+        if version == OldVersion::One && strips_path && path.replace("${", "").contains('{') {
             notes.add(location, "`strip_path` removes only the segments before a parameter or wildcard: `upstream_path` sets any other path");
         }
         let length = Pattern::parse(&path).map_or(0, |path| {
@@ -69,7 +71,7 @@ pub(super) fn split(
     let parts = (1..).zip(groups).map(|(number, ((is_regex, _), paths))| {
         let mut route = new.clone();
         route["paths"] = paths.into();
-        if is_regex && origin == OldVersion::Two {
+        if is_regex && version == OldVersion::Two {
             take(&mut route, "strip_path");
             route["upstream_path"] = format!("/{{{REST_GROUP}}}").into();
         }

@@ -57,15 +57,15 @@ impl Deployment {
         let without_url = hyperdrive::bind(&worker.file, &mut env);
         let collections = new_collections(&env, target)?;
         let module = with_stored_fields(worker, env, &stored);
-        let mut summary = permissions(&module);
-        summary.push(limits(&module));
+        let mut summary = describe_permissions(&module);
+        summary.push(describe_limits(&module));
         summary.extend(warnings);
         for name in without_url {
             summary.push(format!(
                 "warning: `env.{name}` throws, because it needs the URL of its database: put `{name}=URL` in the --secrets-file"
             ));
         }
-        let routes = routes(worker, target, &mut summary)?;
+        let routes = plan_routes(worker, target, &mut summary)?;
         let mut bundle = json!({"secrets": secrets, "collections": collections, "modules": [module], "routes": routes});
         let lists = bundle.as_object_mut().into_iter().flat_map(Map::values_mut);
         for resource in lists.filter_map(Json::as_array_mut).flatten() {
@@ -139,17 +139,17 @@ fn with_stored_fields(worker: &Worker, env: Map<String, Json>, stored: &Json) ->
 }
 
 /// Describes the hosts and resources that the module can access, one line per category.
-fn permissions(module: &Json) -> Vec<String> {
+fn describe_permissions(module: &Json) -> Vec<String> {
     let granted = &module["permissions"];
-    let reachable = |kind: &str, permission: &str| {
+    let accessible_names = |kind: &str, permission: &str| {
         let env = module["env"].as_object().into_iter();
         let bound = env.flat_map(|env| bound_to(env, kind));
         let mut names: BTreeSet<_> = bound.map(|(_, name)| name.to_owned()).collect();
-        names.extend(strings(&granted[permission]));
+        names.extend(string_items(&granted[permission]));
         Vec::from_iter(names)
     };
     let hosts = match granted.get("net") {
-        Some(list) => strings(list),
+        Some(list) => string_items(list),
         None => vec!["*".to_owned()],
     };
     let describe_host = |host: String| {
@@ -161,17 +161,20 @@ fn permissions(module: &Json) -> Vec<String> {
     };
     let hosts = hosts.into_iter().map(describe_host).collect();
     let collections = match granted.get("state") {
-        Some(_) => reachable("collection", "state"),
+        Some(_) => accessible_names("collection", "state"),
         None => vec!["all of its namespace".to_owned()],
     };
     let lists = [
         ("may call", hosts),
-        ("may call the Workers", reachable("module", "")),
+        ("may call the Workers", accessible_names("module", "")),
         ("may read and write the collections", collections),
-        ("may read the secrets", reachable("secret", "secrets")),
+        (
+            "may read the secrets",
+            accessible_names("secret", "secrets"),
+        ),
         (
             "may read the URLs of databases",
-            reachable("hyperdrive", ""),
+            accessible_names("hyperdrive", ""),
         ),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
@@ -180,7 +183,7 @@ fn permissions(module: &Json) -> Vec<String> {
         .collect()
 }
 
-fn strings(list: &Json) -> Vec<String> {
+fn string_items(list: &Json) -> Vec<String> {
     items(list)
         .filter_map(Json::as_str)
         .map(str::to_owned)
@@ -188,7 +191,7 @@ fn strings(list: &Json) -> Vec<String> {
 }
 
 /// Describes the module's effective limits, which may come from an earlier deployment.
-fn limits(module: &Json) -> String {
+fn describe_limits(module: &Json) -> String {
     let text = |name: &str| {
         module["limits"][name]
             .as_str()
@@ -202,7 +205,8 @@ fn limits(module: &Json) -> String {
     )
 }
 
-fn routes<E>(
+/// Builds the Worker's routes, and appends their descriptions and any warnings to `summary`.
+fn plan_routes<E>(
     worker: &Worker,
     target: &Target<'_, E>,
     summary: &mut Vec<String>,
@@ -229,7 +233,7 @@ fn routes<E>(
         .iter()
         .chain(unchanged_routes.iter().copied())
         .collect();
-    let name_of = |route: &Json| {
+    let route_key = |route: &Json| {
         format!(
             "{}/{}",
             target.namespace,
@@ -237,7 +241,7 @@ fn routes<E>(
         )
     };
     for route in &all {
-        let hosts = strings(&route["hosts"]);
+        let hosts = string_items(&route["hosts"]);
         let hosts = if hosts.is_empty() {
             "all hosts".to_owned()
         } else {
@@ -245,13 +249,13 @@ fn routes<E>(
         };
         summary.push(format!(
             "the route {} serves {} on {hosts}",
-            name_of(route),
-            strings(&route["paths"]).join(", ")
+            route_key(route),
+            string_items(&route["paths"]).join(", ")
         ));
     }
     for route in unchanged_routes {
         if !patterns.is_empty() || !uses_default_host && route["hosts"] == json!([default_host]) {
-            let name = name_of(route);
+            let name = route_key(route);
             summary.push(format!("warning: the project no longer has the route {name}: `dgate delete route {name}` removes it"));
         }
     }

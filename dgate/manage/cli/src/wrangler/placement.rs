@@ -3,6 +3,8 @@
 //! Each host keeps the plugins and service of its existing route, regardless of changes to other
 //! hosts, so a deployment never removes authentication. A new host inherits them from the Worker's
 //! first route.
+//!
+//! A Cloudflare Worker's routes are named `NAME`, `NAME.2`, `NAME.3` and so on. A route's index is its zero-based position in that sequence.
 
 use super::names;
 use super::routes::{self, Pattern};
@@ -11,7 +13,7 @@ use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The search for a Worker's numbered routes stops after this many consecutive unused names.
-const MAX_GAP: usize = 4;
+const MAX_UNUSED_NAMES: usize = 4;
 
 /// The stored routes that follow a Worker's naming scheme, keyed by index.
 pub(super) struct StoredRoutes<'a> {
@@ -22,7 +24,7 @@ pub(super) struct StoredRoutes<'a> {
 }
 
 /// Hosts that can share a route, because they have the same paths and the same base route.
-struct Group {
+struct HostGroup {
     /// Empty for all hosts.
     hosts: Vec<String>,
     paths: Vec<String>,
@@ -42,7 +44,7 @@ impl<'a> StoredRoutes<'a> {
             unrelated_indices: BTreeSet::new(),
         };
         let mut index = 0;
-        let mut end = MAX_GAP;
+        let mut end = MAX_UNUSED_NAMES;
         while index < end {
             if let Some(route) = stored(&names::route(module, index))? {
                 if items(&route["modules"]).any(|used| *used == module || used["name"] == module) {
@@ -50,7 +52,7 @@ impl<'a> StoredRoutes<'a> {
                 } else {
                     routes.unrelated_indices.insert(index);
                 }
-                end = index + 1 + MAX_GAP;
+                end = index + 1 + MAX_UNUSED_NAMES;
             }
             index += 1;
         }
@@ -65,7 +67,7 @@ impl<'a> StoredRoutes<'a> {
     /// Builds the routes that serve `patterns`, reusing stored routes where possible.
     pub(super) fn assign(&self, patterns: &[Pattern]) -> Vec<Json> {
         let mut assigned_routes = BTreeMap::new();
-        for group in self.groups(patterns) {
+        for group in self.group_hosts(patterns) {
             let is_unassigned = |index: &usize| !assigned_routes.contains_key(index);
             let is_free = |index: &usize| {
                 is_unassigned(index)
@@ -77,28 +79,28 @@ impl<'a> StoredRoutes<'a> {
                 .filter(is_unassigned)
                 .or_else(|| (0..usize::MAX).find(is_free))
                 .unwrap_or_default();
-            assigned_routes.insert(index, self.route(index, group));
+            assigned_routes.insert(index, self.build_route(index, group));
         }
         assigned_routes.into_values().collect()
     }
 
     /// Groups the hosts by route. Hosts that are already served come first, so that they keep their
     /// route's name.
-    fn groups(&self, patterns: &[Pattern]) -> Vec<Group> {
+    fn group_hosts(&self, patterns: &[Pattern]) -> Vec<HostGroup> {
         let mut hosts = Vec::from_iter(routes::paths_by_host(patterns));
-        hosts.sort_by_key(|(host, _)| self.route_of(host.as_deref()).is_none());
-        let mut groups: Vec<Group> = Vec::new();
+        hosts.sort_by_key(|(host, _)| self.find_route_for_host(host.as_deref()).is_none());
+        let mut groups: Vec<HostGroup> = Vec::new();
         for (host, paths) in hosts {
             let paths = Vec::from_iter(paths);
             let base = self
-                .route_of(host.as_deref())
+                .find_route_for_host(host.as_deref())
                 .or_else(|| self.worker_routes.keys().next().copied());
-            let can_join = |group: &&mut Group| {
+            let can_join = |group: &&mut HostGroup| {
                 group.paths == paths && group.base == base && !group.hosts.is_empty()
             };
             match (host, groups.iter_mut().find(can_join)) {
                 (Some(host), Some(group)) => group.hosts.push(host),
-                (host, _) => groups.push(Group {
+                (host, _) => groups.push(HostGroup {
                     hosts: Vec::from_iter(host),
                     paths,
                     base,
@@ -110,7 +112,7 @@ impl<'a> StoredRoutes<'a> {
 
     /// Finds the stored route for a host: an exact match, then a wildcard match, then a route for
     /// all hosts.
-    fn route_of(&self, host: Option<&str>) -> Option<usize> {
+    fn find_route_for_host(&self, host: Option<&str>) -> Option<usize> {
         let find = |test: &dyn Fn(&Json) -> bool| {
             self.worker_routes
                 .iter()
@@ -132,7 +134,7 @@ impl<'a> StoredRoutes<'a> {
             .or_else(for_all_hosts)
     }
 
-    fn route(&self, index: usize, mut group: Group) -> Json {
+    fn build_route(&self, index: usize, mut group: HostGroup) -> Json {
         let base = group.base.and_then(|base| self.worker_routes.get(&base));
         let mut route = base
             .cloned()

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 /// Limits the length of an expanded value, which could otherwise double with each line.
-const MAX_LENGTH: usize = 1024 * 1024;
+const MAX_EXPANDED_BYTES: usize = 1024 * 1024;
 
 /// Replaces the references to `earlier` variables. `None` if the value gets too long.
 ///
@@ -24,7 +24,7 @@ pub(super) fn replace(value: &str, earlier: &BTreeMap<String, String>) -> Option
         let (text, after_reference) = resolved.unwrap_or_else(|| ("$".to_owned(), after));
         replaced.push_str(&text);
         rest = after_reference;
-        if replaced.len() > MAX_LENGTH {
+        if replaced.len() > MAX_EXPANDED_BYTES {
             return None;
         }
     }
@@ -44,9 +44,12 @@ fn resolve<'a>(text: &'a str, earlier: &BTreeMap<String, String>) -> Option<(Str
     }
     let value = earlier.get(name).filter(|value| !value.is_empty());
     let operation = operation.strip_prefix(':').unwrap_or(operation);
+    // As in a shell, `-` supplies a default, and `+` substitutes only if the variable is set.
     let value = match (operation.split_at_checked(1)?, value) {
         (("-", _), Some(value)) => value.clone(),
-        (("-", other), None) | (("+", other), Some(_)) => replace(other, earlier)?,
+        (("-", alternative), None) | (("+", alternative), Some(_)) => {
+            replace(alternative, earlier)?
+        }
         (("+", _), None) => String::new(),
         _ => return None,
     };

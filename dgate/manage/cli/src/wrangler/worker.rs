@@ -43,9 +43,9 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn read(folder: &Path, environment: Option<&str>) -> Result<Self, Vec<Problem>> {
         let mut worker = Self::without_code(folder, environment)?;
-        worker.main = main(&worker.file)?;
-        worker.schedule = schedule(&worker.file)?;
-        worker.assets = assets(&worker.file)?;
+        worker.main = find_entry_point(&worker.file)?;
+        worker.schedule = translate_schedule(&worker.file)?;
+        worker.assets = translate_assets(&worker.file)?;
         worker.bundle()?;
         worker.add_version();
         Ok(worker)
@@ -76,9 +76,9 @@ impl Worker {
 
     /// Whether `path` is the Worker's entry point.
     pub(super) fn has_main(&self, path: &Path) -> bool {
-        let named = main(&self.file).ok().flatten();
-        let real = named.and_then(|named| named.canonicalize().ok());
-        real.is_some() && real == path.canonicalize().ok()
+        let entry_point = find_entry_point(&self.file).ok().flatten();
+        let canonical = entry_point.and_then(|entry_point| entry_point.canonicalize().ok());
+        canonical.is_some() && canonical == path.canonicalize().ok()
     }
 
     fn bundle(&mut self) -> Result<(), Vec<Problem>> {
@@ -173,7 +173,7 @@ fn build_advice(file: &WranglerFile) -> String {
     }
 }
 
-fn main(file: &WranglerFile) -> Result<Option<PathBuf>, Vec<Problem>> {
+fn find_entry_point(file: &WranglerFile) -> Result<Option<PathBuf>, Vec<Problem>> {
     let Some(main) = &file.settings.main else {
         if let Some(main) = scripts::main(file) {
             return Ok(Some(main));
@@ -203,7 +203,7 @@ fn main(file: &WranglerFile) -> Result<Option<PathBuf>, Vec<Problem>> {
     }
 }
 
-fn schedule(file: &WranglerFile) -> Result<Vec<String>, Vec<Problem>> {
+fn translate_schedule(file: &WranglerFile) -> Result<Vec<String>, Vec<Problem>> {
     let mut schedule = Vec::new();
     for (at, expression) in file.settings.triggers.crons.iter().enumerate() {
         let translated = cron::translate(expression);
@@ -214,7 +214,7 @@ fn schedule(file: &WranglerFile) -> Result<Vec<String>, Vec<Problem>> {
     Ok(schedule)
 }
 
-fn assets(file: &WranglerFile) -> Result<Option<Json>, Vec<Problem>> {
+fn translate_assets(file: &WranglerFile) -> Result<Option<Json>, Vec<Problem>> {
     let Some(declared) = &file.settings.assets else {
         return Ok(None);
     };

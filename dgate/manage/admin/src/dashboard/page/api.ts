@@ -1,6 +1,6 @@
 // The dashboard's Admin API client. It handles expired logins and gateway restarts transparently for the views.
 
-import { setClock } from "./format.ts";
+import { updateClockSkew } from "./format.ts";
 
 export type Query = Record<string, string | number | boolean | null | undefined>;
 export type Auth = "none" | "key" | "basic" | "jwt";
@@ -101,10 +101,10 @@ export const shell = {
 };
 
 /** The Admin API's base URL, including any reverse proxy path prefix. */
-export const address = new URL(".", location.href);
+export const baseUrl = new URL(".", location.href);
 
 // Gateways behind one proxy share an origin, but not their credentials.
-const AUTH_STORAGE_KEY = `dgate.authorization ${address.pathname}`;
+const AUTH_STORAGE_KEY = `dgate.authorization ${baseUrl.pathname}`;
 let authorization = withStorage((storage) => storage.getItem(AUTH_STORAGE_KEY));
 let loggingIn: Promise<void> | undefined;
 let unreachable = false;
@@ -126,11 +126,12 @@ export const path = (...segments: (string | number)[]) => segments.map(encodeURI
 export const isAbort = (error: unknown) => error instanceof DOMException && error.name === "AbortError";
 
 /** Builds a query string such as `?a=1`, omitting empty values. */
-export function search(query: Query = {}): string {
+export function queryString(query: Query = {}): string {
   const entries = Object.entries(query).filter(([, value]) => value != null && value !== "");
   return entries.length ? `?${new URLSearchParams(entries.map(([name, value]) => [name, String(value)]))}` : "";
 }
 
+/** Sends a request. Prompts for a login and retries on 401, and retries a GET while the gateway is unreachable. */
 export async function request<T>(method: string, path: string, options: Options = {}): Promise<Reply<T>> {
   for (let attempt = 0; ; attempt++) {
     const sentCredentials = authorization;
@@ -171,7 +172,7 @@ async function send<T>(method: string, path: string, options: Options, credentia
   if (credentials) headers.set(credentials.includes(" ") ? "authorization" : "x-dgate-key", credentials);
   const body = options.json === undefined ? options.body : JSON.stringify(options.json);
   if (body !== undefined) headers.set("content-type", options.type ?? "application/json");
-  const url = new URL(`api/v1/${path}${search(options.query)}`, address);
+  const url = new URL(`api/v1/${path}${queryString(options.query)}`, baseUrl);
   // The page's URL may contain credentials, which `fetch` rejects.
   url.username = url.password = "";
   const signals = [options.signal, method === "GET" && AbortSignal.timeout(15_000)].filter((item) => !!item);
@@ -202,7 +203,7 @@ async function send<T>(method: string, path: string, options: Options, credentia
     if (status >= 502 && status <= 504) throwUnreachable();
     throw new ApiError({ status, code: "proxy", detail: `a proxy in front of the gateway responded with ${status}` });
   }
-  setClock(response.headers.get("date"));
+  updateClockSkew(response.headers.get("date"));
   // Compressing proxies weaken ETags, but `If-Match` accepts only strong ETags.
   const etag = response.headers.get("etag")?.replace(/^W\//, "");
   return { status, headers: response.headers, etag, data };
@@ -231,7 +232,7 @@ export async function get<T>(path: string, query?: Query, signal?: AbortSignal):
 }
 
 /** Fetches all pages of a list. */
-export async function list<T>(path: string, query?: Query, signal?: AbortSignal): Promise<T[]> {
+export async function fetchAllPages<T>(path: string, query?: Query, signal?: AbortSignal): Promise<T[]> {
   const items: T[] = [];
   let cursor: string | null = null;
   do {
@@ -243,12 +244,12 @@ export async function list<T>(path: string, query?: Query, signal?: AbortSignal)
 }
 
 /** The part of the status that describes the session. */
-export interface Identity {
+export interface SessionInfo {
   version: string;
   caller: { name: string; auth: Auth; can_write: boolean; grants: Grant[] };
 }
 
-export function updateSession({ version, caller }: Identity): void {
+export function updateSession({ version, caller }: SessionInfo): void {
   const { name, auth, grants } = caller;
   const role = ["admin", "editor", "viewer"].find((role) => grants.some((item) => item.role === role));
   const namespaces = grants.every((item) => item.namespaces) ? grants.flatMap((item) => item.namespaces) : null;
@@ -263,7 +264,7 @@ export async function loadSession(): Promise<void> {
 
 /** Verifies an API key or `Authorization` value, and stores it for this tab. */
 export async function logIn(credentials: string): Promise<void> {
-  const { data } = await send<Identity>("GET", "status", {}, credentials);
+  const { data } = await send<SessionInfo>("GET", "status", {}, credentials);
   authorization = credentials;
   withStorage((storage) => storage.setItem(AUTH_STORAGE_KEY, credentials));
   updateSession(data);
@@ -274,7 +275,7 @@ export const hasCredentials = () => authorization !== null;
 /** Returns the `sessionStorage` keys that belong to this gateway. */
 export function storageKeys(): string[] {
   const names = withStorage((storage) => Object.keys(storage)) ?? [];
-  return names.filter((name) => name.startsWith("dgate.") && name.endsWith(` ${address.pathname}`));
+  return names.filter((name) => name.startsWith("dgate.") && name.endsWith(` ${baseUrl.pathname}`));
 }
 
 /** Logs out. Also clears drafts and test request headers, so that the tab's next user cannot read them. */

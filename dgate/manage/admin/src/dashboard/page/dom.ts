@@ -8,6 +8,7 @@ type Listeners = { [K in keyof HTMLElementEventMap as `on${K}`]?: (event: HTMLEl
 /** HTML attributes and event listeners. Attributes set to `false` or `undefined` are omitted. */
 export type Attributes = Listeners & { [name: string]: unknown };
 
+/** Creates an HTML element, in hyperscript style. */
 export function h<K extends keyof HTMLElementTagNameMap>(
   tag: K,
   attributes: Attributes = {},
@@ -25,19 +26,19 @@ export function svg<K extends keyof SVGElementTagNameMap>(
 }
 
 /** Replaces the children of an element. */
-export function fill(element: Element, ...children: Child[]): void {
+export function setChildren(element: Element, ...children: Child[]): void {
   element.replaceChildren(append(document.createDocumentFragment(), children));
 }
 
 /**
- * Like `fill`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused elements
+ * Like `setChildren`, but patches matching nodes in place to preserve focus, selection and scroll position. Reused elements
  * keep their old listeners, so set `data-key` if the listeners depend on the data.
  */
-export function update(element: Element, ...children: Child[]): void {
-  merge(element, append(document.createDocumentFragment(), children));
+export function patchChildren(element: Element, ...children: Child[]): void {
+  patchNode(element, append(document.createDocumentFragment(), children));
 }
 
-function merge(old: Node, fresh: Node): void {
+function patchNode(old: Node, fresh: Node): void {
   const nodes = [...fresh.childNodes];
   for (const [index, node] of nodes.entries()) {
     const existing = old.childNodes[index];
@@ -45,12 +46,12 @@ function merge(old: Node, fresh: Node): void {
       old.appendChild(node);
     } else if (existing instanceof Text && node instanceof Text) {
       if (existing.data !== node.data) existing.data = node.data;
-    } else if (existing instanceof Element && node instanceof Element && identity(existing) === identity(node)) {
+    } else if (existing instanceof Element && node instanceof Element && reuseKey(existing) === reuseKey(node)) {
       for (const name of existing.getAttributeNames()) if (!node.hasAttribute(name)) existing.removeAttribute(name);
       for (const { name, value } of node.attributes) {
         if (existing.getAttribute(name) !== value) existing.setAttribute(name, value);
       }
-      merge(existing, node);
+      patchNode(existing, node);
     } else {
       existing.replaceWith(node);
     }
@@ -58,7 +59,7 @@ function merge(old: Node, fresh: Node): void {
   while (old.childNodes.length > nodes.length) old.lastChild?.remove();
 }
 
-const identity = (element: Element) => `${element.tagName} ${element.getAttribute("data-key")}`;
+const reuseKey = (element: Element) => `${element.tagName} ${element.getAttribute("data-key")}`;
 
 function build<E extends Element>(element: E, attributes: Attributes, children: Child[]): E {
   for (const [name, value] of Object.entries(attributes)) {

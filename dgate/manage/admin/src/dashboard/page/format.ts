@@ -2,37 +2,37 @@
 
 import { h } from "./dom.ts";
 
-type Maybe = number | null | undefined;
+type OptionalNumber = number | null | undefined;
 
 const NONE = "–";
 
 /** Three significant digits, without trailing zeros. */
-const short = (value: number) => String(Number(value.toPrecision(3)));
+const toThreeDigits = (value: number) => String(Number(value.toPrecision(3)));
 const padTwo = (value: number) => String(value).padStart(2, "0");
 
-export function count(value: Maybe): string {
+export function formatCount(value: OptionalNumber): string {
   return value == null ? NONE : String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
 /** Formats a cost. Small amounts keep three significant digits, because a request often costs less than a cent. */
-export function cost(value: number): string {
+export function formatCost(value: number): string {
   const digits = value > 0 && value < 1 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 2 };
   return value.toLocaleString("en-US", digits);
 }
 
 export function plural(value: number, noun: string): string {
-  return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+  return `${formatCount(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
 
 /** A rate, such as `0.25`, `12.5` or `1.2k`. */
-export function rate(value: Maybe): string {
+export function formatRate(value: OptionalNumber): string {
   if (value == null) return NONE;
   if (value > 0 && value < 0.01) return "<0.01";
-  return value >= 999.5 ? `${short(value / 1000)}k` : short(Number(value.toFixed(2)));
+  return value >= 999.5 ? `${toThreeDigits(value / 1000)}k` : toThreeDigits(Number(value.toFixed(2)));
 }
 
 /** Formats a fraction from 0 to 1 as a percentage, without rounding to 0% or 100%. */
-export function percent(share: Maybe): string {
+export function formatPercent(share: OptionalNumber): string {
   if (share == null || Number.isNaN(share)) return NONE;
   if (share > 0 && share < 0.001) return "<0.1%";
   if (share > 0.999 && share < 1) return ">99.9%";
@@ -40,13 +40,13 @@ export function percent(share: Maybe): string {
 }
 
 /** Formats a latency given in seconds. */
-export function seconds(value: Maybe): string {
+export function formatSeconds(value: OptionalNumber): string {
   if (value == null) return NONE;
-  return value >= 0.9995 ? `${short(value)} s` : `${short(Number((value * 1000).toFixed(2)))} ms`;
+  return value >= 0.9995 ? `${toThreeDigits(value)} s` : `${toThreeDigits(Number((value * 1000).toFixed(2)))} ms`;
 }
 
 /** Formats a duration given in seconds, such as `4m 10s` or `3d 2h`. */
-export function span(total: number): string {
+export function formatDuration(total: number): string {
   const s = Math.max(0, Math.round(total));
   const pair = (large: number, unit: string, small: number, next: string) =>
     `${Math.floor(large)}${unit}${small >= 1 ? ` ${Math.floor(small)}${next}` : ""}`;
@@ -56,43 +56,43 @@ export function span(total: number): string {
   return pair(s / 86400, "d", (s % 86400) / 3600, "h");
 }
 
-let skew = 0;
+let clockSkewMs = 0;
 
 /**
  * Updates the clock skew from a response's `Date` header. Small changes are ignored, because the header has one-second
  * resolution.
  */
-export function setClock(date: string | null): void {
+export function updateClockSkew(date: string | null): void {
   // The header is truncated to seconds, so add half a second to centre the error.
   const difference = Date.parse(date ?? "") + 500 - Date.now();
-  if (Math.abs(difference - skew) > 3000) skew = difference;
+  if (Math.abs(difference - clockSkewMs) > 3000) clockSkewMs = difference;
 }
 
 /** The gateway's current time in milliseconds, because the browser's clock may be wrong. */
-export const now = () => Date.now() + skew;
+export const now = () => Date.now() + clockSkewMs;
 
 /** The local time of day. */
-export function clock(when: string | number): string {
+export function formatTimeOfDay(when: string | number): string {
   const date = new Date(when);
   return [date.getHours(), date.getMinutes(), date.getSeconds()].map(padTwo).join(":");
 }
 
-export function day(when: string | number): string {
+export function formatDate(when: string | number): string {
   const date = new Date(when);
   return `${date.getFullYear()}-${padTwo(date.getMonth() + 1)}-${padTwo(date.getDate())}`;
 }
 
-export function ago(when: string): string {
-  const passed = (now() - Date.parse(when)) / 1000;
-  return passed < 60 ? "just now" : `${span(passed).split(" ")[0]} ago`;
+export function formatAge(when: string): string {
+  const elapsedSeconds = (now() - Date.parse(when)) / 1000;
+  return elapsedSeconds < 60 ? "just now" : `${formatDuration(elapsedSeconds).split(" ")[0]} ago`;
 }
 
 /** Renders an absolute local timestamp, which does not go stale as a relative time would. */
-export function time(when: string): HTMLTimeElement {
-  return h("time", { datetime: when, title: when }, `${day(when)} ${clock(when)}`);
+export function timeElement(when: string): HTMLTimeElement {
+  return h("time", { datetime: when, title: when }, `${formatDate(when)} ${formatTimeOfDay(when)}`);
 }
 
-export const milliseconds = (value: Maybe) => seconds(value == null ? value : value / 1000);
+export const formatMillis = (value: OptionalNumber) => formatSeconds(value == null ? value : value / 1000);
 
 /** The name of the module, if a plugin name is `module/NAME`. */
 export const moduleOf = (plugin: string) => /^module\/(.+)/.exec(plugin)?.[1];

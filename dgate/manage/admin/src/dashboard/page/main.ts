@@ -1,12 +1,12 @@
 // The dashboard's entry point and application shell: navigation, login and connection status.
 
 import { type Grant, hasCredentials, loadSession, logOut, session, shell, storageKeys } from "./api.ts";
-import { fill, h, update } from "./dom.ts";
+import { h, patchChildren, setChildren } from "./dom.ts";
 import { askForLogin } from "./login.ts";
-import { type Entry, href, route } from "./router.ts";
-import { badge, button, dialog, heading, problem } from "./ui.ts";
+import { href, startRouter, type ViewEntry } from "./router.ts";
+import { badge, button, dialog, errorNotice, heading } from "./ui.ts";
 
-function listView(title: string, kind: string): Entry {
+function listView(title: string, kind: string): ViewEntry {
   return {
     title,
     async load() {
@@ -16,7 +16,7 @@ function listView(title: string, kind: string): Entry {
   };
 }
 
-const VIEWS = new Map<string, Entry>([
+const VIEWS = new Map<string, ViewEntry>([
   ["overview", { title: "Overview", load: () => import("./overview/view.ts") }],
   ["routes", listView("Routes", "route")],
   ["services", listView("Services", "service")],
@@ -30,42 +30,42 @@ const VIEWS = new Map<string, Entry>([
   ["explain", { title: "Explain", load: () => import("./explain/view.ts") }],
 ]);
 
-const part = (id: string) => document.getElementById(id) as HTMLElement;
-const main = part("main");
-fill(main);
+const elementById = (id: string) => document.getElementById(id) as HTMLElement;
+const main = elementById("main");
+setChildren(main);
 const links = new Map([...VIEWS].map(([name, { title }]) => [name, h("a", { href: href([name]) }, title)]));
-fill(part("views"), [...links.values()]);
-part("skip").addEventListener("click", () => main.focus());
+setChildren(elementById("views"), [...links.values()]);
+elementById("skip").addEventListener("click", () => main.focus());
 
-async function leave(): Promise<void> {
+async function confirmLogOut(): Promise<void> {
   const body = h("p", {}, "This tab has changes that are not saved.");
   const hasDraft = storageKeys().some((name) => name.startsWith("dgate.draft "));
   if (!hasDraft || (await dialog({ title: "Discard the changes?", body, confirm: "Discard", danger: true }))) logOut();
 }
 
-const described = ({ role, namespaces }: Grant) => (namespaces ? `${role} of ${namespaces.join(", ")}` : role);
+const describeGrant = ({ role, namespaces }: Grant) => (namespaces ? `${role} of ${namespaces.join(", ")}` : role);
 
 shell.logIn = askForLogin;
 shell.showBanner = (text) => {
-  if (part("trouble").textContent !== (text ?? "")) fill(part("trouble"), text);
+  if (elementById("trouble").textContent !== (text ?? "")) setChildren(elementById("trouble"), text);
 };
 let firstVersion: string | undefined;
 shell.sessionChanged = () => {
   firstVersion ??= session.version;
-  const roles = [...new Set(session.grants.map(described))].join("; ");
-  update(
-    part("session"),
+  const roles = [...new Set(session.grants.map(describeGrant))].join("; ");
+  patchChildren(
+    elementById("session"),
     session.version !== firstVersion && button(`Reload for version ${session.version}`, () => location.reload()),
     !session.canWrite && badge("Read-only"),
     session.auth !== "none" && h("span", { class: "muted" }, session.name),
     session.auth !== "none" && badge(roles),
-    session.auth !== "none" && hasCredentials() && button("Log out", leave),
+    session.auth !== "none" && hasCredentials() && button("Log out", confirmLogOut),
   );
 };
 
 try {
   await loadSession();
-  route(main, VIEWS, (shown) => {
+  startRouter(main, VIEWS, (shown) => {
     for (const [name, link] of links) link.ariaCurrent = name === shown ? "page" : null;
   });
   // Preload all views, so that they still open during a gateway restart or after an upgrade.
@@ -73,7 +73,7 @@ try {
     for (const view of VIEWS.values()) view.load().catch(() => {});
   }, 1000);
 } catch (error) {
-  fill(main, h("div", { class: "stack" }, heading("No access"), problem(error)));
+  setChildren(main, h("div", { class: "stack" }, heading("No access"), errorNotice(error)));
   // Offer logout, so that a token without grants does not lock the user out of this tab.
-  if (hasCredentials()) fill(part("session"), button("Log out", logOut));
+  if (hasCredentials()) setChildren(elementById("session"), button("Log out", logOut));
 }

@@ -1,10 +1,11 @@
 // A hash-based router for URLs of the form `#/VIEW/a/b?q=…`. Using the fragment lets the dashboard work under any path
 // prefix without proxy configuration.
 
-import { isAbort, path, type Query, search } from "./api.ts";
-import { fill, h } from "./dom.ts";
-import { button, dialog, heading, problem } from "./ui.ts";
+import { isAbort, path, type Query, queryString } from "./api.ts";
+import { h, setChildren } from "./dom.ts";
+import { button, dialog, errorNotice, heading } from "./ui.ts";
 
+/** The context that the router passes to a view when it opens. */
 export interface View {
   root: HTMLElement;
   /** The decoded segments after the name of the view. */
@@ -19,12 +20,12 @@ export interface View {
   guard(unsaved: () => boolean): void;
 }
 
-export interface Entry {
+export interface ViewEntry {
   title: string;
   load(): Promise<{ show(view: View): void | Promise<void> }>;
 }
 
-export const href = (segments: (string | number)[], query?: Query) => `#/${path(...segments)}${search(query)}`;
+export const href = (segments: (string | number)[], query?: Query) => `#/${path(...segments)}${queryString(query)}`;
 
 /** The link to a resource by its key: `namespace/name`, or the name of a namespace. */
 export function resourceHref(kind: string, key: string): string {
@@ -43,12 +44,12 @@ const listName = (kind = "") => (KINDS_WITH_A_VIEW.includes(kind) ? `${kind}s` :
 export const listHref = (kind: string) => href([listName(kind)]);
 
 /** Navigates to `target`, or re-renders the view if that is already the current URL. */
-export function go(target: string): void {
+export function navigate(target: string): void {
   if (target === location.hash) dispatchEvent(new Event("hashchange"));
   else location.hash = target;
 }
 
-function decoded(segment: string): string {
+function decodeSegment(segment: string): string {
   try {
     return decodeURIComponent(segment);
   } catch {
@@ -57,7 +58,7 @@ function decoded(segment: string): string {
 }
 
 /** Starts the router, which renders views into `main`. The first entry is the default view. */
-export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (name: string) => void): void {
+export function startRouter(main: HTMLElement, entries: Map<string, ViewEntry>, onshow: (name: string) => void): void {
   let controller: AbortController | undefined;
   let currentHash = location.hash;
   let unsaved = () => false;
@@ -70,7 +71,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
     currentHash = location.hash;
     unsaved = () => false;
     const [, hashPath = "", parameters] = /^#?\/?([^?]*)\??(.*)/s.exec(currentHash) ?? [];
-    const [name = [...entries.keys()][0] ?? "", ...rest] = hashPath.split("/").filter(Boolean).map(decoded);
+    const [name = [...entries.keys()][0] ?? "", ...rest] = hashPath.split("/").filter(Boolean).map(decodeSegment);
     const entry = entries.get(name);
     const root = h("div", { class: "stack" });
     const query = new URLSearchParams(parameters);
@@ -92,7 +93,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
         if (!signal.aborted) unsaved = check;
       },
     };
-    fill(main, root);
+    setChildren(main, root);
     onshow(name === "resources" ? listName(rest[0]) : name);
     view.title(entry?.title ?? "Not found");
     if (!isFirst) {
@@ -101,7 +102,7 @@ export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (n
       scrollTo(0, 0);
     }
     const fail = (error: unknown, action: HTMLElement) =>
-      fill(root, heading(entry?.title ?? "Not found"), problem(error), h("p", {}, action));
+      setChildren(root, heading(entry?.title ?? "Not found"), errorNotice(error), h("p", {}, action));
     if (!entry) return fail("This page does not exist.", h("a", { href: "#/" }, "Go to the overview"));
     const module = await entry.load().catch(() => undefined);
     if (signal.aborted) return;

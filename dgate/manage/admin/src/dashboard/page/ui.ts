@@ -1,8 +1,9 @@
 // The elements that the dashboard's views share, such as buttons, tables, badges and dialogs.
 
 import { ApiError, isAbort } from "./api.ts";
-import { type Child, fill, h } from "./dom.ts";
+import { type Child, h, setChildren } from "./dom.ts";
 
+/** A severity, used as the CSS class that colours an element. */
 export type Tone = "good" | "warn" | "bad" | "info";
 export type Column = string | { title: string; number: true };
 
@@ -25,7 +26,7 @@ export function button(label: string, action: () => unknown, kind?: "primary" | 
     try {
       await action();
     } catch (error) {
-      if (!isAbort(error)) toast(problem(error), 10_000);
+      if (!isAbort(error)) toast(errorNotice(error), 10_000);
     }
     busy = false;
     element.ariaBusy = null;
@@ -85,25 +86,26 @@ export function descriptionList(pairs: (readonly [Child, Child])[]): HTMLElement
 }
 
 /** A statistic in a `dl` with the class `tiles`. */
-export function tile(name: string, value: string, isBad = false): HTMLElement {
+export function statTile(name: string, value: string, isBad = false): HTMLElement {
   return h("div", {}, h("dt", {}, name), h("dd", { class: isBad && "bad" }, value));
 }
 
-export function empty(title: string, ...children: Child[]): HTMLElement {
+export function emptyMessage(title: string, ...children: Child[]): HTMLElement {
   return h("div", { class: "empty" }, h("p", {}, h("strong", {}, title)), children);
 }
 
 /** Renders a message, converting text in backticks to `code` elements. */
-export function prose(text: string): Child {
+export function withInlineCode(text: string): Child {
   return text.split(/`([^`]*)`/).map((part, at) => (at % 2 ? h("code", {}, part) : part));
 }
 
-export const sentence = (text: string) => prose(text.charAt(0).toUpperCase() + text.slice(1));
+/** Capitalizes a message, and renders its backticked text as code. */
+export const sentence = (text: string) => withInlineCode(text.charAt(0).toUpperCase() + text.slice(1));
 
-export function problem(error: unknown): HTMLElement {
+export function errorNotice(error: unknown): HTMLElement {
   const errors = (error instanceof ApiError && error.problem.errors) || [];
   const items = errors.map(({ pointer, detail }) =>
-    h("li", {}, pointer && [h("code", {}, pointer), ": "], prose(detail)),
+    h("li", {}, pointer && [h("code", {}, pointer), ": "], withInlineCode(detail)),
   );
   const text = error instanceof Error ? error.message : String(error);
   return h("div", { class: "notice bad", role: "alert" }, sentence(text), items.length > 0 && h("ul", {}, items));
@@ -122,7 +124,7 @@ export const shellQuote = (text: string) => `'${text.replaceAll("'", "'\\''")}'`
  * Renders a command with a Copy button. Over plain HTTP the Clipboard API is unavailable, so the button only selects
  * the text.
  */
-export function command(text: string): HTMLElement {
+export function copyableCommand(text: string): HTMLElement {
   const code = h("pre", { class: "code" }, text);
   const copy = button("Copy", async () => {
     getSelection()?.selectAllChildren(code);
@@ -154,13 +156,13 @@ export function dialog(options: Dialog): Promise<boolean> {
     event.preventDefault();
     if (confirm.ariaBusy) return;
     confirm.ariaBusy = "true";
-    fill(error);
+    setChildren(error);
     try {
       await options.action?.();
       confirmed = true;
       element.close();
     } catch (cause) {
-      fill(error, problem(cause));
+      setChildren(error, errorNotice(cause));
     }
     confirm.ariaBusy = null;
   };

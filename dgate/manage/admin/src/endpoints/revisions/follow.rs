@@ -38,7 +38,7 @@ pub(super) async fn follow(call: Call<RevisionsQuery>, view: RevisionView) -> Ap
     catch_up_if_consistent(&call.shared, is_ahead).await?;
     let position = match last {
         Some(id) => id,
-        None => start(control.clone(), view.clone(), call.query.limit).await?,
+        None => find_start_position(control.clone(), view.clone(), call.query.limit).await?,
     };
     let follower = Follower {
         commits: control.revisions(),
@@ -68,23 +68,28 @@ fn last_event_id(headers: &HeaderMap) -> ApiResult<Option<u64>> {
 }
 
 /// Returns the position from which the stream replays the last `replay_count` matching revisions.
-async fn start(
+async fn find_start_position(
     control: Arc<Control>,
     view: Arc<RevisionView>,
     replay_count: Option<usize>,
 ) -> ApiResult<u64> {
-    let now = control.state().revision();
+    let current_revision = control.state().revision();
     let Some(limit @ 1..) = replay_count else {
-        return Ok(now);
+        return Ok(current_revision);
     };
     let read = move || {
         let ledger = control.ledger();
-        ledger.revisions_where(Some(now + 1), limit.min(MAX_LIMIT), &|r| view.matches(r))
+        ledger.revisions_where(Some(current_revision + 1), limit.min(MAX_LIMIT), &|r| {
+            view.matches(r)
+        })
     };
     let (found, _) = run_blocking(read).await?;
-    Ok(found.last().map_or(now, |oldest| oldest.id - 1))
+    Ok(found
+        .last()
+        .map_or(current_revision, |oldest| oldest.id - 1))
 }
 
+/// The state of one client's stream.
 struct Follower {
     control: Arc<Control>,
     view: Arc<RevisionView>,
@@ -105,7 +110,7 @@ impl Follower {
                 let control = self.control.clone();
                 let view = self.view.clone();
                 let after = self.position;
-                let read = run_blocking(move || read(control.ledger(), &view, after)).await;
+                let read = run_blocking(move || read_batch(control.ledger(), &view, after)).await;
                 let (events, position) = read.inspect_err(|error: &ApiError| tracing::warn!(target: LOG_TARGET, ?error, "revision stream failed")).ok()?;
                 self.position = position;
                 if !events.is_empty() {
@@ -126,7 +131,7 @@ impl Follower {
 }
 
 /// Reads the next batch of revisions, and returns their events and the new position.
-fn read(
+fn read_batch(
     ledger: &Ledger,
     view: &RevisionView,
     after: u64,

@@ -40,8 +40,8 @@ impl RevisionView {
         control: &Arc<Control>,
         query: &RevisionsQuery,
     ) -> ApiResult<Self> {
-        let kind = query.kind.as_deref().map(kind).transpose()?;
-        let key = query.key.as_deref().map(|text| key(kind, text));
+        let kind = query.kind.as_deref().map(parse_kind).transpose()?;
+        let key = query.key.as_deref().map(|text| parse_key(kind, text));
         let key = key.transpose()?;
         if let Some(key) = &key {
             caller.require_visible(key)?;
@@ -57,10 +57,10 @@ impl RevisionView {
 
     /// Whether any of the revision's changes match the view.
     pub(super) fn matches(&self, revision: &Revision) -> bool {
-        revision.changes.iter().any(|c| self.selects(&c.key))
+        revision.changes.iter().any(|c| self.matches_key(&c.key))
     }
 
-    fn selects(&self, key: &Key) -> bool {
+    fn matches_key(&self, key: &Key) -> bool {
         self.caller.can_read(key)
             && self
                 .namespace
@@ -119,7 +119,7 @@ impl RevisionView {
         ledger: &Ledger,
         revision: Revision,
     ) -> Result<Json, LedgerError> {
-        let changes = ledger.changes_where(&revision, &|key| self.selects(key))?;
+        let changes = ledger.changes_where(&revision, &|key| self.matches_key(key))?;
         let mut json = self.redacted_json(revision, |revision| revision.with_changes(&changes));
         let schemas = self.control.plugin_schemas().for_history();
         for change in json["changes"].as_array_mut().into_iter().flatten() {
@@ -140,7 +140,7 @@ impl RevisionView {
             revision.message.clear();
             revision.change_count = revision.changes.len();
         }
-        revision.changes.retain(|c| self.selects(&c.key));
+        revision.changes.retain(|c| self.matches_key(&c.key));
         let mut json = to_json(&revision);
         // The hash would let the caller confirm guesses about other namespaces' resources.
         if !self.caller.can_read_all_namespaces()
@@ -152,7 +152,7 @@ impl RevisionView {
     }
 }
 
-fn kind(text: &str) -> ApiResult<Kind> {
+fn parse_kind(text: &str) -> ApiResult<Kind> {
     let with_history = Kind::EVERY
         .into_iter()
         .filter(|kind| *kind != Kind::Document);
@@ -169,7 +169,7 @@ fn kind(text: &str) -> ApiResult<Kind> {
     }
 }
 
-fn key(kind: Option<Kind>, text: &str) -> ApiResult<Key> {
+fn parse_key(kind: Option<Kind>, text: &str) -> ApiResult<Key> {
     let names: Vec<_> = text.split('/').collect();
     let has_no_empty_segment = !names.contains(&"");
     match (kind, names.as_slice()) {

@@ -91,7 +91,7 @@ pub(super) fn send(
         )
     })?;
     let is_https = request.uri().scheme_str() == Some("https");
-    let response = agent(is_https, ca_cert, insecure)?.run(request).map_err(|error| {
+    let response = build_agent(is_https, ca_cert, insecure)?.run(request).map_err(|error| {
         let hint = if is_https {
             "check that the URL points to the gateway; use --ca-cert or --insecure for a certificate that the system does not trust"
         } else {
@@ -105,7 +105,7 @@ pub(super) fn send(
             .collect::<Vec<_>>()
     };
     let timings = |lines: &[&str]| {
-        let entries = lines.iter().flat_map(|line| split(line, ','));
+        let entries = lines.iter().flat_map(|line| split_unquoted(line, ','));
         entries.filter_map(Timing::parse).collect()
     };
     // The gateway appends its header after the upstream's.
@@ -120,7 +120,11 @@ pub(super) fn send(
     })
 }
 
-fn agent(is_https: bool, ca_cert: Option<&Path>, insecure: bool) -> Result<ureq::Agent, Failure> {
+fn build_agent(
+    is_https: bool,
+    ca_cert: Option<&Path>,
+    insecure: bool,
+) -> Result<ureq::Agent, Failure> {
     let mut config = ureq::Agent::config_builder()
         .http_status_as_error(false)
         // A redirect or a proxy would get the token too.
@@ -176,7 +180,7 @@ impl Resolver for LocalhostResolver {
 }
 
 /// Splits a list outside of quotes.
-fn split(list: &str, separator: char) -> impl Iterator<Item = &str> {
+fn split_unquoted(list: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut quoted = false;
     let mut escaped = false;
     let parts = list.split(move |c| {
@@ -189,8 +193,11 @@ fn split(list: &str, separator: char) -> impl Iterator<Item = &str> {
 
 impl Timing {
     fn parse(entry: &str) -> Option<Self> {
-        let parameter = |name: &str| split(entry, ';').find_map(|part| part.strip_prefix(name));
-        let name = split(entry, ';').next().filter(|name| !name.is_empty())?;
+        let parameter =
+            |name: &str| split_unquoted(entry, ';').find_map(|part| part.strip_prefix(name));
+        let name = split_unquoted(entry, ';')
+            .next()
+            .filter(|name| !name.is_empty())?;
         Some(Self {
             name: name.to_owned(),
             description: parameter("desc=").map(|text| text.trim_matches('"').to_owned()),

@@ -22,7 +22,7 @@ fn node(label: &'static str, text: impl Into<String>) -> Node {
 }
 
 impl Node {
-    fn with(mut self, children: impl IntoIterator<Item = Node>) -> Self {
+    fn with_children(mut self, children: impl IntoIterator<Item = Node>) -> Self {
         self.children.extend(children);
         self
     }
@@ -41,7 +41,7 @@ pub(super) fn text(report: &Explanation) -> String {
         query.unwrap_or_default()
     );
     let mut out = colors.bold(&sanitize(&line)) + "\n";
-    draw(&branches(report), "", colors, &mut out);
+    render_nodes(&top_level_nodes(report), "", colors, &mut out);
     let status = report.response.as_ref().map(|r| format!("{}: ", r.status));
     let summary = status.unwrap_or_default() + &report.summary;
     out += &format!("\n{}\n", colors.bold(&sanitize(&summary)));
@@ -51,7 +51,7 @@ pub(super) fn text(report: &Explanation) -> String {
     out
 }
 
-fn draw(nodes: &[Node], indent: &str, colors: Colors, out: &mut String) {
+fn render_nodes(nodes: &[Node], indent: &str, colors: Colors, out: &mut String) {
     for (at, node) in nodes.iter().enumerate() {
         let (branch, below) = if at + 1 == nodes.len() {
             ("└─", "   ")
@@ -66,11 +66,11 @@ fn draw(nodes: &[Node], indent: &str, colors: Colors, out: &mut String) {
         );
         *out += line.trim_end();
         out.push('\n');
-        draw(&node.children, &format!("{indent}{below}"), colors, out);
+        render_nodes(&node.children, &format!("{indent}{below}"), colors, out);
     }
 }
 
-fn branches(report: &Explanation) -> Vec<Node> {
+fn top_level_nodes(report: &Explanation) -> Vec<Node> {
     let request = &report.request;
     let client = request.client_ip.as_deref().unwrap_or("unknown");
     let proxy = if request.trusted_proxy {
@@ -78,20 +78,20 @@ fn branches(report: &Explanation) -> Vec<Node> {
     } else {
         ""
     };
-    let mut all = vec![node("client", format!("{client}{proxy}"))];
-    all.extend(
+    let mut nodes = vec![node("client", format!("{client}{proxy}"))];
+    nodes.extend(
         request
             .normalized_path
             .iter()
             .map(|path| node("normalized path", path)),
     );
-    all.extend(report.domain.iter().map(|domain| {
+    nodes.extend(report.domain.iter().map(|domain| {
         let name = &domain.name;
         let pattern = &domain.pattern;
-        let text = format!("{name}: {pattern}{}", priority(domain.priority));
-        node("domain", text).with(source(&domain.source))
+        let text = format!("{name}: {pattern}{}", priority_suffix(domain.priority));
+        node("domain", text).with_children(source_node(&domain.source))
     }));
-    all.extend(report.namespace.iter().map(|name| {
+    nodes.extend(report.namespace.iter().map(|name| {
         let reason = if report.domain.is_none() {
             ", because no domain matches"
         } else {
@@ -99,13 +99,13 @@ fn branches(report: &Explanation) -> Vec<Node> {
         };
         node("namespace", format!("{name}{reason}"))
     }));
-    all.extend(report.rollout.iter().map(|rollout| {
+    nodes.extend(report.rollout.iter().map(|rollout| {
         let id = rollout.id;
         let version = &rollout.version;
         let detail = &rollout.detail;
         node("rollout", format!("{id}, {version} version: {detail}"))
     }));
-    all.extend(report.route.iter().map(route));
+    nodes.extend(report.route.iter().map(route_node));
     let others = report.other_routes.iter().map(|other| {
         let is_same_namespace = report.namespace.as_ref() == Some(&other.namespace);
         let namespace = if is_same_namespace {
@@ -120,41 +120,41 @@ fn branches(report: &Explanation) -> Vec<Node> {
                 other.name, other.path, other.detail
             ),
         )
-        .with(source(&other.source))
+        .with_children(source_node(&other.source))
     });
     let lists = [
         node("other routes", "")
-            .with(others)
-            .with(omitted_node(report.other_routes_omitted)),
-        node("plugins", "").with(report.plugins.iter().map(hooks)),
-        node("modules", "").with(report.modules.iter().map(hooks)),
+            .with_children(others)
+            .with_children(omitted_node(report.other_routes_omitted)),
+        node("plugins", "").with_children(report.plugins.iter().map(hooks_node)),
+        node("modules", "").with_children(report.modules.iter().map(hooks_node)),
     ];
-    all.extend(lists.into_iter().filter(|list| !list.children.is_empty()));
-    all.extend(
+    nodes.extend(lists.into_iter().filter(|list| !list.children.is_empty()));
+    nodes.extend(
         report
             .max_body
             .iter()
             .map(|limit| node("body limit", limit)),
     );
-    all.extend(report.service.iter().map(service));
-    all.extend(report.response.iter().map(|response| {
+    nodes.extend(report.service.iter().map(service_node));
+    nodes.extend(report.response.iter().map(|response| {
         let code = response.code.as_deref().unwrap_or_default();
         let headers = response.headers.iter();
         node("response", format!("{} {code}", response.status))
-            .with(headers.map(|(name, value)| node("", format!("{name}: {value}"))))
-            .with(response.reason.iter().map(|reason| node("reason", reason)))
+            .with_children(headers.map(|(name, value)| node("", format!("{name}: {value}"))))
+            .with_children(response.reason.iter().map(|reason| node("reason", reason)))
     }));
-    all
+    nodes
 }
 
-fn priority(priority: i32) -> String {
+fn priority_suffix(priority: i32) -> String {
     match priority {
         0 => String::new(),
         _ => format!(", priority {priority}"),
     }
 }
 
-fn source(source: &Option<String>) -> Option<Node> {
+fn source_node(source: &Option<String>) -> Option<Node> {
     source.as_ref().map(|object| node("from", object))
 }
 
@@ -162,7 +162,7 @@ fn omitted_node(omitted: usize) -> Option<Node> {
     (omitted > 0).then(|| node("", format!("and {omitted} more")))
 }
 
-fn route(route: &ExplainedRoute) -> Node {
+fn route_node(route: &ExplainedRoute) -> Node {
     let methods = if route.methods.is_empty() {
         String::new()
     } else {
@@ -184,15 +184,16 @@ fn route(route: &ExplainedRoute) -> Node {
         "route",
         format!(
             "{name}: {methods}{path}{host}{port}{client}{}",
-            priority(route.priority)
+            priority_suffix(route.priority)
         ),
     )
-    .with(source(&route.source))
-    .with(route.access.iter().map(|access| node("access", access)))
-    .with(params.map(|(name, value)| node("", format!("{name} = {value}"))))
+    .with_children(source_node(&route.source))
+    .with_children(route.access.iter().map(|access| node("access", access)))
+    .with_children(params.map(|(name, value)| node("", format!("{name} = {value}"))))
 }
 
-fn hooks(hooks: &ExplainedHooks) -> Node {
+/// Describes a plugin or module: its hooks, and why it was reordered, if it was.
+fn hooks_node(hooks: &ExplainedHooks) -> Node {
     let line = format!(
         "{} ({}): {}",
         hooks.name,
@@ -200,10 +201,10 @@ fn hooks(hooks: &ExplainedHooks) -> Node {
         hooks.hooks.join(", ")
     );
     let moved = hooks.moved.iter().map(|text| node("", text));
-    node("", line.trim_end_matches([':', ' '])).with(moved)
+    node("", line.trim_end_matches([':', ' '])).with_children(moved)
 }
 
-fn service(service: &ExplainedService) -> Node {
+fn service_node(service: &ExplainedService) -> Node {
     let mut details = vec![service.load_balancer.clone()];
     details.extend(
         service
@@ -240,19 +241,19 @@ fn service(service: &ExplainedService) -> Node {
         "service",
         format!("{}: {}", service.name, details.join(", ")),
     )
-    .with(source(&service.source))
-    .with(service.endpoints.iter().map(endpoint))
-    .with(omitted_node(service.endpoints_omitted))
-    .with(
+    .with_children(source_node(&service.source))
+    .with_children(service.endpoints.iter().map(endpoint_node))
+    .with_children(omitted_node(service.endpoints_omitted))
+    .with_children(
         service
             .active_check
             .iter()
             .map(|check| node("check", check.clone())),
     )
-    .with([node("timeouts", timeouts), node("retries", retries)])
+    .with_children([node("timeouts", timeouts), node("retries", retries)])
 }
 
-fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
+fn endpoint_node(endpoint: &ExplainedEndpoint) -> Node {
     let mut details = vec![endpoint.url.clone()];
     details.extend(endpoint.backup.map(|_| "backup".to_owned()));
     details.extend(endpoint.priority.map(|number| format!("priority {number}")));
@@ -280,6 +281,6 @@ fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
         .iter()
         .map(|text| node("reason", text.clone()));
     node("endpoint", details.join(", "))
-        .with(reason)
-        .with(upstream_request)
+        .with_children(reason)
+        .with_children(upstream_request)
 }

@@ -42,7 +42,7 @@ pub(in crate::commands) fn roll_out(
     let response = send(&api, merged, &body, prune)?;
     for rollout in &response.rollouts {
         if !response.started.contains(&rollout.id) {
-            note_other_settings(rollout, &body);
+            warn_of_ignored_settings(rollout, &body);
         }
     }
     let show = || ignore_closed_output(show(&response, output, settings.watch));
@@ -85,7 +85,7 @@ fn send(api: &Api, merged: &MergedBundle, body: &Value, prune: bool) -> Result<R
 
 /// Warns that a rollout already in progress keeps its original settings. `notify` is write-only, so
 /// the gateway compares it instead.
-fn note_other_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
+fn warn_of_ignored_settings(rollout: &WithRawJson<Rollout>, body: &Value) {
     let differs = |name: &&str| match (&body[*name], &rollout.json[*name]) {
         (Value::Null, _) => false,
         (Value::Object(requested), effective) => requested
@@ -121,7 +121,7 @@ fn show(response: &Response, output: &Output, watch: bool) -> std::io::Result<()
     let rollouts = &response.rollouts;
     match output.form {
         _ if output.quiet => Ok(()),
-        OutputFormat::Table => print(&summary(response, watch)),
+        OutputFormat::Table => print(&format_summary(response, watch)),
         _ if rollouts.is_empty() && watch => print(&format_record(&response.json, output.form)),
         _ if rollouts.is_empty() => output.show(&response.json, |_| String::new()),
         _ if watch => Ok(()),
@@ -132,7 +132,7 @@ fn show(response: &Response, output: &Output, watch: bool) -> std::io::Result<()
     }
 }
 
-fn summary(response: &Response, watch: bool) -> String {
+fn format_summary(response: &Response, watch: bool) -> String {
     let colors = Colors::for_stdout();
     let revision = response.applied.revision;
     let mut text = changes::list(&response.applied.changes, colors);

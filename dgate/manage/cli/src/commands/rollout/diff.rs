@@ -33,13 +33,13 @@ impl Diff {
                 "node {node} did not respond, so its requests are missing"
             ));
         }
-        Ok(client.output.show(&diff, as_message(text))?)
+        Ok(client.output.show(&diff, as_message(format_diff))?)
     }
 }
 
 /// Formats a paragraph for each route, and one for the requests that were not shadowed.
-fn text(diff: &RolloutDiff) -> String {
-    let mut parts: Vec<_> = diff.routes.iter().map(route).collect();
+fn format_diff(diff: &RolloutDiff) -> String {
+    let mut parts: Vec<_> = diff.routes.iter().map(format_route).collect();
     if parts.is_empty() {
         parts.push(format!("rollout {}: no responses were compared\n", diff.id));
     }
@@ -55,7 +55,7 @@ fn text(diff: &RolloutDiff) -> String {
     parts.join("\n")
 }
 
-fn route(route: &RouteDifferences) -> String {
+fn format_route(route: &RouteDifferences) -> String {
     let mut rows = Vec::new();
     for item in &route.statuses {
         let description = format!("status {} -> {}", item.live, item.candidate);

@@ -28,10 +28,10 @@ pub(super) fn follow(
 ) -> Result<ExitCode, Failure> {
     let mut screen = Screen::new(output);
     if screen.has_panel {
-        until_ended(api, &mut rollouts, &mut screen)?;
+        poll_until_ended(api, &mut rollouts, &mut screen)?;
     } else {
         progress::during("rollout watch", "", || {
-            until_ended(api, &mut rollouts, &mut screen)
+            poll_until_ended(api, &mut rollouts, &mut screen)
         })?;
     }
     let mut code = ExitCode::SUCCESS;
@@ -44,7 +44,7 @@ pub(super) fn follow(
     Ok(code)
 }
 
-fn until_ended(
+fn poll_until_ended(
     api: &Api,
     rollouts: &mut [WithRawJson<Rollout>],
     screen: &mut Screen<'_>,
@@ -90,6 +90,7 @@ fn poll(api: &Api, id: &str, screen: &mut Screen<'_>) -> Result<WithRawJson<Roll
     }
 }
 
+/// Prints state changes, and redraws the statistics panel below them.
 struct Screen<'a> {
     output: &'a Output,
     has_panel: bool,
@@ -104,7 +105,7 @@ struct Screen<'a> {
 struct PrintedState {
     headline: String,
     /// The wait conditions reported since `headline` was printed, so that each appears only once.
-    codes: Vec<String>,
+    reported_wait_codes: Vec<String>,
 }
 
 impl PrintedState {
@@ -116,14 +117,14 @@ impl PrintedState {
         if headline != self.headline {
             lines += &headline;
             self.headline = headline;
-            self.codes.clear();
+            self.reported_wait_codes.clear();
         }
         if let Some(WaitingFor { code, detail }) = view::waiting_for(rollout)
             && !has_panel
-            && !self.codes.contains(&code)
+            && !self.reported_wait_codes.contains(&code)
         {
             lines += &format!("rollout {} waits for {detail}\n", rollout.id);
-            self.codes.push(code);
+            self.reported_wait_codes.push(code);
         }
         lines
     }

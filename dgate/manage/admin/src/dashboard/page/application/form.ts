@@ -1,15 +1,15 @@
 // The "Add an application" form. It asks for a host and an upstream, previews the changes, and applies them as one
 // revision.
 
-import { defaultNamespace, get, list, mayWrite, request } from "../api.ts";
-import { type Child, fill, h } from "../dom.ts";
+import { defaultNamespace, fetchAllPages, get, mayWrite, request } from "../api.ts";
+import { type Child, h, setChildren } from "../dom.ts";
 import type { Status } from "../overview/status.ts";
-import { differences } from "../revisions/changes.ts";
+import { renderDiffs } from "../revisions/changes.ts";
 import type { View } from "../router.ts";
 import { showNewWarnings, type Warning } from "../state/access.ts";
-import { dialog, field, heading, problem, prose, select, sentence } from "../ui.ts";
-import { type Field, FieldError, type FormValues, type Plan, plan } from "./plan.ts";
-import { result } from "./result.ts";
+import { dialog, errorNotice, field, heading, select, sentence, withInlineCode } from "../ui.ts";
+import { type Field, FieldError, type FormValues, type Plan, planApplication } from "./plan.ts";
+import { renderConfirmation } from "./result.ts";
 
 export const TITLE = "Add an application";
 
@@ -27,7 +27,7 @@ function formField(name: Field, label: string, hint: string, control: HTMLElemen
   const element = field(label, control);
   element.append(
     h("p", { id: `${control.id}-error`, class: "bad" }),
-    h("p", { id: `${control.id}-hint`, class: "muted" }, prose(hint)),
+    h("p", { id: `${control.id}-hint`, class: "muted" }, withInlineCode(hint)),
   );
   return element;
 }
@@ -69,7 +69,12 @@ function httpsField({ listeners, automatic_certificates: hasAcme }: Status): HTM
   const id = "application-https-hint";
   const state = { checked: hasTls && hasAcme, disabled: !hasTls };
   const box = h("input", { type: "checkbox", name: "https", "aria-describedby": id, ...state });
-  return h("div", { class: "whole" }, h("label", {}, box, " HTTPS"), h("p", { id, class: "muted" }, prose(hint)));
+  return h(
+    "div",
+    { class: "whole" },
+    h("label", {}, box, " HTTPS"),
+    h("p", { id, class: "muted" }, withInlineCode(hint)),
+  );
 }
 
 function readForm(form: HTMLFormElement): FormValues {
@@ -97,7 +102,7 @@ async function review({ host, bundle, changes, revision, warnings }: Plan): Prom
   const credentialNote = hasCredential && h("p", { class: "muted" }, "The diff does not show the new credential.");
   await dialog({
     title: `Add ${host}`,
-    body: [notices, credentialNote, differences(changes)],
+    body: [notices, credentialNote, renderDiffs(changes)],
     confirm: "Add",
     wide: true,
     action,
@@ -110,7 +115,7 @@ async function review({ host, bundle, changes, revision, warnings }: Plan): Prom
  * contain credentials.
  */
 export async function application(status: Status, signal: AbortSignal): Promise<HTMLElement> {
-  const all = await list<{ name: string }>("namespace", {}, signal);
+  const all = await fetchAllPages<{ name: string }>("namespace", {}, signal);
   const namespaces = all.map(({ name }) => name).filter((name) => mayWrite("route", name));
   const listeners = status.listeners.filter(({ role }) => role === "proxy");
   const failure = h("div", { class: "whole" });
@@ -120,7 +125,7 @@ export async function application(status: Status, signal: AbortSignal): Promise<
   function report(error: unknown): void {
     const control = error instanceof FieldError && form.querySelector<HTMLElement>(`[name=${error.field}]`);
     if (!control) {
-      fill(failure, problem(error));
+      setChildren(failure, errorNotice(error));
       return;
     }
     control.ariaInvalid = "true";
@@ -132,18 +137,18 @@ export async function application(status: Status, signal: AbortSignal): Promise<
     event.preventDefault();
     if (submit.ariaBusy) return;
     submit.ariaBusy = "true";
-    fill(failure);
+    setChildren(failure);
     for (const control of form.querySelectorAll("[aria-invalid]")) {
       control.ariaInvalid = null;
       control.nextElementSibling?.replaceChildren();
     }
     try {
       const values = readForm(form);
-      const planned = await plan(values, listeners);
+      const planned = await planApplication(values, listeners);
       signal.throwIfAborted();
       const revision = await review(planned);
       if (revision) {
-        const done = result(planned, values, revision, listeners, signal);
+        const done = renderConfirmation(planned, values, revision, listeners, signal);
         form.replaceWith(done);
         done.focus();
       }
@@ -153,7 +158,7 @@ export async function application(status: Status, signal: AbortSignal): Promise<
     submit.ariaBusy = null;
   }
 
-  const authSelect = select(AUTH_METHODS, "", (login) => fill(details, authFields(login)));
+  const authSelect = select(AUTH_METHODS, "", (login) => setChildren(details, authFields(login)));
   const limit = { type: "number", min: 1, required: false, placeholder: "No limit" };
   const optional = { required: false, placeholder: "The host" };
   const form: HTMLFormElement = h(
@@ -177,5 +182,5 @@ export async function showApplication({ root, signal, title }: View): Promise<vo
   if (!mayWrite("route")) throw new Error("your access to routes is read-only");
   const form = await application(await get<Status>("status", {}, signal), signal);
   title(TITLE);
-  fill(root, heading(TITLE), h("div", { class: "panel" }, form));
+  setChildren(root, heading(TITLE), h("div", { class: "panel" }, form));
 }

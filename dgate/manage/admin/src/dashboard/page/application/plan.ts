@@ -1,7 +1,7 @@
 // Converts the "Add an application" form values into a bundle that only creates new resources.
 
 import { ApiError, get, type Page, request, session } from "../api.ts";
-import { load } from "../editor/stored.ts";
+import { fetchResource } from "../editor/stored.ts";
 import type { Explanation } from "../explain/result.ts";
 import { type Listener, portOf } from "../overview/status.ts";
 import type { Change } from "../revisions/changes.ts";
@@ -92,7 +92,7 @@ async function explainUrl(url: string): Promise<Explanation | undefined> {
   }
 }
 
-function mayClaim(host: string, namespace: string): boolean {
+function mayCreateDomain(host: string, namespace: string): boolean {
   const covers = (pattern: string) => pattern === host || (pattern.startsWith("*.") && host.endsWith(pattern.slice(1)));
   return session.grants.some(
     ({ role, namespaces, hosts }) =>
@@ -113,7 +113,7 @@ async function planHostRouting(host: string, pattern: string, { namespace, https
   const warnings = route
     ? [`${route} currently receives requests for this host, and the application takes them over`]
     : [];
-  const isAllowed = mayClaim(pattern, namespace);
+  const isAllowed = mayCreateDomain(pattern, namespace);
   if (httpResult?.namespace !== namespace) {
     const owner = httpResult?.domain && `this host belongs to the namespace \`${httpResult.namespace}\``;
     if (owner && httpResult.domain?.pattern === pattern) throw new FieldError("host", owner);
@@ -139,16 +139,16 @@ async function planHostRouting(host: string, pattern: string, { namespace, https
 }
 
 /** Finds an unused secret name. Undo does not delete secrets, so an earlier attempt may have left one behind. */
-async function freeSecretName(namespace: string, name: string): Promise<string> {
+async function findUnusedSecretName(namespace: string, name: string): Promise<string> {
   for (let number = 1; ; number++) {
     // Truncate the name, so that the suffix fits within the 64-character limit.
     const candidate = `${name.slice(0, 54)}-oidc${number > 1 ? `-${number}` : ""}`;
-    if (!(await load("secret", `${namespace}/${candidate}`))) return candidate;
+    if (!(await fetchResource("secret", `${namespace}/${candidate}`))) return candidate;
   }
 }
 
 /** Finds a group name that no consumer uses, because every member of the group gains access. */
-async function freeGroupName(namespace: string, name: string): Promise<string> {
+async function findUnusedGroupName(namespace: string, name: string): Promise<string> {
   for (let number = 1; ; number++) {
     const candidate = `${name}-users${number > 1 ? `-${number}` : ""}`;
     const { items } = await get<Page<unknown>>("search", { kind: "consumer", namespace, q: candidate, limit: 1 });
@@ -166,13 +166,13 @@ async function planAuthentication(values: FormValues, name: string, key?: string
   const { namespace, username, password, issuer, client_id } = values;
   if (!values.login) return [[], {}];
   if (values.login === "oidc") {
-    const secret = await freeSecretName(namespace, name);
+    const secret = await findUnusedSecretName(namespace, name);
     const emails = values.emails.match(/[^\s,]+/g) ?? undefined;
     const config = { issuer, client_id, client_secret: `\${secret:${secret}}`, emails };
     return [[{ name: "oidc", config }], { secrets: [{ name: secret, namespace, data: values.client_secret }] }];
   }
   // `acl` keeps other consumers out of this route, and `routes` keeps this consumer out of all other routes.
-  const groups = [await freeGroupName(namespace, name)];
+  const groups = [await findUnusedGroupName(namespace, name)];
   const credentials = [key ? { key } : { basic: { username, password } }];
   const plugins = [{ name: values.login }, { name: "acl", config: { allow: groups } }];
   return [plugins, { consumers: [{ name, namespace, groups, routes: [name], credentials }] }];
@@ -188,7 +188,8 @@ async function dryRun(bundle: Plan["bundle"]): Promise<DryRun> {
   }
 }
 
-export async function plan(values: FormValues, listeners: Listener[]): Promise<Plan> {
+/** Builds the bundle and validates it with a dry run. Throws a `FieldError` for invalid input. */
+export async function planApplication(values: FormValues, listeners: Listener[]): Promise<Plan> {
   const { namespace } = values;
   const host = parseHost(values.host, listeners);
   const pattern = host.replace(/[[\]]/g, "");

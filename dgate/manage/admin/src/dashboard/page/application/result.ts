@@ -7,7 +7,7 @@ import { type Listener, portOf } from "../overview/status.ts";
 import { href } from "../router.ts";
 import { certificatePanel } from "../state/certificates.ts";
 import { newKey } from "../state/credentials.ts";
-import { command, prose, shellQuote } from "../ui.ts";
+import { copyableCommand, shellQuote, withInlineCode } from "../ui.ts";
 import type { FormValues, Plan } from "./plan.ts";
 
 function originOf({ host, isSecure }: Plan, listener?: Listener): string {
@@ -16,7 +16,12 @@ function originOf({ host, isSecure }: Plan, listener?: Listener): string {
 }
 
 /** Builds a command that connects directly to the listener, because the host may not have a DNS record yet. */
-function curl(origin: string, { isSecure, key }: Plan, { login, username }: FormValues, address: string): string {
+function curlCommand(
+  origin: string,
+  { isSecure, key }: Plan,
+  { login, username }: FormValues,
+  address: string,
+): string {
   const local = address.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:");
   const words = [
     isSecure ? "curl -igk" : "curl -ig",
@@ -29,14 +34,22 @@ function curl(origin: string, { isSecure, key }: Plan, { login, username }: Form
   return words.filter(Boolean).join(" ");
 }
 
-export function result(plan: Plan, values: FormValues, revision: number, all: Listener[], signal: AbortSignal) {
+export function renderConfirmation(
+  plan: Plan,
+  values: FormValues,
+  revision: number,
+  listeners: Listener[],
+  signal: AbortSignal,
+) {
   const { host, name, key } = plan;
   const { namespace, login } = values;
-  const listener = all.find(({ tls }) => tls === plan.isSecure) ?? all[0];
+  const listener = listeners.find(({ tls }) => tls === plan.isSecure) ?? listeners[0];
   // Use the listener's actual scheme, because the gateway may have no plain HTTP listener.
-  const served = { ...plan, isSecure: listener?.tls ?? false };
-  const origin = originOf(served, listener);
-  const unverified = served.isSecure ? " It works once the host has a certificate, which `-k` does not verify." : "";
+  const effectivePlan = { ...plan, isSecure: listener?.tls ?? false };
+  const origin = originOf(effectivePlan, listener);
+  const unverified = effectivePlan.isSecure
+    ? " It works once the host has a certificate, which `-k` does not verify."
+    : "";
   return h(
     "div",
     { class: "stack", tabindex: -1, role: "group", "aria-label": `Added ${host}` },
@@ -50,11 +63,14 @@ export function result(plan: Plan, values: FormValues, revision: number, all: Li
       ".",
     ),
     key && newKey(key),
-    login === "oidc" && [h("p", {}, "Register this redirect URI at the provider:"), command(`${origin}/oidc/callback`)],
-    listener && [
-      h("p", {}, prose(`Try it on the machine of the gateway. This command needs no DNS entry.${unverified}`)),
-      command(curl(origin, served, values, listener.address)),
+    login === "oidc" && [
+      h("p", {}, "Register this redirect URI at the provider:"),
+      copyableCommand(`${origin}/oidc/callback`),
     ],
-    served.isSecure && certificatePanel(`${namespace}/${name}`, [host.replace(/[[\]]/g, "")], signal),
+    listener && [
+      h("p", {}, withInlineCode(`Try it on the machine of the gateway. This command needs no DNS entry.${unverified}`)),
+      copyableCommand(curlCommand(origin, effectivePlan, values, listener.address)),
+    ],
+    effectivePlan.isSecure && certificatePanel(`${namespace}/${name}`, [host.replace(/[[\]]/g, "")], signal),
   );
 }

@@ -1,11 +1,12 @@
 // A code editor made of a transparent `textarea` over a syntax-highlighted copy of its text. This preserves the
 // browser's native selection, undo, input methods and screen reader support.
 
-import { fill, h } from "../dom.ts";
-import { prose } from "../ui.ts";
-import { coloured, type Language, tokenize } from "./highlight.ts";
+import { h, setChildren } from "../dom.ts";
+import { withInlineCode } from "../ui.ts";
+import { type Language, renderTokens, tokenize } from "./highlight.ts";
 
-export interface Mark {
+/** An error or warning, with an optional 1-based position. */
+export interface Diagnostic {
   tone: "bad" | "warn";
   text: string;
   line?: number;
@@ -24,18 +25,18 @@ const MAX_HIGHLIGHT_LENGTH = 100_000;
 /** The line height in pixels. It must match editor.css. */
 const LINE_HEIGHT = 20;
 
-let editors = 0;
+let editorCount = 0;
 
 export class Editor {
   readonly element: HTMLElement;
   readonly input: HTMLTextAreaElement;
   readonly #options: Options;
-  readonly #numbers = h("pre", { class: "numbers", "aria-hidden": "true" });
-  readonly #copy = h("pre", { class: "copy", "aria-hidden": "true" });
-  readonly #bands = h("div", { class: "bands", "aria-hidden": "true" });
-  readonly #list = h("ul", { class: "marks" });
-  readonly #cursor = h("span");
-  readonly #frame: HTMLElement;
+  readonly #lineNumbers = h("pre", { class: "numbers", "aria-hidden": "true" });
+  readonly #highlightedText = h("pre", { class: "copy", "aria-hidden": "true" });
+  readonly #lineHighlights = h("div", { class: "bands", "aria-hidden": "true" });
+  readonly #diagnosticList = h("ul", { class: "marks" });
+  readonly #cursorPosition = h("span");
+  readonly #scrollContainer: HTMLElement;
   /**
    * The serialized tokens of each rendered line, used to detect changed lines. Entries are empty if highlighting is
    * off.
@@ -46,7 +47,7 @@ export class Editor {
 
   constructor(options: Options) {
     this.#options = options;
-    const hint = h("span", { id: `editor-${++editors}` }, !options.readOnly && "Esc, then Tab leaves the editor");
+    const hint = h("span", { id: `editor-${++editorCount}` }, !options.readOnly && "Esc, then Tab leaves the editor");
     this.input = h("textarea", {
       "aria-label": options.label,
       "aria-describedby": hint.id,
@@ -66,10 +67,16 @@ export class Editor {
       onblur: () => (this.#tabIndents = false),
       onselectionchange: () => this.#updateCursor(),
     });
-    const sheet = h("div", { class: "sheet" }, this.#bands, this.#copy, this.input);
-    this.#frame = h("div", { class: "frame" }, h("div", {}, this.#numbers, sheet));
-    const marks = h("div", { role: "status" }, this.#list);
-    this.element = h("div", { class: "editor" }, this.#frame, marks, h("footer", {}, hint, this.#cursor));
+    const layers = h("div", { class: "sheet" }, this.#lineHighlights, this.#highlightedText, this.input);
+    this.#scrollContainer = h("div", { class: "frame" }, h("div", {}, this.#lineNumbers, layers));
+    const diagnostics = h("div", { role: "status" }, this.#diagnosticList);
+    this.element = h(
+      "div",
+      { class: "editor" },
+      this.#scrollContainer,
+      diagnostics,
+      h("footer", {}, hint, this.#cursorPosition),
+    );
   }
 
   set text(text: string) {
@@ -80,12 +87,12 @@ export class Editor {
   }
 
   /** Shows errors and warnings at their lines, and in a list below the text. */
-  mark(marks: Mark[]): void {
+  mark(diagnostics: Diagnostic[]): void {
     const lines = this.input.value.split("\n");
-    const firstMarkPerLine = marks.filter(
-      (mark, at) => mark.line && marks.findIndex(({ line }) => line === mark.line) === at,
+    const firstPerLine = diagnostics.filter(
+      (mark, at) => mark.line && diagnostics.findIndex(({ line }) => line === mark.line) === at,
     );
-    const band = ({ tone, text, line = 1, column = 1 }: Mark) => {
+    const renderLineHighlight = ({ tone, text, line = 1, column = 1 }: Diagnostic) => {
       const row = Math.min(line, lines.length) - 1;
       const letters = [...(lines[row] ?? "").slice(0, 1000)];
       const [, word, rest] = /^([\w$]+|.?)(.*)/s.exec(letters.slice(column - 1).join("")) ?? [];
@@ -94,18 +101,18 @@ export class Editor {
       element.style.top = `${row * LINE_HEIGHT}px`;
       return element;
     };
-    fill(this.#bands, firstMarkPerLine.map(band));
-    const item = ({ tone, text, line, column }: Mark) =>
+    setChildren(this.#lineHighlights, firstPerLine.map(renderLineHighlight));
+    const item = ({ tone, text, line, column }: Diagnostic) =>
       h(
         "li",
         { class: tone },
         line && h("button", { type: "button", onclick: () => this.goTo(line, column) }, `Line ${line}`),
-        h("span", {}, h("span", { class: "unseen" }, tone === "bad" ? "Error: " : "Warning: "), prose(text)),
+        h("span", {}, h("span", { class: "unseen" }, tone === "bad" ? "Error: " : "Warning: "), withInlineCode(text)),
       );
-    const list = h("ul", {}, marks.map(item));
+    const list = h("ul", {}, diagnostics.map(item));
     // Update the live region only if it changed, because a screen reader announces every update.
-    if (list.textContent !== this.#list.textContent) fill(this.#list, [...list.children]);
-    this.input.ariaInvalid = marks.some(({ tone }) => tone === "bad") ? "true" : null;
+    if (list.textContent !== this.#diagnosticList.textContent) setChildren(this.#diagnosticList, [...list.children]);
+    this.input.ariaInvalid = diagnostics.some(({ tone }) => tone === "bad") ? "true" : null;
   }
 
   goTo(line: number, column = 1): void {
@@ -115,20 +122,21 @@ export class Editor {
     const offset = [...lines, left].join("\n").length;
     this.input.setSelectionRange(offset, offset);
     this.input.focus({ preventScroll: true });
-    this.#frame.scrollTop = lines.length * LINE_HEIGHT - this.#frame.clientHeight / 2;
-    this.#frame.scrollIntoView({ block: "nearest" });
+    this.#scrollContainer.scrollTop = lines.length * LINE_HEIGHT - this.#scrollContainer.clientHeight / 2;
+    this.#scrollContainer.scrollIntoView({ block: "nearest" });
   }
 
+  /** Updates the highlighted copy, replacing only the lines between the unchanged prefix and suffix. */
   #draw(): void {
     const text = this.input.value;
     const count = text.split("\n").length;
     if (count !== this.#renderedLines.length)
-      fill(this.#numbers, Array.from({ length: count }, (_, at) => at + 1).join("\n"));
+      setChildren(this.#lineNumbers, Array.from({ length: count }, (_, at) => at + 1).join("\n"));
     if (text.length > MAX_HIGHLIGHT_LENGTH) {
-      fill(this.#copy, h("div", {}, `${text}\n`));
+      setChildren(this.#highlightedText, h("div", {}, `${text}\n`));
       this.#renderedLines = Array(count).fill("");
     } else {
-      if (this.#renderedLines[0] === "") fill(this.#copy);
+      if (this.#renderedLines[0] === "") setChildren(this.#highlightedText);
       const old = this.#renderedLines[0] === "" ? [] : this.#renderedLines;
       const lines = tokenize(text, this.#options.language);
       const fresh = lines.map((tokens) => JSON.stringify(tokens));
@@ -137,22 +145,24 @@ export class Editor {
       let end = 0;
       while (start < shorter && old[start] === fresh[start]) start++;
       while (end < shorter - start && old.at(-1 - end) === fresh.at(-1 - end)) end++;
-      for (let staleRows = old.length - start - end; staleRows > 0; staleRows--) this.#copy.children[start]?.remove();
+      for (let staleRows = old.length - start - end; staleRows > 0; staleRows--)
+        this.#highlightedText.children[start]?.remove();
       const rows = document.createDocumentFragment();
-      for (const tokens of lines.slice(start, count - end)) rows.append(h("div", {}, coloured(tokens)));
-      this.#copy.insertBefore(rows, this.#copy.children[start] ?? null);
+      for (const tokens of lines.slice(start, count - end)) rows.append(h("div", {}, renderTokens(tokens)));
+      this.#highlightedText.insertBefore(rows, this.#highlightedText.children[start] ?? null);
       this.#renderedLines = fresh;
     }
     // The browser scrolled the textarea before the highlighted copy grew, so transfer that offset to the frame.
-    this.#frame.scrollBy(this.input.scrollLeft, this.input.scrollTop);
+    this.#scrollContainer.scrollBy(this.input.scrollLeft, this.input.scrollTop);
     this.input.scrollTo(0, 0);
   }
 
   #updateCursor(): void {
     const before = this.input.value.slice(0, this.input.selectionStart).split("\n");
-    fill(this.#cursor, `Ln ${before.length}, Col ${(before.at(-1)?.length ?? 0) + 1}`);
+    setChildren(this.#cursorPosition, `Ln ${before.length}, Col ${(before.at(-1)?.length ?? 0) + 1}`);
   }
 
+  /** Handles automatic indentation on Enter and `}`, and indents or outdents on Tab. */
   #onKeyDown(event: KeyboardEvent): void {
     if (event.key === "Escape") this.#tabIndents = false;
     if (this.#options.readOnly || event.isComposing || event.ctrlKey || event.metaKey || event.altKey) return;

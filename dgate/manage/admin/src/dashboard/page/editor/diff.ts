@@ -2,7 +2,8 @@
 
 import { type Child, h } from "../dom.ts";
 
-export interface Line {
+/** One line of a diff. `before` and `after` are its line numbers in the old and new text. */
+export interface DiffLine {
   kind: " " | "+" | "-";
   text: string;
   before?: number;
@@ -15,7 +16,7 @@ const CONTEXT_LINES = 3;
 /** The number of rows rendered per batch. */
 const ROWS_PER_BATCH = 1000;
 
-const split = (text: string) => (text ? text.replace(/\n$/, "").split("\n") : []);
+const splitLines = (text: string) => (text ? text.replace(/\n$/, "").split("\n") : []);
 
 /**
  * Matches an inline source map. The character set is strict, because other characters could end the comment and hide
@@ -28,20 +29,20 @@ export const withoutSourceMap = (source: string) => source.replace(SOURCE_MAP, "
 
 export const onlyMapDiffers = () => h("p", { class: "muted" }, "Only the source map differs.");
 
-export function diffLines(before: string, after: string): Line[] {
-  return compare(split(before), split(after));
+export function diffLines(before: string, after: string): DiffLine[] {
+  return diffLineArrays(splitLines(before), splitLines(after));
 }
 
-function compare(a: string[], b: string[]): Line[] {
+function diffLineArrays(a: string[], b: string[]): DiffLine[] {
   let start = 0;
   let end = 0;
   const shorter = Math.min(a.length, b.length);
   while (start < shorter && a[start] === b[start]) start++;
   while (end < shorter - start && a.at(-1 - end) === b.at(-1 - end)) end++;
-  const middle = edits(a.slice(start, a.length - end), b.slice(start, b.length - end));
+  const middle = editScript(a.slice(start, a.length - end), b.slice(start, b.length - end));
   let x = 0;
   let y = 0;
-  return Array.from(" ".repeat(start) + middle + " ".repeat(end), (kind): Line => {
+  return Array.from(" ".repeat(start) + middle + " ".repeat(end), (kind): DiffLine => {
     if (kind === "+") return { kind, text: b[y] ?? "", after: ++y };
     if (kind === "-") return { kind, text: a[x] ?? "", before: ++x };
     return { kind: " ", text: a[x] ?? "", before: ++x, after: ++y };
@@ -52,36 +53,37 @@ function compare(a: string[], b: string[]): Line[] {
  * Computes an edit script with the Myers algorithm, as one space, `+` or `-` per line. `paths` holds the furthest point
  * on each diagonal.
  */
-function edits(a: string[], b: string[]): string {
-  let paths: { x: number; kinds: string }[] = [];
+function editScript(a: string[], b: string[]): string {
+  let paths: { x: number; script: string }[] = [];
   for (let count = 0; count <= MAX_EDITS; count++) {
     const next: typeof paths = [];
     for (let at = 0; at <= count; at++) {
       const left = paths[at - 1];
       const above = paths[at];
       let x = 0;
-      let kinds = "";
-      if (above && (!left || left.x < above.x)) [x, kinds] = [above.x, `${above.kinds}+`];
-      else if (left) [x, kinds] = [left.x + 1, `${left.kinds}-`];
+      let script = "";
+      if (above && (!left || left.x < above.x)) [x, script] = [above.x, `${above.script}+`];
+      else if (left) [x, script] = [left.x + 1, `${left.script}-`];
       const from = x;
       const diagonal = 2 * at - count;
       while (x < a.length && a[x] === b[x - diagonal]) x++;
-      kinds += " ".repeat(x - from);
-      if (x === a.length && x - diagonal === b.length) return kinds;
-      next.push({ x, kinds });
+      script += " ".repeat(x - from);
+      if (x === a.length && x - diagonal === b.length) return script;
+      next.push({ x, script });
     }
     paths = next;
   }
   return "-".repeat(a.length) + "+".repeat(b.length);
 }
 
+/** Renders a unified diff, collapsing long runs of unchanged lines. */
 export function diffView(before: string, after: string, label: string): HTMLElement {
   const all = diffLines(before, after);
-  const changes = (line: Line) => line.kind !== " ";
-  if (!all.some(changes)) {
+  const isChanged = (line: DiffLine) => line.kind !== " ";
+  if (!all.some(isChanged)) {
     return h("p", { class: "muted" }, before === after ? "No difference." : "Only the last line break differs.");
   }
-  const row = ({ kind, text, before, after }: Line) =>
+  const renderRow = ({ kind, text, before, after }: DiffLine) =>
     h(
       "div",
       { class: kind === "+" ? "added" : kind === "-" && "removed" },
@@ -90,18 +92,18 @@ export function diffView(before: string, after: string, label: string): HTMLElem
       h("span", {}, kind),
       h(kind === "+" ? "ins" : kind === "-" ? "del" : "code", {}, text),
     );
-  const rows = (lines: Line[], visibleCount: number, adjective: string): Child => {
+  const renderRows = (lines: DiffLine[], visibleCount: number, adjective: string): Child => {
     const rest = lines.slice(visibleCount);
     const onclick = () => {
       view.focus();
-      more.replaceWith(...h("div", {}, rows(rest, ROWS_PER_BATCH, adjective)).childNodes);
+      more.replaceWith(...h("div", {}, renderRows(rest, ROWS_PER_BATCH, adjective)).childNodes);
     };
     const more = h("button", { type: "button", onclick }, `Show ${rest.length} ${adjective} lines`);
-    return [lines.slice(0, visibleCount).map(row), rest.length > 0 && more];
+    return [lines.slice(0, visibleCount).map(renderRow), rest.length > 0 && more];
   };
-  const runs: { isNearChange: boolean; lines: Line[] }[] = [];
+  const runs: { isNearChange: boolean; lines: DiffLine[] }[] = [];
   for (const [at, line] of all.entries()) {
-    const isNearChange = all.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1).some(changes);
+    const isNearChange = all.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1).some(isChanged);
     if (runs.at(-1)?.isNearChange !== isNearChange) runs.push({ isNearChange, lines: [] });
     runs.at(-1)?.lines.push(line);
   }
@@ -109,7 +111,7 @@ export function diffView(before: string, after: string, label: string): HTMLElem
     "div",
     { class: "diff", role: "group", "aria-label": label, tabindex: -1 },
     runs.map(({ isNearChange, lines }) =>
-      isNearChange || lines.length < 4 ? rows(lines, ROWS_PER_BATCH, "more") : rows(lines, 0, "unchanged"),
+      isNearChange || lines.length < 4 ? renderRows(lines, ROWS_PER_BATCH, "more") : renderRows(lines, 0, "unchanged"),
     ),
   );
   return view;
@@ -122,10 +124,10 @@ interface Hunk {
   lines: string[];
 }
 
-function hunks(base: string[], edited: string): Hunk[] {
+function findHunks(base: string[], edited: string): Hunk[] {
   const found: Hunk[] = [];
   let at = 0;
-  for (const { kind, text } of compare(base, edited.split("\n"))) {
+  for (const { kind, text } of diffLineArrays(base, edited.split("\n"))) {
     if (kind !== " " && found.at(-1)?.to !== at) found.push({ from: at, to: at, lines: [] });
     if (kind !== "+") at++;
     const last = found.at(-1);
@@ -139,9 +141,9 @@ function hunks(base: string[], edited: string): Hunk[] {
 /** Performs a three-way merge. `mine` wins conflicts, and `conflicts` counts the discarded hunks from `theirs`. */
 export function merge(base: string, mine: string, theirs: string): { text: string; conflicts: number } {
   const lines = base.split("\n");
-  const myHunks = hunks(lines, mine);
+  const myHunks = findHunks(lines, mine);
   const same = (a: Hunk, b: Hunk) => JSON.stringify(a) === JSON.stringify(b);
-  const theirHunks = hunks(lines, theirs).filter((a) => !myHunks.some((b) => same(a, b)));
+  const theirHunks = findHunks(lines, theirs).filter((a) => !myHunks.some((b) => same(a, b)));
   const compatible = theirHunks.filter((a) => !myHunks.some((b) => a.from < b.to && b.from < a.to));
   const parts: string[][] = [];
   let at = 0;

@@ -2,20 +2,21 @@
 // validates it as the user types.
 
 import { ApiError, mayWrite, path, request } from "../api.ts";
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import type { View } from "../router.ts";
 import { badge } from "../ui.ts";
-import type { Mark } from "./code.ts";
-import { draftName, loadFromSession, type Resource, type Stored, saveToSession } from "./stored.ts";
+import type { Diagnostic } from "./code.ts";
+import { draftStorageKey, loadFromSession, type Resource, type Stored, saveToSession } from "./stored.ts";
 
 /** A draft's named text buffers, such as a module's source and settings. */
-export type Parts = Record<string, string>;
+export type Buffers = Record<string, string>;
 
 export interface Position {
   line: number;
   column: number;
 }
 
+/** A validation error or warning. `position` is in the YAML, and `source_position` is in a module's source. */
 export interface Finding {
   pointer: string;
   detail: string;
@@ -45,44 +46,47 @@ export interface DraftTarget {
   /** Absent for a new resource, which starts with `template`. */
   key?: string;
   stored?: Stored;
-  template?: Parts;
+  template?: Buffers;
   /** Distinguishes drafts of new resources that use different templates. */
   templateName?: string;
   fromFile?: boolean;
-  partsOf(resource: Resource): Parts;
+  /** Converts a resource to the text buffers that the user edits. */
+  toBuffers(resource: Resource): Buffers;
   /** Builds the YAML request body. */
-  body(parts: Parts): string;
-  /** Whether the view has input that is not in the parts. */
+  body(parts: Buffers): string;
+  /** Whether the view has input that is not in the buffers. */
   hasExtraInput?(): boolean;
-  /** Whether the parts appear to contain a sensitive field, before the gateway has validated them. */
-  hasSensitive?(parts: Parts): boolean;
-  /** Whether the parts reflect all user input. If not, the view highlights what is missing. */
+  /** Whether the buffers appear to contain a sensitive field, before the gateway has validated them. */
+  hasSensitive?(parts: Buffers): boolean;
+  /** Whether the buffers reflect all user input. If not, the view highlights what is missing. */
   isComplete?(): boolean;
-  showParts(parts: Parts): void;
+  showBuffers(parts: Buffers): void;
   showChecked?(checked: CheckResult): void;
-  showFindings(findings: (Finding & Pick<Mark, "tone">)[]): void;
+  showFindings(findings: (Finding & Pick<Diagnostic, "tone">)[]): void;
   focusError(error: Finding): void;
 }
 
 /** The version that a draft is based on. It has no ETag if the resource did not exist. */
-interface Base {
-  parts: Parts;
+interface BaseVersion {
+  /** The contents of the text buffers. */
+  parts: Buffers;
   etag?: string;
 }
 
 /** The delay between the last keystroke and validation. */
 const DEBOUNCE_MS = 300;
 
-export const sameParts = (a: Parts, b: Parts) => Object.keys(a).every((name) => a[name] === b[name]);
+export const sameBuffers = (a: Buffers, b: Buffers) => Object.keys(a).every((name) => a[name] === b[name]);
 
 export class Draft {
   readonly subject: DraftTarget;
   readonly view: View;
   /** Shows whether the draft is unsaved and whether it is valid. */
   readonly status = h("span", { class: "row verdict", role: "status" });
-  base: Base;
-  parts: Parts;
-  readonly #name: string;
+  base: BaseVersion;
+  /** The contents of the text buffers. */
+  parts: Buffers;
+  readonly #storageKey: string;
   #isPersisted = true;
   /**
    * Whether the draft contains a credential or private key. It is then not persisted, because browsers write session
@@ -90,16 +94,16 @@ export class Draft {
    */
   #isSensitive = false;
   #timer = 0;
-  #checking?: AbortController;
+  #checkController?: AbortController;
   #resultBadge?: HTMLElement;
 
   constructor(view: View, subject: DraftTarget) {
     this.view = view;
     this.subject = subject;
-    this.#name = draftName(subject.kind, subject.key ?? subject.templateName);
+    this.#storageKey = draftStorageKey(subject.kind, subject.key ?? subject.templateName);
     const { stored, template = {} } = subject;
-    const saved = loadFromSession<{ base: Base; parts: Parts }>(this.#name);
-    this.base = saved?.base ?? { parts: stored ? subject.partsOf(stored.resource) : template, etag: stored?.etag };
+    const saved = loadFromSession<{ base: BaseVersion; parts: Buffers }>(this.#storageKey);
+    this.base = saved?.base ?? { parts: stored ? subject.toBuffers(stored.resource) : template, etag: stored?.etag };
     this.parts = saved?.parts ?? { ...this.base.parts };
     // Persisted drafts survive navigation, so prompt only if input would be lost.
     view.guard(() => (this.isChanged && !this.#isPersisted) || !!subject.hasExtraInput?.());
@@ -108,7 +112,7 @@ export class Draft {
   }
 
   get isChanged(): boolean {
-    return !sameParts(this.parts, this.base.parts) || !!this.subject.hasExtraInput?.();
+    return !sameBuffers(this.parts, this.base.parts) || !!this.subject.hasExtraInput?.();
   }
 
   /** Whether the draft must stay out of session storage. Its base is checked too, because both are stored together. */
@@ -116,30 +120,30 @@ export class Draft {
     return this.#isSensitive || [this.parts, this.base.parts].some((parts) => this.subject.hasSensitive?.(parts));
   }
 
-  /** Shows the parts, and checks them. */
+  /** Shows the buffers, and checks them. */
   start(): void {
-    this.subject.showParts(this.parts);
+    this.subject.showBuffers(this.parts);
     this.edit({}, 0);
   }
 
-  edit(parts: Parts, delay = DEBOUNCE_MS): void {
+  edit(parts: Buffers, delay = DEBOUNCE_MS): void {
     Object.assign(this.parts, parts);
     this.#persist();
-    this.#report(this.#resultBadge);
-    this.#checking?.abort();
+    this.#renderStatus(this.#resultBadge);
+    this.#checkController?.abort();
     this.#scheduleCheck(delay);
   }
 
   /** Discards the draft and stops validation. */
-  end(): void {
+  discard(): void {
     this.base = { parts: this.parts };
     this.subject.hasExtraInput = undefined;
     clearTimeout(this.#timer);
-    saveToSession(this.#name, undefined);
+    saveToSession(this.#storageKey, undefined);
   }
 
   /** Validates the draft and returns the result. If it is invalid, focuses the first error and returns `undefined`. */
-  async valid(): Promise<(CheckResult & { key: string; resource: Resource; body: string }) | undefined> {
+  async validate(): Promise<(CheckResult & { key: string; resource: Resource; body: string }) | undefined> {
     if (this.subject.isComplete?.() === false) return;
     clearTimeout(this.#timer);
     const body = this.subject.body(this.parts);
@@ -151,9 +155,9 @@ export class Draft {
 
   #persist(): void {
     const { isSensitive } = this;
-    const shouldPersist = !isSensitive && !sameParts(this.parts, this.base.parts);
+    const shouldPersist = !isSensitive && !sameBuffers(this.parts, this.base.parts);
     const edit = shouldPersist ? { base: this.base, parts: this.parts } : undefined;
-    this.#isPersisted = saveToSession(this.#name, edit) && !isSensitive;
+    this.#isPersisted = saveToSession(this.#storageKey, edit) && !isSensitive;
   }
 
   #scheduleCheck(delay: number): void {
@@ -177,7 +181,7 @@ export class Draft {
         const errors = [{ pointer: "", detail: error.message }];
         return { errors, warnings: [], key: null, resource: null, sensitive: null };
       }
-      this.#report(badge(`Not checked: ${error.status ? error.message : "no connection"}`, "warn"));
+      this.#renderStatus(badge(`Not checked: ${error.status ? error.message : "no connection"}`, "warn"));
       if (!error.status || error.status >= 500) this.#scheduleCheck(2000);
       throw error;
     }
@@ -186,9 +190,9 @@ export class Draft {
   async #check(): Promise<CheckResult> {
     const { subject } = this;
     // Abort the previous request, so that a stale response cannot annotate newer content.
-    this.#checking?.abort();
-    this.#checking = new AbortController();
-    const signal = AbortSignal.any([this.#checking.signal, this.view.signal]);
+    this.#checkController?.abort();
+    this.#checkController = new AbortController();
+    const signal = AbortSignal.any([this.#checkController.signal, this.view.signal]);
     const data = await this.#requestCheck(signal);
     signal.throwIfAborted();
     const isSensitive = data.resource ? !!data.sensitive && !subject.hasExtraInput?.() : this.#isSensitive;
@@ -208,7 +212,7 @@ export class Draft {
     const { length } = data.errors;
     const resultBadge = length ? badge(length === 1 ? "1 error" : `${length} errors`, "bad") : badge("Valid", "good");
     const allowsPublicAccess = data.warnings.some(({ code }) => code);
-    this.#report(
+    this.#renderStatus(
       allowsPublicAccess
         ? h("span", { class: "row" }, resultBadge, badge("Allows unauthenticated access", "warn"))
         : resultBadge,
@@ -216,9 +220,9 @@ export class Draft {
     return data;
   }
 
-  #report(resultBadge?: HTMLElement): void {
+  #renderStatus(resultBadge?: HTMLElement): void {
     this.#resultBadge = resultBadge;
     const text = `${this.isChanged ? "Unsaved" : ""}${resultBadge?.textContent ?? ""}`;
-    if (text !== this.status.textContent) fill(this.status, this.isChanged && badge("Unsaved"), resultBadge);
+    if (text !== this.status.textContent) setChildren(this.status, this.isChanged && badge("Unsaved"), resultBadge);
   }
 }

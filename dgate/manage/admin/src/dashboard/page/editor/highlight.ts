@@ -45,5 +45,5 @@ export function tokenize(text: string, language: Language): Token[][] {
   return lines;
 }
 
-export const coloured = (tokens: Token[]): Child =>
+export const renderTokens = (tokens: Token[]): Child =>
   tokens.map(([text, kind]) => (kind ? h("span", { class: `t-${kind}` }, text) : text));

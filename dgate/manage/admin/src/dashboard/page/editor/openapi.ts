@@ -4,7 +4,7 @@ type Fields = Record<string, unknown>;
 
 const METHODS = ["get", "put", "post", "delete", "options", "head", "patch", "trace", "query"];
 
-const fieldsOf = (value: unknown) => (typeof value === "object" && value ? value : {}) as Fields;
+const asObject = (value: unknown) => (typeof value === "object" && value ? value : {}) as Fields;
 
 /** FNV-1a. `crypto.subtle` is unavailable over plain HTTP. */
 function digest(text: string): string {
@@ -13,12 +13,12 @@ function digest(text: string): string {
   return (hash >>> 0).toString(16).padStart(8, "0");
 }
 
-function lookup(root: unknown, reference: string): unknown {
+function resolveReference(root: unknown, reference: string): unknown {
   const keys = reference.split("/").slice(1);
-  return keys.reduce((parent, key) => fieldsOf(parent)[key.replaceAll("~1", "/").replaceAll("~0", "~")], root);
+  return keys.reduce((parent, key) => asObject(parent)[key.replaceAll("~1", "/").replaceAll("~0", "~")], root);
 }
 
-function scan(value: unknown): { hash: string; references: string[] } {
+function hashAndFindReferences(value: unknown): { hash: string; references: string[] } {
   const references: string[] = [];
   const text = JSON.stringify(value ?? null, (key, child) => {
     if (key === "$ref" && typeof child === "string") references.push(child);
@@ -33,20 +33,20 @@ export function summarize(document: unknown): Record<string, string> {
   const summary: Record<string, string> = { "(whole document)": digest(text) };
   let root: Fields;
   try {
-    root = fieldsOf(JSON.parse(text));
+    root = asObject(JSON.parse(text));
   } catch {
     return summary;
   }
-  const targets = new Map<string, ReturnType<typeof scan>>();
-  for (const [path, pathItem] of Object.entries(fieldsOf(root.paths))) {
-    const { $ref } = fieldsOf(pathItem);
-    const item = fieldsOf(typeof $ref === "string" ? lookup(root, $ref) : pathItem);
+  const targets = new Map<string, ReturnType<typeof hashAndFindReferences>>();
+  for (const [path, pathItem] of Object.entries(asObject(root.paths))) {
+    const { $ref } = asObject(pathItem);
+    const item = asObject(typeof $ref === "string" ? resolveReference(root, $ref) : pathItem);
     for (const method of METHODS.filter((name) => name in item)) {
-      const operation = scan([item[method], item.parameters]);
+      const operation = hashAndFindReferences([item[method], item.parameters]);
       const hashes = [operation.hash];
       const references = new Set(operation.references);
       for (const reference of references) {
-        const target = targets.get(reference) ?? scan(lookup(root, reference));
+        const target = targets.get(reference) ?? hashAndFindReferences(resolveReference(root, reference));
         targets.set(reference, target);
         hashes.push(target.hash);
         for (const nestedReference of target.references) references.add(nestedReference);
@@ -59,10 +59,10 @@ export function summarize(document: unknown): Record<string, string> {
 
 /** A copy of a resource with summaries in place of its documents. */
 export function withSummaries<T extends object>(resource: T): T {
-  const { plugins } = fieldsOf(resource);
+  const { plugins } = asObject(resource);
   if (!Array.isArray(plugins)) return resource;
   const summarized = plugins.map((entry) => {
-    const config = fieldsOf(entry.config);
+    const config = asObject(entry.config);
     if (entry.name !== "openapi" || !config.document) return entry;
     return { ...entry, config: { ...config, document: summarize(config.document) } };
   });

@@ -3,19 +3,19 @@
 
 import { ApiError, request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { go, href, listHref, resourceHref } from "../router.ts";
+import { href, listHref, navigate, resourceHref } from "../router.ts";
 import { showNewWarnings, type Warning } from "../state/access.ts";
-import { button, dialog, field, prose, sentence, toast } from "../ui.ts";
+import { button, dialog, field, sentence, toast, withInlineCode } from "../ui.ts";
 import { diffView, merge, onlyMapDiffers, withoutSourceMap } from "./diff.ts";
-import { type Draft, type Parts, sameParts } from "./draft.ts";
+import { type Buffers, type Draft, sameBuffers } from "./draft.ts";
 import {
-  candidateName,
-  draftName,
+  candidateStorageKey,
+  draftStorageKey,
   FROM_FILE_NOTICE,
-  isRounded,
-  load,
-  pathOf,
+  fetchResource,
+  hasUnsafeInteger,
   type Resource,
+  resourcePath,
   type Stored,
   saveToSession,
 } from "./stored.ts";
@@ -28,7 +28,7 @@ const notice = (text: Child) => h("p", { class: "notice warn" }, text);
 
 const messageHeader = (text: string) => ({ "x-dgate-message": encodeURIComponent(text.trim()) });
 
-function differences(before: Parts, after: Parts, label: string): Child {
+function renderDiffs(before: Buffers, after: Buffers, label: string): Child {
   const names = Object.keys({ ...before, ...after });
   const changed = names.filter((name) => (before[name] ?? "") !== (after[name] ?? ""));
   return changed.map((name) => {
@@ -42,113 +42,116 @@ function differences(before: Parts, after: Parts, label: string): Child {
 }
 
 /** Creates the editor's action buttons, and binds Ctrl+S to Save. */
-export function actions(draft: Draft): Child {
+export function actionButtons(draft: Draft): Child {
   const { kind, key } = draft.subject;
-  const save = button("Save…", () => review(draft, false), "primary");
+  const save = button("Save…", () => reviewAndSubmit(draft, false), "primary");
   const onkeydown = (event: KeyboardEvent) => {
     if (event.key !== "s" || !(event.ctrlKey || event.metaKey)) return;
     event.preventDefault();
     if (!document.querySelector("dialog")) save.click();
   };
   addEventListener("keydown", onkeydown, { signal: draft.view.signal });
-  const rollsOut = key && ["module", "route", "service"].includes(kind);
+  const canRollOut = key && ["module", "route", "service"].includes(kind);
   return [
     draft.status,
     button(key && kind === "module" ? "Discard" : "Cancel", () => discard(draft)),
-    rollsOut && button("Roll out…", () => review(draft, true)),
+    canRollOut && button("Roll out…", () => reviewAndSubmit(draft, true)),
     save,
   ];
 }
 
 async function discard(draft: Draft): Promise<void> {
   const { kind, key, stored } = draft.subject;
-  const body = differences(draft.base.parts, draft.parts, "Changes");
+  const body = renderDiffs(draft.base.parts, draft.parts, "Changes");
   const question = { title: "Discard the changes?", body, confirm: "Discard", danger: true, wide: true };
   if (draft.isChanged && !(await dialog(question))) return;
-  draft.end();
-  go(key && stored ? resourceHref(kind, key) : listHref(kind));
+  draft.discard();
+  navigate(key && stored ? resourceHref(kind, key) : listHref(kind));
 }
 
-async function review(draft: Draft, rollsOut: boolean): Promise<void> {
-  const { kind, partsOf, fromFile } = draft.subject;
-  const checked = await draft.valid();
+/** Validates the draft and shows its diff. On confirmation, saves it or starts a rollout (a canary release). */
+async function reviewAndSubmit(draft: Draft, asRollout: boolean): Promise<void> {
+  const { kind, toBuffers, fromFile } = draft.subject;
+  const checked = await draft.validate();
   if (!checked) return;
   const { key, resource, sensitive, warnings } = checked;
-  const latest = await load(kind, key, draft.view.signal);
+  const latest = await fetchResource(kind, key, draft.view.signal);
   // Start over if the user typed during that request, because saving would discard the new input.
-  if (draft.subject.body(draft.parts) !== checked.body) return review(draft, rollsOut);
+  if (draft.subject.body(draft.parts) !== checked.body) return reviewAndSubmit(draft, asRollout);
   if (!draft.subject.key && latest) throw new Error(`${kind} \`${key}\` exists already: choose another name`);
-  const before = latest ? partsOf(latest.resource) : {};
-  const after = partsOf(resource);
-  if (latest && sameParts(before, after) && !sensitive) {
+  const before = latest ? toBuffers(latest.resource) : {};
+  const after = toBuffers(resource);
+  if (latest && sameBuffers(before, after) && !sensitive) {
     // This also happens when retrying a write after its response was lost.
-    draft.end();
+    draft.discard();
     toast("The gateway has this version already.");
-    return go(resourceHref(kind, key));
+    return navigate(resourceHref(kind, key));
   }
   // Compare contents, because revisions restart on a gateway without storage. Sensitive fields are hidden, so only the
   // ETag can reveal changes to them.
   const { base } = draft;
-  const isCurrent = latest ? sameParts(base.parts, before) && (!sensitive || base.etag === latest.etag) : !base.etag;
-  if (!isCurrent) return (await reconcile(draft, latest)) ? review(draft, rollsOut) : undefined;
-  if (rollsOut && sensitive) throw new Error(`the page cannot roll out \`${sensitive.slice(1)}\`: save it instead`);
-  if (rollsOut && isRounded(resource)) throw new Error("the browser would round a large integer: save it instead");
+  const isCurrent = latest ? sameBuffers(base.parts, before) && (!sensitive || base.etag === latest.etag) : !base.etag;
+  if (!isCurrent) return (await resolveConflict(draft, latest)) ? reviewAndSubmit(draft, asRollout) : undefined;
+  if (asRollout && sensitive) throw new Error(`the page cannot roll out \`${sensitive.slice(1)}\`: save it instead`);
+  if (asRollout && hasUnsafeInteger(resource))
+    throw new Error("the browser would round a large integer: save it instead");
 
   const message = h("input", { maxlength: 4096, placeholder: "Why this change?", autofocus: true });
-  const plan = rollsOut ? rolloutForm() : undefined;
+  const rolloutSettings = asRollout ? rolloutForm() : undefined;
   let target = resourceHref(kind, key);
   let hasConflict = false;
   const previewed = warnings.map(({ detail }) => detail);
   const save = async () => {
-    const condition: Parts = latest ? { "if-match": latest.etag } : { "if-none-match": "*" };
+    const condition: Buffers = latest ? { "if-match": latest.etag } : { "if-none-match": "*" };
     const headers = { ...condition, ...messageHeader(message.value) };
     try {
       const options = { body: checked.body, type: "application/yaml", headers };
-      showNewWarnings((await request<WriteResult>("PUT", pathOf(kind, key), options)).data.warnings, previewed);
+      showNewWarnings((await request<WriteResult>("PUT", resourcePath(kind, key), options)).data.warnings, previewed);
     } catch (error) {
       hasConflict = error instanceof ApiError && error.status === 412;
       if (!hasConflict) throw error;
     }
   };
-  const start = async () => {
+  const startRollout = async () => {
     // Rollouts do not support `If-Match`, so compare the ETag here.
-    hasConflict = (await load(kind, key))?.etag !== latest?.etag;
+    hasConflict = (await fetchResource(kind, key))?.etag !== latest?.etag;
     if (hasConflict) return;
     const changes = { [`${kind}s`]: [resource] };
-    const json = { ...plan?.read(), namespace: resource.namespace, message: message.value.trim(), changes };
+    const json = { ...rolloutSettings?.read(), namespace: resource.namespace, message: message.value.trim(), changes };
     const { data } = await request<WriteResult & { id: number; created_at: string }>("POST", "rollout", { json });
     const { id, created_at } = data;
     showNewWarnings(data.warnings, previewed);
     const edit = { base: draft.base, parts: draft.parts };
-    saveToSession(candidateName(kind, key), draft.isSensitive ? undefined : { created_at, edit });
+    saveToSession(candidateStorageKey(kind, key), draft.isSensitive ? undefined : { created_at, edit });
     target = href(["rollouts", id]);
   };
   const isConfirmed = await dialog({
-    title: `${rollsOut ? "Roll out" : latest ? "Save" : "Create"} ${kind} ${key}`,
+    title: `${asRollout ? "Roll out" : latest ? "Save" : "Create"} ${kind} ${key}`,
     body: [
-      differences(before, after, "Changes"),
-      sensitive && h("p", { class: "notice" }, prose(`This sets \`${sensitive.slice(1)}\`, which is never shown.`)),
+      renderDiffs(before, after, "Changes"),
+      sensitive &&
+        h("p", { class: "notice" }, withInlineCode(`This sets \`${sensitive.slice(1)}\`, which is never shown.`)),
       fromFile && notice(FROM_FILE_NOTICE),
       previewed.map((detail) => notice(sentence(detail))),
-      plan?.element,
+      rolloutSettings?.element,
       kind !== "document" && field("Message", message),
     ],
-    confirm: rollsOut ? "Start rollout" : latest ? "Save" : "Create",
+    confirm: asRollout ? "Start rollout" : latest ? "Save" : "Create",
     wide: true,
-    action: rollsOut ? start : save,
+    action: asRollout ? startRollout : save,
   });
-  if (hasConflict) return review(draft, rollsOut);
+  if (hasConflict) return reviewAndSubmit(draft, asRollout);
   if (!isConfirmed) return;
-  draft.end();
-  toast(rollsOut ? "The rollout has started." : `Saved ${kind} ${key}.`);
-  go(target);
+  draft.discard();
+  toast(asRollout ? "The rollout has started." : `Saved ${kind} ${key}.`);
+  navigate(target);
 }
 
 /** Shows a concurrent change, and rebases the draft onto it if the user confirms. */
-async function reconcile(draft: Draft, latest?: Stored): Promise<boolean> {
-  const { kind, key, partsOf } = draft.subject;
+async function resolveConflict(draft: Draft, latest?: Stored): Promise<boolean> {
+  const { kind, key, toBuffers } = draft.subject;
   const base = draft.base.parts;
-  const theirs = latest ? partsOf(latest.resource) : base;
+  const theirs = latest ? toBuffers(latest.resource) : base;
   const merged = Object.entries(draft.parts).map(([name, mine]) => ({
     name,
     ...merge(base[name] ?? "", mine, theirs[name] ?? ""),
@@ -162,9 +165,9 @@ async function reconcile(draft: Draft, latest?: Stored): Promise<boolean> {
     body: latest
       ? [
           h("p", {}, "Nothing was saved. These changes were made after you began:"),
-          sameParts(base, theirs)
+          sameBuffers(base, theirs)
             ? notice("Only a sensitive field may differ, and you set it too.")
-            : [differences(base, theirs, "Their changes"), outcome],
+            : [renderDiffs(base, theirs, "Their changes"), outcome],
         ]
       : h("p", {}, "Nothing was saved. You can create it again from your version."),
     confirm: latest ? "Merge and review" : "Review",
@@ -196,10 +199,10 @@ function rolloutForm() {
 }
 
 export function deleteButton(kind: string, key: string, { etag }: Stored, fromFile?: boolean): HTMLElement {
-  return button("Delete…", () => remove(kind, key, etag, fromFile), "danger");
+  return button("Delete…", () => confirmAndDelete(kind, key, etag, fromFile), "danger");
 }
 
-async function remove(kind: string, key: string, etag: string, fromFile?: boolean): Promise<void> {
+async function confirmAndDelete(kind: string, key: string, etag: string, fromFile?: boolean): Promise<void> {
   const message = h("input", { maxlength: 4096, autofocus: true });
   const cascade = h("input", { type: "checkbox" });
   const contents = ({ namespace: "all its resources and documents", collection: "its documents" } as Resource)[kind];
@@ -207,7 +210,7 @@ async function remove(kind: string, key: string, etag: string, fromFile?: boolea
   const action = async () => {
     const headers = { "if-match": etag, ...messageHeader(message.value) };
     const options = { headers, query: { cascade: cascade.checked || undefined } };
-    const reply = await request("DELETE", pathOf(kind, key), options).catch((error) => {
+    const reply = await request("DELETE", resourcePath(kind, key), options).catch((error) => {
       throw error.status === 412 ? new Error("the resource was modified concurrently: reload the page") : error;
     });
     // The browser joins repeated warning headers into one string.
@@ -217,7 +220,7 @@ async function remove(kind: string, key: string, etag: string, fromFile?: boolea
   };
   // Ignore dry run failures, because the real deletion reports the same error.
   const query = { dry_run: true, cascade: !!contents || undefined };
-  const preview = await request<WriteResult>("DELETE", pathOf(kind, key), { query }).catch(() => undefined);
+  const preview = await request<WriteResult>("DELETE", resourcePath(kind, key), { query }).catch(() => undefined);
   // For resources from the configuration file, `FROM_FILE_NOTICE` replaces all warnings except access warnings.
   const visibleWarnings = preview?.data.warnings?.filter(({ code }) => code || !fromFile);
   const warnings = new Set(visibleWarnings?.map(({ detail }) => detail));
@@ -229,7 +232,7 @@ async function remove(kind: string, key: string, etag: string, fromFile?: boolea
     kind !== "document" && field("Message", message),
   ];
   if (!(await dialog({ title: `Delete ${kind} ${key}?`, body, confirm: "Delete", danger: true, action }))) return;
-  saveToSession(draftName(kind, key), undefined);
+  saveToSession(draftStorageKey(kind, key), undefined);
   toast(`Deleted ${kind} ${key}.`);
-  go(listHref(kind));
+  navigate(listHref(kind));
 }

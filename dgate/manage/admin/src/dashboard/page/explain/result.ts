@@ -1,11 +1,12 @@
 // Shows the response of `POST /api/v1/explain` as the steps that a request would take through the gateway.
 
 import { type Child, h } from "../dom.ts";
-import { count } from "../format.ts";
+import { formatCount } from "../format.ts";
 import { href, resourceHref } from "../router.ts";
 import { accessLine } from "../state/access.ts";
-import { badge, descriptionList, panel, prose, sentence, statusBadge, table } from "../ui.ts";
+import { badge, descriptionList, panel, sentence, statusBadge, table, withInlineCode } from "../ui.ts";
 
+/** A plugin or module. `origin` is where it is configured, and `moved` explains why it was reordered. */
 interface Layer {
   name: string;
   origin: string;
@@ -66,17 +67,17 @@ export interface Explanation {
 
 const code = (text: string) => h("code", {}, text);
 const muted = (...text: Child[]) => h("span", { class: "muted" }, text);
-const from = (source?: string) => source && muted(` from ${source}`);
-const more = (omitted: number) => omitted > 0 && h("p", { class: "muted" }, `and ${count(omitted)} more`);
+const sourceLabel = (source?: string) => source && muted(` from ${source}`);
+const omittedCount = (omitted: number) => omitted > 0 && h("p", { class: "muted" }, `and ${formatCount(omitted)} more`);
 const link = (kind: string, namespace: string | undefined, name: string) =>
   h("a", { href: resourceHref(kind, `${namespace}/${name}`) }, name);
 
-function state(name: string | undefined, subject = ""): Child {
+function stateBadge(name: string | undefined, subject = ""): Child {
   const tone = name === "healthy" || name === "closed" ? "good" : name === "half_open" ? "warn" : "bad";
   return name && badge(subject + name.replace("_", " "), tone);
 }
 
-function service(namespace: string | undefined, entry: Service): Child {
+function renderService(namespace: string | undefined, entry: Service): Child {
   const endpoints = entry.endpoints.map(({ url, upstream_url, weight, backup, health, reason, breaker }) =>
     h(
       "div",
@@ -84,36 +85,36 @@ function service(namespace: string | undefined, entry: Service): Child {
       code(upstream_url ?? url),
       backup && muted("backup"),
       weight !== 1 && muted(`weight ${weight}`),
-      state(health),
-      reason && muted(prose(reason)),
-      state(breaker, "circuit "),
+      stateBadge(health),
+      reason && muted(withInlineCode(reason)),
+      stateBadge(breaker, "circuit "),
     ),
   );
   const { attempts, detail } = entry.retries;
   const limits = descriptionList([
     ...Object.entries(entry.timeouts).map(([name, value]) => [sentence(`${name} timeout`), value] as const),
-    ["Retries", attempts ? [attempts, detail && muted(", ", prose(detail))] : "none"],
+    ["Retries", attempts ? [attempts, detail && muted(", ", withInlineCode(detail))] : "none"],
     ["Active check", entry.active_check],
     ["Fallback", entry.fallback && link("service", namespace, entry.fallback)],
   ]);
   const name = [
     link("service", namespace, entry.name),
-    from(entry.source),
+    sourceLabel(entry.source),
     muted(entry.load_balancer),
-    state(entry.breaker, "circuit "),
+    stateBadge(entry.breaker, "circuit "),
   ];
-  return [h("div", { class: "row" }, name), endpoints, more(entry.endpoints_omitted), limits];
+  return [h("div", { class: "row" }, name), endpoints, omittedCount(entry.endpoints_omitted), limits];
 }
 
-export function result(found: Explanation): Child {
-  const { request, domain, namespace, route, response, rollout } = found;
+export function renderExplanation(explanation: Explanation): Child {
+  const { request, domain, namespace, route, response, rollout } = explanation;
   const row = (...parts: Child[]) => h("div", { class: "row" }, parts);
   const stage = (name: string, content: Child) =>
     content && h("li", {}, h("span", { class: "muted" }, name), h("div", {}, content));
-  const layer = (name: Child, { origin, hooks, moved }: Layer) =>
-    row(name, badge(origin), muted(hooks.join(", ")), moved && h("span", {}, prose(moved)));
-  const pairs = (all: Record<string, string> = {}, between = " = ") =>
-    Object.entries(all).map(([name, value]) => row(code(name + between + value)));
+  const renderLayer = (name: Child, { origin, hooks, moved }: Layer) =>
+    row(name, badge(origin), muted(hooks.join(", ")), moved && h("span", {}, withInlineCode(moved)));
+  const renderPairs = (all: Record<string, string> = {}, separator = " = ") =>
+    Object.entries(all).map(([name, value]) => row(code(name + separator + value)));
   const normalized = request.normalized_path !== request.path && request.normalized_path;
   const stages = [
     stage("Request", [
@@ -126,7 +127,7 @@ export function result(found: Explanation): Child {
     stage(
       "Domain",
       domain
-        ? row(link("domain", namespace, domain.name), from(domain.source), code(domain.pattern))
+        ? row(link("domain", namespace, domain.name), sourceLabel(domain.source), code(domain.pattern))
         : muted("none matches"),
     ),
     stage("Namespace", namespace && h("a", { href: resourceHref("namespace", namespace) }, namespace)),
@@ -136,7 +137,7 @@ export function result(found: Explanation): Child {
         row(
           h("a", { href: href(["rollouts", rollout.id]) }, `Rollout ${rollout.id}`),
           badge(rollout.version, "info"),
-          muted(prose(rollout.detail)),
+          muted(withInlineCode(rollout.detail)),
         ),
     ),
     stage(
@@ -144,63 +145,64 @@ export function result(found: Explanation): Child {
       route && [
         row(
           link("route", namespace, route.name),
-          from(route.source),
+          sourceLabel(route.source),
           code(`${route.methods.join(", ")} ${route.host ?? ""}${route.path}`),
           route.port !== undefined && muted(`port ${route.port}`),
           route.client && muted(`for ${route.client}`),
-          found.max_body && muted(`body limit ${found.max_body}`),
+          explanation.max_body && muted(`body limit ${explanation.max_body}`),
         ),
-        pairs(route.params),
+        renderPairs(route.params),
       ],
     ),
     stage("Access", route?.access && accessLine(route.access)),
-    found.plugins.map((entry) => stage("Plugin", layer(entry.name, entry))),
-    found.modules.map((entry) => stage("Module", layer(link("module", namespace, entry.name), entry))),
-    stage("Service", found.service && service(namespace, found.service)),
+    explanation.plugins.map((entry) => stage("Plugin", renderLayer(entry.name, entry))),
+    explanation.modules.map((entry) => stage("Module", renderLayer(link("module", namespace, entry.name), entry))),
+    stage("Service", explanation.service && renderService(namespace, explanation.service)),
     stage(
       "Response",
       response && [
         row(
           statusBadge(response.status),
           response.code && code(response.code),
-          h("span", {}, prose(response.detail ?? "")),
+          h("span", {}, withInlineCode(response.detail ?? "")),
         ),
-        response.reason && muted(prose(response.reason)),
-        pairs(response.headers, ": "),
+        response.reason && muted(withInlineCode(response.reason)),
+        renderPairs(response.headers, ": "),
       ],
     ),
   ];
-  const others = found.other_routes.map((entry) => [
+  const others = explanation.other_routes.map((entry) => [
     [
       entry.namespace !== namespace && muted(`${entry.namespace}/`),
       link("route", entry.namespace, entry.name),
-      from(entry.source),
+      sourceLabel(entry.source),
     ],
     code(entry.path),
-    prose(entry.detail),
+    withInlineCode(entry.detail),
   ]);
   const title = "Why other routes lost";
   return [
     h(
       "p",
       { class: `notice ${(response?.status ?? 0) >= 400 ? "warn" : "info"}`, role: "status" },
-      sentence(found.summary),
+      sentence(explanation.summary),
     ),
     panel(
-      ["Steps ", muted(`in revision ${found.revision}`)],
+      ["Steps ", muted(`in revision ${explanation.revision}`)],
       h("ol", { class: "way" }, stages),
-      found.notes.length > 0 &&
+      explanation.notes.length > 0 &&
         h(
           "div",
           { class: "body muted" },
-          found.notes.map((note) => h("p", {}, sentence(note))),
+          explanation.notes.map((note) => h("p", {}, sentence(note))),
         ),
     ),
     others.length > 0 &&
       panel(
         title,
         table(title, ["Route", "Path", "Reason"], others),
-        found.other_routes_omitted > 0 && h("div", { class: "body" }, more(found.other_routes_omitted)),
+        explanation.other_routes_omitted > 0 &&
+          h("div", { class: "body" }, omittedCount(explanation.other_routes_omitted)),
       ),
   ];
 }

@@ -1,12 +1,23 @@
 // The Explain view. It shows how the gateway would handle a request, and creates debug tokens for timing real requests.
 
 import { get, isAbort, request } from "../api.ts";
-import { fill, h } from "../dom.ts";
-import { clock } from "../format.ts";
+import { h, setChildren } from "../dom.ts";
+import { formatTimeOfDay } from "../format.ts";
 import type { Status } from "../overview/status.ts";
 import { href, type View } from "../router.ts";
-import { button, command, empty, field, heading, panel, problem, prose, select, shellQuote } from "../ui.ts";
-import { type Explanation, result } from "./result.ts";
+import {
+  button,
+  copyableCommand,
+  emptyMessage,
+  errorNotice,
+  field,
+  heading,
+  panel,
+  select,
+  shellQuote,
+  withInlineCode,
+} from "../ui.ts";
+import { type Explanation, renderExplanation } from "./result.ts";
 
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
@@ -39,7 +50,7 @@ export async function show(view: View): Promise<void> {
   });
   const client = h("input", { ...inputDefaults, value: queryParam("client_ip"), placeholder: "127.0.0.1" });
   const headers = h("textarea", { ...inputDefaults, rows: 1, placeholder: "name: value" });
-  const hint = empty("Enter a URL", "See how the gateway would handle a request, without sending it.");
+  const hint = emptyMessage("Enter a URL", "See how the gateway would handle a request, without sending it.");
   const output = h("div", { class: "stack" }, h("div", { class: "panel" }, hint));
   const token = h("div", { class: "stack" });
   let controller = new AbortController();
@@ -55,9 +66,9 @@ export async function show(view: View): Promise<void> {
       for (const [name, value] of headersOf(headers.value)) all.set(name, [...(all.get(name) ?? []), value]);
       const json = { ...input, headers: Object.fromEntries(all) };
       const signal = AbortSignal.any([view.signal, controller.signal]);
-      fill(output, result((await request<Explanation>("POST", "explain", { json, signal })).data));
+      setChildren(output, renderExplanation((await request<Explanation>("POST", "explain", { json, signal })).data));
     } catch (error) {
-      if (!isAbort(error)) fill(output, problem(error));
+      if (!isAbort(error)) setChildren(output, errorNotice(error));
     }
   }
 
@@ -70,15 +81,15 @@ export async function show(view: View): Promise<void> {
     const target = /^(\/|$)/.test(entered) ? (await proxyUrl(view.signal)) + entered : entered;
     const methodOption =
       method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${shellQuote(method.value)}`;
-    fill(
+    setChildren(
       token,
-      command(
+      copyableCommand(
         `curl -ig${methodOption}${lines.map((line) => ` -H ${shellQuote(line)}`).join("")} --url ${shellQuote(target)}`,
       ),
       h(
         "p",
         {},
-        `The token is valid until ${clock(data.expires)}. Run the command, and then `,
+        `The token is valid until ${formatTimeOfDay(data.expires)}. Run the command, and then `,
         h("a", { href: href(["logs"], { request: id }) }, "open its timing"),
         ".",
       ),
@@ -90,7 +101,7 @@ export async function show(view: View): Promise<void> {
     return explain();
   };
   const about = "A request with a debug token gets `Server-Timing` for each plugin, module and attempt, and is logged.";
-  fill(
+  setChildren(
     view.root,
     heading("Explain"),
     h(
@@ -111,7 +122,7 @@ export async function show(view: View): Promise<void> {
         h(
           "div",
           { class: "heading" },
-          h("p", { class: "muted" }, prose(about)),
+          h("p", { class: "muted" }, withInlineCode(about)),
           button("Create a debug token", createToken),
         ),
         token,

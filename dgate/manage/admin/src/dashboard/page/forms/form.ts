@@ -1,23 +1,23 @@
 // The form editor for a resource. It edits the values that the gateway parsed from the draft's YAML.
 
 import { get, type Page } from "../api.ts";
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import type { CheckResult } from "../editor/draft.ts";
 import { panel } from "../ui.ts";
-import { object } from "./fields.ts";
-import { runningOrder } from "./order.ts";
+import { renderObject } from "./fields.ts";
+import { renderExecutionOrder } from "./order.ts";
 import { loadPlugins, type Plugin, pluginList } from "./plugins.ts";
 import { PRIMARY_FIELDS_BY_KIND } from "./primary.ts";
 import type { Fields, Schema } from "./schema.ts";
 import {
+  type Binding,
+  bindField,
   type Context,
   expandAncestors,
   type FindingWithTone,
-  fieldSlot,
-  fillNotes,
-  focusIn,
-  frameOf,
-  type Slot,
+  findWrapper,
+  focusFirstControl,
+  renderFindings,
   showFindings,
 } from "./slot.ts";
 
@@ -45,7 +45,7 @@ export class Form {
   /** The available plugins, including the modules in `#pluginNamespace`. */
   #plugins: Plugin[];
   #pluginNamespace: string;
-  #pluginSlot?: Slot;
+  #pluginBinding?: Binding;
   #values: Fields = {};
   #findings: FindingWithTone[] = [];
 
@@ -59,7 +59,7 @@ export class Form {
   show(values: Fields): void {
     const { kind, schema, fixed, hidden, oninput } = this.#options;
     this.#values = values;
-    const slot: Slot = {
+    const binding: Binding = {
       context: { root: schema, fixed, hidden, names: (kind) => this.#namesOf(kind) },
       name: kind,
       pointer: () => "",
@@ -71,10 +71,10 @@ export class Form {
       },
     };
     const hasPlugins = !!schema.properties?.plugins;
-    const fields = object(slot, schema, PRIMARY_FIELDS_BY_KIND[kind], hasPlugins ? ["plugins"] : []);
-    this.#pluginSlot = hasPlugins ? fieldSlot(slot, "plugins") : undefined;
-    fill(this.#pluginList, this.#pluginSlot && pluginList(this.#pluginSlot, this.#plugins));
-    fill(
+    const fields = renderObject(binding, schema, PRIMARY_FIELDS_BY_KIND[kind], hasPlugins ? ["plugins"] : []);
+    this.#pluginBinding = hasPlugins ? bindField(binding, "plugins") : undefined;
+    setChildren(this.#pluginList, this.#pluginBinding && pluginList(this.#pluginBinding, this.#plugins));
+    setChildren(
       this.element,
       this.#notes,
       h(
@@ -91,27 +91,27 @@ export class Form {
   /** Reloads the available plugins if the resource's namespace has changed. */
   async #refreshPlugins(): Promise<void> {
     const namespace = this.#namespace;
-    if (!this.#pluginSlot || namespace === this.#pluginNamespace) return;
+    if (!this.#pluginBinding || namespace === this.#pluginNamespace) return;
     this.#pluginNamespace = namespace;
     const plugins = await loadPlugins(namespace, this.#options.signal).catch(() => this.#plugins);
     if (namespace !== this.#pluginNamespace || JSON.stringify(plugins) === JSON.stringify(this.#plugins)) return;
     this.#plugins = plugins;
-    fill(this.#pluginList, pluginList(this.#pluginSlot, plugins));
+    setChildren(this.#pluginList, pluginList(this.#pluginBinding, plugins));
     this.mark(this.#findings);
   }
 
   mark(findings: FindingWithTone[]): void {
     this.#findings = findings;
-    fillNotes(this.#notes, showFindings(this.element, findings));
+    renderFindings(this.#notes, showFindings(this.element, findings));
   }
 
   showOrder(checked: CheckResult): void {
-    if (this.#options.kind === "route") fill(this.#order, runningOrder(checked));
+    if (this.#options.kind === "route") setChildren(this.#order, renderExecutionOrder(checked));
   }
 
   goTo(pointer: string): void {
-    const target = frameOf(this.element, pointer);
-    if (target) focusIn(target);
+    const target = findWrapper(this.element, pointer);
+    if (target) focusFirstControl(target);
     else this.#notes.focus();
   }
 

@@ -1,12 +1,12 @@
 // Renders a route's plugins in execution order, as reported by the gateway's validation endpoint.
 
 import { isAbort, mayWrite, request } from "../api.ts";
-import { type Child, fill, h } from "../dom.ts";
+import { type Child, h, setChildren } from "../dom.ts";
 import type { CheckResult } from "../editor/draft.ts";
 import { linkTo, type Resource } from "../editor/stored.ts";
 import { moduleOf } from "../format.ts";
 import { href, resourceHref, type View } from "../router.ts";
-import { badge, panel, problem, sentence } from "../ui.ts";
+import { badge, errorNotice, panel, sentence } from "../ui.ts";
 
 type PluginOrder = Pick<CheckResult, "plugins" | "resource">;
 
@@ -20,14 +20,14 @@ function originBadge(origin: string, route: Resource | null): HTMLElement {
   return h("a", { class: "badge", href: resourceHref(origin, `${keys[origin]}`) }, origin);
 }
 
-function overridden(plugins: CheckResult["plugins"] = []): Child {
+function renderOverridden(plugins: CheckResult["plugins"] = []): Child {
   const unused = plugins.filter(({ runs }) => !runs);
   return unused.map(({ name, origin }) =>
     h("p", { class: "help" }, sentence(`\`${name}\` (${origin}) does not run: only the most specific one applies.`)),
   );
 }
 
-export function runningOrder({ plugins, resource }: PluginOrder): Child {
+export function renderExecutionOrder({ plugins, resource }: PluginOrder): Child {
   if (!plugins) return h("p", { class: "muted" }, "The plugin order is shown when the route is valid.");
   if (plugins.length === 0) return h("p", { class: "muted" }, "No plugin runs on this route.");
   const running = plugins.filter(({ runs }) => runs);
@@ -44,12 +44,12 @@ export function runningOrder({ plugins, resource }: PluginOrder): Child {
   return [
     h("p", { class: "muted" }, "Plugins run in this order:"),
     h("ol", { class: "order", "aria-label": "Running order" }, items),
-    overridden(plugins),
+    renderOverridden(plugins),
   ];
 }
 
 /** The stages of a request on a stored route: its plugins, its modules and its service. */
-function chain(route: Resource, plugins: CheckResult["plugins"] = []): Child {
+function renderChain(route: Resource, plugins: CheckResult["plugins"] = []): Child {
   const { methods = [], hosts = [], paths = [] } = route as Record<string, string[] | undefined>;
   const { modules = [], service } = route as { modules?: (string | { name: string })[]; service?: string };
   const stage = (name: string, ...content: Child[]) =>
@@ -66,15 +66,15 @@ function chain(route: Resource, plugins: CheckResult["plugins"] = []): Child {
     modules.map((entry) => stage("Module", link("module", typeof entry === "string" ? entry : entry.name))),
     service && stage("Service", link("service", service)),
   ];
-  return [h("ol", { class: "way", "aria-label": "Plugin chain" }, stages), overridden(plugins)];
+  return [h("ol", { class: "way", "aria-label": "Plugin chain" }, stages), renderOverridden(plugins)];
 }
 
 /** Creates a stored route's plugin chain panel. It loads asynchronously, so that it does not delay the view. */
 export function pluginsPanel(view: View, route: Resource): HTMLElement {
   const body = h("div", { class: "rows" });
   request<CheckResult>("POST", "check/route", { json: route, signal: view.signal }).then(
-    ({ data }) => fill(body, data.plugins ? chain(route, data.plugins) : runningOrder(data)),
-    (error) => isAbort(error) || fill(body, problem(error)),
+    ({ data }) => setChildren(body, data.plugins ? renderChain(route, data.plugins) : renderExecutionOrder(data)),
+    (error) => isAbort(error) || setChildren(body, errorNotice(error)),
   );
   const edit = h("a", { class: "button", href: href(["resources", ...view.path], { edit: 1 }) }, "Add a plugin");
   const canWrite = mayWrite("route", String(route.namespace));

@@ -1,15 +1,15 @@
 // The plugin editor for routes, services and namespaces: a form per plugin, and a picker for adding plugins.
 
 import { get, type Page } from "../api.ts";
-import { type Child, fill, h } from "../dom.ts";
+import { type Child, h, setChildren } from "../dom.ts";
 import { moduleOf } from "../format.ts";
 import { href } from "../router.ts";
 import { field as labelled, select } from "../ui.ts";
-import { control, object, readOnlyValue } from "./fields.ts";
+import { readOnlyValue, renderControl, renderObject } from "./fields.ts";
 import { PRIMARY_FIELDS_BY_PLUGIN, type PrimaryFields } from "./primary.ts";
-import { rows } from "./rows.ts";
-import { type Fields, fieldOf, isEmpty, isObject, type Schema, shapesOf } from "./schema.ts";
-import { action, frame, type Slot, summaryOf } from "./slot.ts";
+import { renderRows } from "./rows.ts";
+import { type Fields, getField, isEmpty, isObject, listShapes, type Schema } from "./schema.ts";
+import { actionButton, type Binding, helpText, wrapControl } from "./slot.ts";
 
 export interface Plugin {
   name: string;
@@ -23,7 +23,7 @@ export async function loadPlugins(namespace: string, signal: AbortSignal): Promi
 }
 
 /** The built-in plugins by purpose, the most used first. */
-const PURPOSES: Record<string, string[]> = {
+const PLUGIN_CATEGORIES: Record<string, string[]> = {
   Authentication: ["key-auth", "basic-auth", "oidc", "jwt", "forward-auth", "hmac-auth"],
   "Access control": ["acl", "ip-restriction", "cors", "csrf", "body-validation", "openapi"],
   Limits: ["rate-limit", "concurrency-limit", "request-size-limit", "request-timeout", "token-usage"],
@@ -42,19 +42,19 @@ function credentialsHint(plugin: string): Child {
 }
 
 /** An entry is a name, or an object with `name` and `config`. */
-const nameOf = (entry: unknown) => String(isObject(entry) ? entry.name : entry);
+const pluginName = (entry: unknown) => String(isObject(entry) ? entry.name : entry);
 
-function settings(entry: Slot, plugins: Plugin[]): HTMLElement {
-  const name = nameOf(entry.get());
+function renderPluginSettings(entry: Binding, plugins: Plugin[]): HTMLElement {
+  const name = pluginName(entry.get());
   const schema = plugins.find((plugin) => plugin.name === name)?.schema ?? {};
-  const hadEmptyConfig = isEmpty(fieldOf(entry.get(), "config"));
-  const slot: Slot = {
+  const hadEmptyConfig = isEmpty(getField(entry.get(), "config"));
+  const binding: Binding = {
     context: { ...entry.context, root: schema },
     name: "config",
     isRequired: true,
     pointer: () => `${entry.pointer()}/config`,
     label: () => "config",
-    get: () => fieldOf(entry.get(), "config"),
+    get: () => getField(entry.get(), "config"),
     set(config) {
       const old = entry.get();
       const fields: Fields = { ...(isObject(old) ? old : { name }), config };
@@ -62,34 +62,37 @@ function settings(entry: Slot, plugins: Plugin[]): HTMLElement {
       entry.set(fields);
     },
   };
-  const body = configFields(slot, schema, PRIMARY_FIELDS_BY_PLUGIN[name]);
-  return h("div", { class: "rows group" }, h("p", { class: "help" }, summaryOf(schema), credentialsHint(name)), body);
+  const body = configFields(binding, schema, PRIMARY_FIELDS_BY_PLUGIN[name]);
+  return h("div", { class: "rows group" }, h("p", { class: "help" }, helpText(schema), credentialsHint(name)), body);
 }
 
 /** The controls for a plugin's `config`. */
-export function configFields(slot: Slot, schema: Schema, primaryFields?: PrimaryFields): HTMLElement {
-  const shapes = shapesOf(schema, schema);
+export function configFields(binding: Binding, schema: Schema, primaryFields?: PrimaryFields): HTMLElement {
+  const shapes = listShapes(schema, schema);
   const [shape] = shapes;
-  const hasFields = shapes.length === 1 && shape?.properties && isObject(slot.get() ?? {});
-  const isOpen = !shapes.every(({ type }) => type === "object");
-  return hasFields ? object(slot, shape, primaryFields) : control(slot, isOpen ? { type: "object" } : schema);
+  const hasFields = shapes.length === 1 && shape?.properties && isObject(binding.get() ?? {});
+  const allowsNonObjects = !shapes.every(({ type }) => type === "object");
+  return hasFields
+    ? renderObject(binding, shape, primaryFields)
+    : renderControl(binding, allowsNonObjects ? { type: "object" } : schema);
 }
 
 /** Groups the available plugins by purpose. A custom build can add plugins or omit built-in ones. */
 function optionGroups(available: string[]): HTMLElement[] {
-  const builtIn = Object.values(PURPOSES).flat();
+  const builtIn = Object.values(PLUGIN_CATEGORIES).flat();
   const modules = available.filter((name) => moduleOf(name));
   const others = available.filter((name) => !builtIn.includes(name) && !moduleOf(name));
-  const groups = { ...PURPOSES, Modules: modules, Other: others };
+  const groups = { ...PLUGIN_CATEGORIES, Modules: modules, Other: others };
   return Object.entries(groups).flatMap(([label, names]) => {
     const options = names.filter((name) => available.includes(name)).map((name) => h("option", {}, name));
     return options.length > 0 ? [h("optgroup", { label }, options)] : [];
   });
 }
 
-function adder(plugins: Plugin[], add: (entry: unknown) => void): HTMLElement {
+function renderPluginPicker(plugins: Plugin[], add: (entry: unknown) => void): HTMLElement {
   const help = h("p", { class: "help", role: "status" });
-  const describe = (name: string) => fill(help, summaryOf(plugins.find((entry) => entry.name === name)?.schema ?? {}));
+  const describe = (name: string) =>
+    setChildren(help, helpText(plugins.find((entry) => entry.name === name)?.schema ?? {}));
   const chooser = select([["", "Choose…"]], "", describe);
   chooser.append(...optionGroups(plugins.map(({ name }) => name)));
   chooser.className = "shape";
@@ -101,16 +104,16 @@ function adder(plugins: Plugin[], add: (entry: unknown) => void): HTMLElement {
     describe("");
     add({ name });
   };
-  const button = action("Add", () => "Add the plugin", onclick);
+  const button = actionButton("Add", () => "Add the plugin", onclick);
   return h("div", { class: "rows" }, h("div", { class: "toolbar" }, labelled("Add a plugin", chooser), button), help);
 }
 
-export function pluginList(slot: Slot, plugins: Plugin[]): HTMLElement {
+export function pluginList(binding: Binding, plugins: Plugin[]): HTMLElement {
   const list = () =>
-    rows(slot, {}, false, {
-      title: nameOf,
-      control: (entry) => settings(entry, plugins),
-      adder: (add) => adder(plugins, add),
+    renderRows(binding, {}, false, {
+      title: pluginName,
+      control: (entry) => renderPluginSettings(entry, plugins),
+      adder: (add) => renderPluginPicker(plugins, add),
     });
-  return frame(slot, false, false, Array.isArray(slot.get() ?? []) ? list() : readOnlyValue(slot, list));
+  return wrapControl(binding, false, false, Array.isArray(binding.get() ?? []) ? list() : readOnlyValue(binding, list));
 }

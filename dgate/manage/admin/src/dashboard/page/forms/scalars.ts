@@ -1,9 +1,9 @@
 // Form controls for strings, numbers, booleans and enums.
 
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import { select } from "../ui.ts";
 import { MASK, type Schema, type Shape } from "./schema.ts";
-import { newId, type Slot, withAriaLabel } from "./slot.ts";
+import { type Binding, newId, withAriaLabel } from "./slot.ts";
 
 const EXAMPLES: Record<string, string> = {
   "dgate-duration": "such as 500ms, 30s or 5m",
@@ -27,73 +27,75 @@ const REFERENCES: [RegExp, string][] = [
 /** Suggestions for a limit's `by` setting. The schema has no enum, because `header:NAME` is also valid. */
 const LIMIT_KEYS = ["client_ip", "consumer", "route", "global"];
 
-const TAKES_SECRETS = /^\/plugins\/\d+\/config\/|^\/tls\/client_key$/;
+const SECRET_REFERENCE_FIELDS = /^\/plugins\/\d+\/config\/|^\/tls\/client_key$/;
 
-export function scalar(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
-  return shape.types?.length ? text(slot, shape, schema) : withAriaLabel(choice(slot, shape, schema), slot.label);
+export function renderScalar(binding: Binding, shape: Shape, schema: Schema): HTMLElement {
+  return shape.types?.length
+    ? renderTextInput(binding, shape, schema)
+    : withAriaLabel(renderDropdown(binding, shape, schema), binding.label);
 }
 
 /** Renders a dropdown. Booleans use one too, because `false` differs from unset. */
-function choice(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
-  const value = slot.get() ?? undefined;
+function renderDropdown(binding: Binding, shape: Shape, schema: Schema): HTMLElement {
+  const value = binding.get() ?? undefined;
   const choices = [...new Set([...(shape.choices ?? []), value])].filter((option) => option !== undefined);
   const options = choices.map((option): [string, string] => [JSON.stringify(option), String(option)]);
   const fallback = schema.default ?? undefined;
-  if (!slot.isRequired || value === undefined) {
+  if (!binding.isRequired || value === undefined) {
     options.unshift(["", fallback === undefined ? "Not set" : `Default: ${fallback}`]);
   }
-  return select(options, JSON.stringify(value) ?? "", (chosen) => slot.set(chosen ? JSON.parse(chosen) : undefined));
+  return select(options, JSON.stringify(value) ?? "", (chosen) => binding.set(chosen ? JSON.parse(chosen) : undefined));
 }
 
 /** Parses the input. An invalid number stays a string, so that the gateway reports the error. */
-function parseInput(inputText: string, slot: Slot, { types = [], choices = [] }: Shape): unknown {
-  if (inputText === "") return slot.isRequired ? "" : undefined;
+function parseInput(inputText: string, binding: Binding, { types = [], choices = [] }: Shape): unknown {
+  if (inputText === "") return binding.isRequired ? "" : undefined;
   const takesNumbers = types.includes("number") || types.includes("integer");
   const isNumber = /^\s*-?(\d+\.?\d*|\.\d+)(e-?\d+)?\s*$/i.test(inputText);
   if (takesNumbers && isNumber && Math.abs(Number(inputText)) <= Number.MAX_SAFE_INTEGER) return Number(inputText);
   return choices.find((option) => String(option) === inputText) ?? inputText;
 }
 
-function placeholder(slot: Slot, shape: Shape, schema: Schema): string | undefined {
-  if (slot.get() === "" && !slot.isRequired) return "Empty string";
-  if (slot.context.hidden === slot.pointer()) return "Leave it empty to keep the stored value";
-  if (slot.primary?.example) return `such as ${slot.primary.example}`;
+function placeholder(binding: Binding, shape: Shape, schema: Schema): string | undefined {
+  if (binding.get() === "" && !binding.isRequired) return "Empty string";
+  if (binding.context.hidden === binding.pointer()) return "Leave it empty to keep the stored value";
+  if (binding.primary?.example) return `such as ${binding.primary.example}`;
   return (schema.default ?? "") === "" ? EXAMPLES[shape.format ?? ""] : `Default: ${schema.default}`;
 }
 
-async function suggestions(slot: Slot, shape: Shape): Promise<unknown[]> {
-  const pointer = slot.pointer();
+async function loadSuggestions(binding: Binding, shape: Shape): Promise<unknown[]> {
+  const pointer = binding.pointer();
   const kind = REFERENCES.find(([pattern]) => pattern.test(pointer))?.[1];
-  if (kind) return slot.context.names(kind);
+  if (kind) return binding.context.names(kind);
   if (pointer.endsWith("/config/by")) return LIMIT_KEYS;
-  if (shape.format || !TAKES_SECRETS.test(pointer)) return shape.choices ?? [];
-  const secrets = await slot.context.names("secret");
+  if (shape.format || !SECRET_REFERENCE_FIELDS.test(pointer)) return shape.choices ?? [];
+  const secrets = await binding.context.names("secret");
   return [...(shape.choices ?? []), ...secrets.map((name) => `\${secret:${name}}`)];
 }
 
-function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
-  const initial = String(slot.get() ?? "");
+function renderTextInput(binding: Binding, shape: Shape, schema: Schema): HTMLElement {
+  const initial = String(binding.get() ?? "");
   const options = h("datalist", { id: newId() });
-  const control = (isMultiline: boolean, value: string) => {
+  const createInput = (isMultiline: boolean, value: string) => {
     const element: HTMLInputElement | HTMLTextAreaElement = h(isMultiline ? "textarea" : "input", {
       class: schema.writeOnly && "secret",
       title: value === MASK && "The stored value is never shown. It is kept unless you replace or remove it.",
       list: !isMultiline && options.id,
-      placeholder: placeholder(slot, shape, schema),
-      readonly: slot.context.fixed.includes(slot.pointer()),
+      placeholder: placeholder(binding, shape, schema),
+      readonly: binding.context.fixed.includes(binding.pointer()),
       autocomplete: "off",
       autocapitalize: "off",
       spellcheck: "false",
       oninput() {
         // A textarea turns all line breaks into `\n`.
         const inputText = initial.includes("\r\n") ? element.value.replaceAll("\n", "\r\n") : element.value;
-        slot.set(parseInput(inputText, slot, shape));
-        element.placeholder = placeholder(slot, shape, schema) ?? "";
+        binding.set(parseInput(inputText, binding, shape));
+        element.placeholder = placeholder(binding, shape, schema) ?? "";
       },
       async onfocus() {
         if (element.value === MASK) element.select();
-        const values = await suggestions(slot, shape);
-        fill(
+        const values = await loadSuggestions(binding, shape);
+        setChildren(
           options,
           values.map((option) => h("option", { value: String(option) })),
         );
@@ -103,7 +105,7 @@ function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
         const pasted = event.clipboardData?.getData("text") ?? "";
         if (isMultiline || element.readOnly || !pasted.trim().includes("\n")) return;
         event.preventDefault();
-        const textarea = control(true, element.value);
+        const textarea = createInput(true, element.value);
         textarea.setRangeText(pasted, element.selectionStart ?? 0, element.selectionEnd ?? 0, "end");
         textarea.id = element.id;
         element.replaceWith(textarea);
@@ -112,9 +114,9 @@ function text(slot: Slot, shape: Shape, schema: Schema): HTMLElement {
       },
     });
     element.value = value;
-    return withAriaLabel(element, slot.label);
+    return withAriaLabel(element, binding.label);
   };
-  const isDocument = schema["x-multiline"] || /\/(body|users)$/.test(slot.pointer());
+  const isDocument = schema["x-multiline"] || /\/(body|users)$/.test(binding.pointer());
   const isMultiline = isDocument || /[\r\n]/.test(initial);
-  return h("div", {}, control(isMultiline, initial), options);
+  return h("div", {}, createInput(isMultiline, initial), options);
 }

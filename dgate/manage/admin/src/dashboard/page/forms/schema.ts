@@ -40,11 +40,11 @@ export const isObject = (value: unknown): value is Fields =>
 
 export const isEmpty = (value: unknown) => typeof value === "object" && !!value && Object.keys(value).length === 0;
 
-export const fieldOf = (value: unknown, name: string) =>
+export const getField = (value: unknown, name: string) =>
   isObject(value) && Object.hasOwn(value, name) ? value[name] : undefined;
 
 /** The shapes for an unconstrained value. */
-const ANY: Shape[] = [
+const ANY_VALUE_SHAPES: Shape[] = [
   { type: "scalar", title: "Text", types: ["string"], choices: [] },
   { type: "scalar", title: "Number", types: ["number"], choices: [] },
   { type: "scalar", title: "True or false", types: [], choices: [true, false] },
@@ -52,7 +52,7 @@ const ANY: Shape[] = [
   { type: "object" },
 ];
 
-function merged(base: Schema, more: Schema): Schema {
+function mergeSchemas(base: Schema, more: Schema): Schema {
   const properties = (base.properties || more.properties) && { ...base.properties, ...more.properties };
   return { ...base, ...more, properties, required: [...(base.required ?? []), ...(more.required ?? [])] };
 }
@@ -65,63 +65,64 @@ function alternatives(schema: Schema, root: Schema, depth = 0): Schema[] {
   const expand = (variant: Schema) => alternatives(variant, root, depth + 1);
   if ($ref) {
     const target = $ref === "#" ? root : root.$defs?.[$ref.replace("#/$defs/", "")];
-    return expand(merged(target ?? {}, keywords));
+    return expand(mergeSchemas(target ?? {}, keywords));
   }
-  const base = (allOf ?? []).flatMap(expand).reduce((all, variant) => merged(variant, all), keywords);
+  const base = (allOf ?? []).flatMap(expand).reduce((all, variant) => mergeSchemas(variant, all), keywords);
   const union = anyOf ?? oneOf;
-  if (union) return union.flatMap((variant) => expand(merged(base, variant)));
+  if (union) return union.flatMap((variant) => expand(mergeSchemas(base, variant)));
   return [base.type ?? (base.properties && "object")].flat().map((type) => ({ ...base, type }));
 }
 
-const choicesOf = (variant: Schema) =>
+const enumValues = (variant: Schema) =>
   "const" in variant ? [variant.const] : (variant.enum ?? (variant.type === "boolean" ? [true, false] : undefined));
 
-export function shapesOf(schema: Schema, root: Schema): Shape[] {
+/** Lists the alternatives that a schema allows, with all scalar types merged into the first. */
+export function listShapes(schema: Schema, root: Schema): Shape[] {
   const all = alternatives(schema, root).filter(({ type }) => type !== "null");
-  if (all.length === 0 || all.some((variant) => !variant.type && !choicesOf(variant))) return ANY;
+  if (all.length === 0 || all.some((variant) => !variant.type && !enumValues(variant))) return ANY_VALUE_SHAPES;
   const nested = all.filter(({ type }) => type === "object" || type === "array") as Shape[];
   const scalars = all.filter((variant) => !nested.includes(variant as Shape));
   if (scalars.length === 0) return nested;
   const scalar: Shape = {
     type: "scalar",
     format: scalars[0]?.format,
-    types: scalars.filter((variant) => !choicesOf(variant)).map(({ type }) => String(type)),
-    choices: scalars.flatMap((variant) => choicesOf(variant) ?? []).filter((choice) => choice !== null),
+    types: scalars.filter((variant) => !enumValues(variant)).map(({ type }) => String(type)),
+    choices: scalars.flatMap((variant) => enumValues(variant) ?? []).filter((choice) => choice !== null),
   };
   return [scalar, ...nested];
 }
 
 /** Returns the `const` fields that discriminate the members of a union. */
-export function tagsOf(shape: Shape): Fields {
+export function discriminators(shape: Shape): Fields {
   const tags = Object.entries(shape.properties ?? {}).filter(([, field]) => field.const !== undefined);
   return Object.fromEntries(tags.map(([name, field]) => [name, field.const]));
 }
 
-export function titleOf(shape: Shape, all: Shape[]): string {
+export function shapeTitle(shape: Shape, all: Shape[]): string {
   if (shape.type === "scalar") return shape.title ?? "Simple";
   if (shape.type === "array") return "List";
   if (all.filter(({ type }) => type === "object").length === 1) return shape.properties ? "Detailed" : "Map";
-  return String(Object.values(tagsOf(shape))[0] ?? shape.required?.at(-1) ?? `Form ${all.indexOf(shape) + 1}`);
+  return String(Object.values(discriminators(shape))[0] ?? shape.required?.at(-1) ?? `Form ${all.indexOf(shape) + 1}`);
 }
 
 /** Finds the shape that best matches a value, or `undefined` if the form cannot display it. */
-export function shapeOf(value: unknown, shapes: Shape[]): Shape | undefined {
+export function findMatchingShape(value: unknown, shapes: Shape[]): Shape | undefined {
   if (value === undefined || value === null) return shapes[0];
   const type = Array.isArray(value) ? "array" : isObject(value) ? "object" : "scalar";
   const candidates = shapes.filter((shape) => shape.type === type);
   const matches = (shape: Shape) => {
     if (!isObject(value)) return shape.types?.includes(typeof value) || shape.choices?.includes(value);
-    const hasTags = Object.entries(tagsOf(shape)).every(([name, tag]) => value[name] === tag);
+    const hasTags = Object.entries(discriminators(shape)).every(([name, tag]) => value[name] === tag);
     return hasTags && (shape.required ?? []).every((name) => name in value);
   };
-  const declaresAllKeys = (shape: Shape) => Object.keys(value).every((name) => fieldOf(shape.properties, name));
+  const declaresAllKeys = (shape: Shape) => Object.keys(value).every((name) => getField(shape.properties, name));
   return candidates.find(matches) ?? candidates.find(declaresAllKeys) ?? candidates[0];
 }
 
 /** Returns the initial value for a new entry. */
-export function blank(shape?: Shape): unknown {
+export function initialValue(shape?: Shape): unknown {
   if (shape?.type === "array") return [];
-  if (shape?.type === "object") return tagsOf(shape);
+  if (shape?.type === "object") return discriminators(shape);
   return shape?.types?.length === 0 ? shape.choices?.[0] : "";
 }
 

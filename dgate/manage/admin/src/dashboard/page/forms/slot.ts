@@ -1,13 +1,13 @@
-// Data binding for forms. A `Slot` is a getter and setter for one value in the edited resource. A frame is the element
-// that wraps a slot's control with its label, help text and errors.
+// Data binding for forms. A `Binding` is a getter and setter for one value in the edited resource. A wrapper is the element
+// that wraps a binding's control with its label, help text and errors.
 //
-// A control writes only its own slot, and only on user input, so all other values are preserved exactly.
+// A control writes only its own binding, and only on user input, so all other values are preserved exactly.
 
-import { type Child, fill, h } from "../dom.ts";
+import { type Child, h, setChildren } from "../dom.ts";
 import type { Finding } from "../editor/draft.ts";
-import { prose, sentence } from "../ui.ts";
+import { sentence, withInlineCode } from "../ui.ts";
 import type { PrimaryField } from "./primary.ts";
-import { type Fields, fieldOf, type Schema } from "./schema.ts";
+import { type Fields, getField, type Schema } from "./schema.ts";
 
 /** State shared by all controls in a form. */
 export interface Context {
@@ -21,7 +21,7 @@ export interface Context {
   hidden?: string | null;
 }
 
-export interface Slot {
+export interface Binding {
   context: Context;
   /** The field's name. List and map entries inherit it. */
   name: string;
@@ -41,14 +41,14 @@ export type FindingWithTone = Finding & { tone: "bad" | "warn" };
 
 export const escapePointer = (name: string) => name.replaceAll("~", "~0").replaceAll("/", "~1");
 
-export function fieldSlot(parent: Slot, name: string, isRequired = false): Slot {
+export function bindField(parent: Binding, name: string, isRequired = false): Binding {
   return {
     context: parent.context,
     name,
     isRequired,
     pointer: () => `${parent.pointer()}/${escapePointer(name)}`,
     label: () => name,
-    get: () => fieldOf(parent.get(), name),
+    get: () => getField(parent.get(), name),
     set(value) {
       const fields: Fields = { ...(parent.get() as Fields), [name]: value };
       if (value === undefined) delete fields[name];
@@ -76,33 +76,33 @@ export function refreshAriaLabels(scope: Element): void {
   }
 }
 
-export const action = (text: string, label: () => string, onclick: () => void) =>
+export const actionButton = (text: string, label: () => string, onclick: () => void) =>
   withAriaLabel(h("button", { type: "button", onclick }, text), label);
 
 const CONTROLS = "input, textarea, select";
 
-export function focusIn(scope: Element): void {
+export function focusFirstControl(scope: Element): void {
   const visible = (selector: string) =>
     [...scope.querySelectorAll<HTMLElement>(selector)].find((element) => element.checkVisibility());
   (visible("[aria-invalid]") ?? visible(`:is(${CONTROLS}):not(.shape)`) ?? visible("select, button"))?.focus();
 }
 
-const frames = new WeakMap<Element, { slot: Slot; help?: HTMLElement; notes: HTMLElement }>();
+const wrappers = new WeakMap<Element, { binding: Binding; help?: HTMLElement; notes: HTMLElement }>();
 
 /** Wraps a control with its label, help text and error container. */
-export function frame(slot: Slot, head: Child, description: Child, body: Child): HTMLElement {
+export function wrapControl(binding: Binding, head: Child, description: Child, body: Child): HTMLElement {
   const help = description ? h("p", { class: "help", id: newId() }, description) : undefined;
   const notes = h("div", { class: "notes", id: newId() });
   const isGroup = body instanceof Element && body.matches(".group");
   const element = h("div", { class: "slot" }, head, help, isGroup ? [notes, body] : [body, notes]);
-  frames.set(element, { slot, help, notes });
-  describe(element, false);
+  wrappers.set(element, { binding, help, notes });
+  updateAriaState(element, false);
   return element;
 }
 
-/** Links a frame's controls to its help text and errors for screen readers. */
-function describe(element: Element, isInvalid: boolean): void {
-  const { help, notes } = frames.get(element) ?? {};
+/** Links a wrapper's controls to its help text and errors for screen readers. */
+function updateAriaState(element: Element, isInvalid: boolean): void {
+  const { help, notes } = wrappers.get(element) ?? {};
   for (const control of element.querySelectorAll(`${CONTROLS}, button`)) {
     if (control.closest(".slot") !== element) continue;
     control.setAttribute("aria-describedby", `${notes?.id} ${help?.id ?? ""}`.trim());
@@ -110,14 +110,14 @@ function describe(element: Element, isInvalid: boolean): void {
   }
 }
 
-/** Finds the innermost frame that contains the value at `pointer`. */
-export function frameOf(scope: Element, pointer: string): Element | undefined {
+/** Finds the innermost wrapper that contains the value at `pointer`. */
+export function findWrapper(scope: Element, pointer: string): Element | undefined {
   return [...scope.querySelectorAll(".slot")].findLast((element) =>
-    `${pointer}/`.startsWith(`${frames.get(element)?.slot.pointer()}/`),
+    `${pointer}/`.startsWith(`${wrappers.get(element)?.binding.pointer()}/`),
   );
 }
 
-export function fillNotes(notes: Element, findings: FindingWithTone[]): void {
+export function renderFindings(notes: Element, findings: FindingWithTone[]): void {
   const note = ({ tone, detail }: FindingWithTone) =>
     h(
       "p",
@@ -127,17 +127,17 @@ export function fillNotes(notes: Element, findings: FindingWithTone[]): void {
     );
   const fresh = h("div", {}, findings.map(note));
   // A screen reader would repeat unchanged notes.
-  if (fresh.textContent !== notes.textContent) fill(notes, [...fresh.children]);
+  if (fresh.textContent !== notes.textContent) setChildren(notes, [...fresh.children]);
 }
 
 /** Shows each finding next to its field, expanding collapsed sections. Returns the findings that match no field. */
 export function showFindings(scope: Element, findings: FindingWithTone[]): FindingWithTone[] {
-  const targets = findings.map(({ pointer }) => frameOf(scope, pointer));
+  const targets = findings.map(({ pointer }) => findWrapper(scope, pointer));
   for (const element of scope.querySelectorAll(".slot")) {
     const fieldFindings = findings.filter((_, at) => targets[at] === element);
-    const notes = frames.get(element)?.notes;
-    if (notes) fillNotes(notes, fieldFindings);
-    describe(
+    const notes = wrappers.get(element)?.notes;
+    if (notes) renderFindings(notes, fieldFindings);
+    updateAriaState(
       element,
       fieldFindings.some(({ tone }) => tone === "bad"),
     );
@@ -147,10 +147,10 @@ export function showFindings(scope: Element, findings: FindingWithTone[]): Findi
 }
 
 export function expandAncestors(element: Element): void {
-  for (let fold = element.closest("details"); fold; fold = fold.parentElement?.closest("details") ?? null) {
-    fold.open = true;
+  for (let details = element.closest("details"); details; details = details.parentElement?.closest("details") ?? null) {
+    details.open = true;
   }
 }
 
 /** The first paragraph of a description. */
-export const summaryOf = ({ description }: Schema) => description && prose(description.split("\n\n")[0] ?? "");
+export const helpText = ({ description }: Schema) => description && withInlineCode(description.split("\n\n")[0] ?? "");

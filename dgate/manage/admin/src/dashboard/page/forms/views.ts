@@ -2,15 +2,16 @@
 // the user edits the form.
 
 import { isAbort, path, request } from "../api.ts";
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import type { CheckResult } from "../editor/draft.ts";
-import { isRounded, yamlOf } from "../editor/stored.ts";
+import { hasUnsafeInteger, resourceToYaml } from "../editor/stored.ts";
 import type { View } from "../router.ts";
-import { button, problem } from "../ui.ts";
+import { button, errorNotice } from "../ui.ts";
 import { Form, type Options } from "./form.ts";
 import { type Fields, isObject } from "./schema.ts";
 
-const COMMENTS = "A change in the form removes the comments of the YAML. The gateway does not store them either.";
+const COMMENT_LOSS_NOTICE =
+  "A change in the form removes the comments of the YAML. The gateway does not store them either.";
 
 export class EditorModes {
   readonly form: Form;
@@ -19,8 +20,8 @@ export class EditorModes {
   readonly #view: View;
   readonly #kind: string;
   readonly #yaml: HTMLElement;
-  readonly #toForm = button("Form", () => this.#openForm());
-  readonly #toYaml = button("YAML", () => this.isComplete() && this.#choose(false));
+  readonly #formButton = button("Form", () => this.#openForm());
+  readonly #yamlButton = button("YAML", () => this.isComplete() && this.#setMode(false));
   #isForm: boolean;
   #text = "";
   /** The YAML that the form currently reflects. */
@@ -32,15 +33,15 @@ export class EditorModes {
     this.#kind = options.kind;
     this.#yaml = yaml;
     const oninput = (values: Fields) => {
-      this.#text = yamlOf(values);
+      this.#text = resourceToYaml(values);
       this.#textOfForm = this.#text;
-      fill(this.notice);
+      setChildren(this.notice);
       onchange(this.#text);
     };
     this.form = new Form({ ...options, oninput });
-    this.switch = h("div", { class: "kinds", role: "group", "aria-label": "View" }, this.#toForm, this.#toYaml);
+    this.switch = h("div", { class: "kinds", role: "group", "aria-label": "View" }, this.#formButton, this.#yamlButton);
     this.#isForm = view.query.get("view") !== "yaml";
-    this.#choose(this.#isForm);
+    this.#setMode(this.#isForm);
   }
 
   get isForm(): boolean {
@@ -55,22 +56,22 @@ export class EditorModes {
   setText(text: string, values?: Fields): void {
     this.#text = text;
     if (!this.#isForm) return;
-    if (values) this.#fill(values);
+    if (values) this.#populateForm(values);
     else void this.#openForm();
   }
 
-  #fill(values: Fields): void {
+  #populateForm(values: Fields): void {
     this.#textOfForm = this.#text;
     this.form.show(values);
   }
 
-  #choose(isForm: boolean): void {
+  #setMode(isForm: boolean): void {
     this.#isForm = isForm;
     this.form.element.hidden = !isForm;
     this.#yaml.hidden = isForm;
-    this.#toForm.ariaPressed = String(isForm);
-    this.#toYaml.ariaPressed = String(!isForm);
-    fill(this.notice);
+    this.#formButton.ariaPressed = String(isForm);
+    this.#yamlButton.ariaPressed = String(!isForm);
+    setChildren(this.notice);
     // Leave the URL unchanged in the default mode, because finishing an edit navigates to another URL.
     if (!isForm || this.#view.query.has("view")) this.#view.setQuery({ view: isForm ? "" : "yaml" });
   }
@@ -82,14 +83,15 @@ export class EditorModes {
       while (this.#textOfForm !== this.#text) {
         const text = this.#text;
         const values = await this.#parse(text);
-        if (text === this.#text) this.#fill(values);
+        if (text === this.#text) this.#populateForm(values);
       }
-      this.#choose(true);
-      if (/^\s*#|^[^"'\n]* #/m.test(this.#text)) fill(this.notice, h("p", { class: "notice" }, COMMENTS));
+      this.#setMode(true);
+      if (/^\s*#|^[^"'\n]* #/m.test(this.#text))
+        setChildren(this.notice, h("p", { class: "notice" }, COMMENT_LOSS_NOTICE));
     } catch (error) {
       if (isAbort(error)) return;
-      this.#choose(false);
-      fill(this.notice, problem(error));
+      this.#setMode(false);
+      setChildren(this.notice, errorNotice(error));
     }
     this.form.element.inert = false;
   }
@@ -98,7 +100,8 @@ export class EditorModes {
     const options = { body, type: "application/yaml", query: { parsed: true }, signal: this.#view.signal };
     const { parsed, errors } = (await request<CheckResult>("POST", path("check", this.#kind), options)).data;
     if (!isObject(parsed)) throw new Error(`the form cannot show this YAML, so correct it here: ${errors[0]?.detail}`);
-    if (isRounded(parsed)) throw new Error("the form would round a large integer, so edit this resource as YAML");
+    if (hasUnsafeInteger(parsed))
+      throw new Error("the form would round a large integer, so edit this resource as YAML");
     return parsed;
   }
 }

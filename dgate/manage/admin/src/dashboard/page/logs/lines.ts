@@ -1,12 +1,12 @@
 // Renders log lines as table rows.
 
 import { type Child, h } from "../dom.ts";
-import { clock, milliseconds } from "../format.ts";
+import { formatMillis, formatTimeOfDay } from "../format.ts";
 import { href } from "../router.ts";
 import { traceLink } from "../trace/link.ts";
 import { badge, statusBadge } from "../ui.ts";
 
-export interface Line {
+export interface LogLine {
   time: string;
   level: string;
   kind: "access" | "module" | "gateway";
@@ -25,9 +25,10 @@ const OMITTED_FIELDS = /^(time|level|kind|message|exchange_id|trace_id|span_id|n
 /** Error fields that duplicate the request's access log record. */
 const DUPLICATE_FIELDS = /^(status|method|path|client|revision)$/;
 
-const precise = (time: string) => `${clock(time)}.${String(new Date(time).getMilliseconds()).padStart(3, "0")}`;
+const formatTimeWithMillis = (time: string) =>
+  `${formatTimeOfDay(time)}.${String(new Date(time).getMilliseconds()).padStart(3, "0")}`;
 
-function text(line: Line): Child {
+function renderMessage(line: LogLine): Child {
   if (line.kind === "access") {
     const failure = line.error_kind && h("span", { class: "muted" }, ` ${line.error_kind}`);
     return [
@@ -45,30 +46,30 @@ function text(line: Line): Child {
 }
 
 /** Traces the next requests with this line's route, consumer and, if it failed, status. */
-export function traceSimilar(line: Line, label?: string): Child {
+export function traceSimilar(line: LogLine, label?: string): Child {
   const { namespace, route, consumer, status = 0 } = line;
   const path = route ? undefined : line.path;
   return traceLink({ namespace, route, consumer, path, status: status >= 400 ? status : undefined }, label);
 }
 
 /** Renders one log line. With `linked`, the row links to its request's details. */
-export function row(line: Line, linked: boolean): HTMLElement {
+export function logRow(line: LogLine, linked: boolean): HTMLElement {
   const target = linked && line.exchange_id && href(["logs"], { request: line.exchange_id });
   const tone = line.level === "error" ? "bad" : line.level === "warn" ? "warn" : undefined;
   const source = line.module ?? line.route;
   return h(
     "tr",
     {},
-    h("td", { class: "muted" }, h("time", { datetime: line.time, title: line.time }, precise(line.time))),
+    h("td", { class: "muted" }, h("time", { datetime: line.time, title: line.time }, formatTimeWithMillis(line.time))),
     h("td", {}, line.kind === "access" && line.status ? statusBadge(line.status) : badge(line.level, tone)),
     h("td", { class: "muted" }, source && `${line.namespace}/${source}`),
-    h("td", {}, target ? h("a", { href: target }, text(line)) : text(line)),
-    h("td", { class: "number muted" }, line.kind === "access" && milliseconds(line.latency_ms)),
+    h("td", {}, target ? h("a", { href: target }, renderMessage(line)) : renderMessage(line)),
+    h("td", { class: "number muted" }, line.kind === "access" && formatMillis(line.latency_ms)),
     h("td", { class: "number" }, linked && line.kind === "access" && traceSimilar(line)),
   );
 }
 
-export function lines(label: string, body: HTMLElement): HTMLElement {
+export function logTable(label: string, body: HTMLElement): HTMLElement {
   const titles = ["Time", "Status", "Route or module", "Message", "Latency", h("span", { class: "unseen" }, "Action")];
   const head = titles.map((title) => h("th", { scope: "col", class: title === "Latency" && "number" }, title));
   return h("table", { class: "log", "aria-label": label }, h("thead", {}, h("tr", {}, head)), body);

@@ -2,11 +2,11 @@
 // a line for every request.
 
 import { get, isAbort, type Page, poll } from "../api.ts";
-import { fill, h } from "../dom.ts";
-import { clock, plural } from "../format.ts";
+import { h, setChildren } from "../dom.ts";
+import { formatTimeOfDay, plural } from "../format.ts";
 import type { View } from "../router.ts";
-import { button, empty, field, heading, problem, select } from "../ui.ts";
-import { type Line, lines, row } from "./lines.ts";
+import { button, emptyMessage, errorNotice, field, heading, select } from "../ui.ts";
+import { type LogLine, logRow, logTable } from "./lines.ts";
 import { showRequest } from "./request.ts";
 
 /** The server-side filters. `q`, `from` and `to` are applied in the browser. */
@@ -22,11 +22,11 @@ const FILTERS = [
   "since",
   "min_latency",
 ];
-const PAGE = 100;
+const PAGE_SIZE = 100;
 /** Maximum number of rows in live mode, above which the oldest rows are dropped. */
 const MAX_LIVE_ROWS = 300;
 
-interface LogPage extends Page<Line> {
+interface LogPage extends Page<LogLine> {
   /** Set if older matching lines may have been evicted. */
   complete_since?: string;
 }
@@ -38,22 +38,22 @@ export async function show(view: View): Promise<void> {
   const queryParam = (name: string) => view.query.get(name) ?? "";
   const body = h("tbody");
   const notes = h("div");
-  const below = h("div");
+  const footer = h("div");
   const chips = h("div", { class: "row" });
-  const state = h("span", { class: "muted live" });
-  const table = lines("Log lines", body);
+  const liveStatus = h("span", { class: "muted live" });
+  const table = logTable("Log lines", body);
   let live = true;
   let controller = new AbortController();
 
   const toggle = button("Pause", () => {
     setLive(!live);
-    if (live) return load();
+    if (live) return restartPolling();
   });
 
   function setLive(value: boolean): void {
     live = value;
-    fill(toggle, live ? "Pause" : "Resume");
-    fill(state, live ? "Live" : "Paused");
+    setChildren(toggle, live ? "Pause" : "Resume");
+    setChildren(liveStatus, live ? "Live" : "Paused");
   }
 
   /**
@@ -66,141 +66,160 @@ export async function show(view: View): Promise<void> {
     return isSelected || body.matches(matchMedia("(hover)").matches ? ":hover, :focus-within" : ":focus-within");
   }
 
-  async function load(): Promise<void> {
+  /** Cancels the previous poll, and starts polling with the filters in the URL. */
+  async function restartPolling(): Promise<void> {
     controller.abort();
     controller = new AbortController();
     const signal = AbortSignal.any([view.signal, controller.signal]);
     const words = queryParam("q").toLowerCase().split(/\s+/).filter(Boolean);
     const from = Date.parse(queryParam("from"));
     const to = Date.parse(queryParam("to"));
-    const isScan = words.length > 0 || from > 0 || to > 0;
+    const filtersInBrowser = words.length > 0 || from > 0 || to > 0;
     const filters = Object.fromEntries(FILTERS.map((name) => [name, queryParam(name)]));
-    const query = { ...filters, limit: isScan ? 1000 : PAGE };
-    const matches = (line: Line) => {
+    const query = { ...filters, limit: filtersInBrowser ? 1000 : PAGE_SIZE };
+    const matches = (line: LogLine) => {
       const time = Date.parse(line.time);
       const displayText = `${line.namespace ?? ""}/${line.module ?? line.route ?? ""} ${line.host ?? ""}${line.path ?? ""}`;
       const text = words.length ? [...Object.values(line), displayText].join(" ").toLowerCase() : "";
       return !(time < from || time > to) && words.every((word) => text.includes(word));
     };
     // Log lines have no IDs, so deduplicate them by content.
-    const identity = (line: Line) => `${line.time} ${line.exchange_id} ${line.message}`;
+    const lineKey = (line: LogLine) => `${line.time} ${line.exchange_id} ${line.message}`;
     let seen = new Set<string>();
     /** Older matching lines that have been fetched but not yet displayed. */
-    let waiting: Line[] = [];
+    let bufferedLines: LogLine[] = [];
     let cursor: string | null = null;
 
-    const read = (cursor?: string) => get<LogPage>("logs", { ...query, cursor }, signal);
+    const fetchPage = (cursor?: string) => get<LogPage>("logs", { ...query, cursor }, signal);
 
-    function begin(page: Page<Line>): void {
-      waiting = page.items.filter(matches);
+    function resetPagination(page: Page<LogLine>): void {
+      bufferedLines = page.items.filter(matches);
       cursor = page.next;
     }
 
-    async function older(): Promise<HTMLElement[]> {
-      while (waiting.length < PAGE && cursor) {
-        const page = await read(cursor);
-        waiting.push(...page.items.filter(matches));
+    async function takeOlderRows(): Promise<HTMLElement[]> {
+      while (bufferedLines.length < PAGE_SIZE && cursor) {
+        const page = await fetchPage(cursor);
+        bufferedLines.push(...page.items.filter(matches));
         cursor = page.next;
       }
-      return waiting.splice(0, PAGE).map((line) => row(line, true));
+      return bufferedLines.splice(0, PAGE_SIZE).map((line) => logRow(line, true));
     }
 
-    const more = button("Show older lines", async () => {
+    const showOlderButton = button("Show older lines", async () => {
       setLive(false);
-      body.append(...(await older()));
-      finish();
+      body.append(...(await takeOlderRows()));
+      updateFooter();
     });
 
-    function finish(): void {
+    function updateFooter(): void {
       table.hidden = !body.firstChild;
-      if (table.hidden) fill(below, empty("No line matches", "The gateway keeps only its newest lines."));
-      else if (!waiting.length && !cursor) fill(below);
-      else if (!more.isConnected) fill(below, h("div", { class: "body" }, more));
+      if (table.hidden)
+        setChildren(footer, emptyMessage("No line matches", "The gateway keeps only its newest lines."));
+      else if (!bufferedLines.length && !cursor) setChildren(footer);
+      else if (!showOlderButton.isConnected) setChildren(footer, h("div", { class: "body" }, showOlderButton));
     }
 
     let isFirst = true;
     async function refresh(): Promise<void> {
       if (!isFirst && !live) return;
-      if (!isFirst && isInUse()) return fill(state, "Held while you hover over a line");
-      const page = await read();
+      if (!isFirst && isInUse()) return setChildren(liveStatus, "Held while you hover over a line");
+      const page = await fetchPage();
       if (!isFirst && (!live || isInUse())) return;
       const since = page.complete_since;
       const isIncomplete = since && (queryParam("since") || from < Date.parse(since));
-      fill(notes, isIncomplete && h("p", { class: "notice" }, `Lines before ${clock(since)} may have been evicted.`));
-      const fresh = page.items.filter((line) => !seen.has(identity(line)));
+      setChildren(
+        notes,
+        isIncomplete && h("p", { class: "notice" }, `Lines before ${formatTimeOfDay(since)} may have been evicted.`),
+      );
+      const fresh = page.items.filter((line) => !seen.has(lineKey(line)));
+      /** If this page does not overlap the previous one, lines between the two may have been missed. */
       const hasGap = fresh.length === page.items.length && page.next !== null;
       const added = fresh.filter(matches);
-      seen = new Set(page.items.map(identity));
+      seen = new Set(page.items.map(lineKey));
       const isFull = body.childElementCount + added.length > MAX_LIVE_ROWS;
-      if (isFirst || isFull || (hasGap && !isScan)) {
-        begin(page);
-        fill(body, await older());
+      if (isFirst || isFull || (hasGap && !filtersInBrowser)) {
+        resetPagination(page);
+        setChildren(body, await takeOlderRows());
       } else {
-        body.prepend(...added.map((line) => row(line, true)));
+        body.prepend(...added.map((line) => logRow(line, true)));
       }
-      const missed = !isFirst && hasGap && isScan;
-      fill(state, !live ? "Paused" : missed ? `Live, in the newest ${plural(query.limit, "line")}` : "Live");
+      const missed = !isFirst && hasGap && filtersInBrowser;
+      setChildren(
+        liveStatus,
+        !live ? "Paused" : missed ? `Live, in the newest ${plural(query.limit, "line")}` : "Live",
+      );
       isFirst = false;
-      finish();
+      updateFooter();
     }
 
-    const remove = (label: string, ...names: string[]) =>
+    const filterChip = (label: string, ...names: string[]) =>
       names.some(queryParam) &&
-      button(`${label} ×`, () => change(Object.fromEntries(names.map((name) => [name, undefined]))));
-    fill(
+      button(`${label} ×`, () => setFilters(Object.fromEntries(names.map((name) => [name, undefined]))));
+    setChildren(
       chips,
-      remove(`From ${from > 0 ? clock(from) : "the start"} to ${to > 0 ? clock(to) : "now"}`, "from", "to"),
-      remove(`Consumer ${queryParam("consumer")}`, "consumer"),
-      remove(`Trace ID ${queryParam("trace_id")}`, "trace_id"),
+      filterChip(
+        `From ${from > 0 ? formatTimeOfDay(from) : "the start"} to ${to > 0 ? formatTimeOfDay(to) : "now"}`,
+        "from",
+        "to",
+      ),
+      filterChip(`Consumer ${queryParam("consumer")}`, "consumer"),
+      filterChip(`Trace ID ${queryParam("trace_id")}`, "trace_id"),
     );
     // Disable live updates for a range with an end time, because no new line can match.
     setLive(!(to > 0));
-    fill(notes);
+    setChildren(notes);
     try {
       await poll(signal, 2000, refresh);
     } catch (error) {
       if (isAbort(error)) return;
-      fill(body);
-      fill(below);
-      fill(notes, problem(error));
+      setChildren(body);
+      setChildren(footer);
+      setChildren(notes, errorNotice(error));
     }
   }
 
-  function change(values: Record<string, string | undefined>): Promise<void> {
+  function setFilters(values: Record<string, string | undefined>): Promise<void> {
     view.setQuery(values);
-    return load();
+    return restartPolling();
   }
 
-  function input(name: string, label: string): HTMLElement {
+  function textFilter(name: string, label: string): HTMLElement {
     let timer: number | undefined;
     const oninput = () => {
       clearTimeout(timer);
-      timer = setTimeout(() => change({ [name]: element.value.trim() }), 250);
+      timer = setTimeout(() => setFilters({ [name]: element.value.trim() }), 250);
     };
     const element = h("input", { type: "search", value: queryParam(name), spellcheck: "false", oninput });
     return field(label, element);
   }
 
-  const choice = (name: string, label: string, options: string[]) =>
+  const selectFilter = (name: string, label: string, options: string[]) =>
     field(
       label,
-      select([["", "All"], ...options], queryParam(name), (value) => change({ [name]: value })),
+      select([["", "All"], ...options], queryParam(name), (value) => setFilters({ [name]: value })),
     );
 
   const filters = h(
     "search",
     { class: "filters" },
-    input("q", "Text"),
-    input("namespace", "Namespace"),
-    input("route", "Route"),
-    input("service", "Service"),
-    input("module", "Module"),
-    choice("level", "Minimum level", ["debug", "info", "warn", "error"]),
-    choice("status", "Status", ["2xx", "3xx", "4xx", "5xx"]),
-    choice("min_latency", "Minimum latency", ["50ms", "100ms", "250ms", "500ms", "1s", "5s"]),
-    choice("since", "In the last", ["1m", "5m", "15m", "1h"]),
+    textFilter("q", "Text"),
+    textFilter("namespace", "Namespace"),
+    textFilter("route", "Route"),
+    textFilter("service", "Service"),
+    textFilter("module", "Module"),
+    selectFilter("level", "Minimum level", ["debug", "info", "warn", "error"]),
+    selectFilter("status", "Status", ["2xx", "3xx", "4xx", "5xx"]),
+    selectFilter("min_latency", "Minimum latency", ["50ms", "100ms", "250ms", "500ms", "1s", "5s"]),
+    selectFilter("since", "In the last", ["1m", "5m", "15m", "1h"]),
   );
   table.hidden = true;
-  view.root.append(heading("Logs", state, toggle), filters, chips, notes, h("div", { class: "panel" }, table, below));
-  await load();
+  view.root.append(
+    heading("Logs", liveStatus, toggle),
+    filters,
+    chips,
+    notes,
+    h("div", { class: "panel" }, table, footer),
+  );
+  await restartPolling();
 }

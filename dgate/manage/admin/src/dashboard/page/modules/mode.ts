@@ -1,11 +1,11 @@
 // Test run controls for choosing whether a module runs as a plugin, and for editing its plugin configuration.
 
 import { ApiError } from "../api.ts";
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import type { CheckResult } from "../editor/draft.ts";
 import { configFields } from "../forms/plugins.ts";
 import type { Schema } from "../forms/schema.ts";
-import { type Slot, showFindings } from "../forms/slot.ts";
+import { type Binding, showFindings } from "../forms/slot.ts";
 import { field, select } from "../ui.ts";
 
 const MODES = [
@@ -41,7 +41,7 @@ export class TestRunMode {
   showChecked({ config_schema: schema }: CheckResult): void {
     if (!schema || JSON.stringify(schema) === JSON.stringify(this.#schema)) return;
     this.#schema = schema;
-    const slot: Slot = {
+    const binding: Binding = {
       context: { root: schema, fixed: [], names: async () => [] },
       name: "config",
       isRequired: true,
@@ -52,7 +52,7 @@ export class TestRunMode {
         this.#config = config;
       },
     };
-    fill(this.#fields, configFields(slot, schema));
+    setChildren(this.#fields, configFields(binding, schema));
     this.#updateVisibility();
   }
 

@@ -1,15 +1,15 @@
 // The module test panel. It runs the editor's unsaved source against a request, and shows the response and log output.
 
 import { get, isAbort, path, request } from "../api.ts";
-import { type Child, fill, h } from "../dom.ts";
-import type { Editor, Mark } from "../editor/code.ts";
+import { type Child, h, setChildren } from "../dom.ts";
+import type { Diagnostic, Editor } from "../editor/code.ts";
 import type { Draft, Position } from "../editor/draft.ts";
-import { linkTo, loadFromSession, pathOf, type Summary, saveToSession } from "../editor/stored.ts";
-import { count, seconds } from "../format.ts";
-import { badge, button, field, panel, problem, select, sentence } from "../ui.ts";
+import { linkTo, loadFromSession, resourcePath, type Summary, saveToSession } from "../editor/stored.ts";
+import { formatCount, formatSeconds } from "../format.ts";
+import { badge, button, errorNotice, field, panel, select, sentence } from "../ui.ts";
 import type { TestRunMode } from "./mode.ts";
 
-interface Entry {
+interface LogEntry {
   kind: string;
   level: string;
   module: string | null;
@@ -23,7 +23,7 @@ interface TestRunResult {
   response: { status: number; headers: string[][]; body: string | null; bytes: number; truncated: boolean } | null;
   error: string | null;
   duration_ms: number;
-  log: Entry[];
+  log: LogEntry[];
   log_dropped: number;
 }
 
@@ -44,7 +44,7 @@ export async function sampleRequest(
   const key = referrers.find(({ kind }) => kind === "route")?.key;
   if (!key) return { method: "GET", url: "/" };
   type Route = { namespace: string; paths?: string[]; hosts?: string[]; methods?: string[]; ports?: number[] };
-  const route = await get<Route>(pathOf("route", key), {}, signal);
+  const route = await get<Route>(resourcePath("route", key), {}, signal);
   const { namespace, paths = [], hosts = [], methods = [], ports = [] } = route;
   if (hosts.length === 0 && namespace !== "default") {
     const { items } = await get<{ items: { patterns: string[] }[] }>("domain", { namespace, limit: 10 }, signal);
@@ -58,28 +58,28 @@ export async function sampleRequest(
 }
 
 /** Creates the panel. `onthrown` receives the exceptions that map to a line in the editor. */
-export function tryPanel(
+export function testPanel(
   draft: Draft,
   editor: Editor,
   mode: TestRunMode,
   sample: { method: string; url: string },
-  onthrown: (marks: Mark[]) => void,
+  onthrown: (marks: Diagnostic[]) => void,
 ): HTMLElement {
   const name = `try ${draft.subject.key ?? ""}`;
-  const last = { headers: "", body: "", ...sample, ...loadFromSession<object>(name) };
-  const method = select(METHODS, last.method);
-  const url = h("input", { class: "mono", value: last.url, spellcheck: "false", autocapitalize: "off" });
+  const savedRequest = { headers: "", body: "", ...sample, ...loadFromSession<object>(name) };
+  const method = select(METHODS, savedRequest.method);
+  const url = h("input", { class: "mono", value: savedRequest.url, spellcheck: "false", autocapitalize: "off" });
   const area = (text: string, placeholder?: string) =>
     h("textarea", { class: "mono", rows: 3, spellcheck: "false", placeholder }, text);
-  const headers = area(last.headers, "Content-Type: application/json");
-  const body = area(last.body);
+  const headers = area(savedRequest.headers, "Content-Type: application/json");
+  const body = area(savedRequest.body);
   const network = h("input", { type: "checkbox" });
   const result = h("div", { class: "stack result" });
   const announcement = h("span", { class: "unseen", role: "status" });
 
   async function run(scheduled: boolean): Promise<void> {
     try {
-      const checked = await draft.valid();
+      const checked = await draft.validate();
       if (!checked) throw new Error("the module has errors: correct them first");
       const { source } = draft.parts;
       const lines = headers.value.split("\n").filter((line) => line.trim());
@@ -93,13 +93,13 @@ export function tryPanel(
         scheduled,
         ...(!scheduled && mode.options),
       };
-      const to = path("module", ...checked.key.split("/"), "try");
-      const { data } = await request<TestRunResult>("POST", to, { json, signal: draft.view.signal });
+      const endpoint = path("module", ...checked.key.split("/"), "try");
+      const { data } = await request<TestRunResult>("POST", endpoint, { json, signal: draft.view.signal });
       mode.mark();
-      fill(result, outcome(data, checked.key, editor));
-      fill(announcement, data.response ? `Response ${data.response.status}` : "The test run has finished");
+      setChildren(result, renderResult(data, checked.key, editor));
+      setChildren(announcement, data.response ? `Response ${data.response.status}` : "The test run has finished");
       const thrown = data.log.filter(({ kind, source_position }) => kind === "exception" && source_position);
-      const mark = ({ message, source_position }: Entry): Mark => ({
+      const mark = ({ message, source_position }: LogEntry): Diagnostic => ({
         tone: "bad",
         text: message.split("\n")[0] ?? "",
         ...source_position,
@@ -108,23 +108,23 @@ export function tryPanel(
     } catch (error) {
       if (isAbort(error)) return;
       mode.mark(error);
-      fill(result, problem(error));
+      setChildren(result, errorNotice(error));
     }
   }
 
   const send = button("Send", () => run(false), "primary");
   send.title = "Ctrl+Enter";
   const onkeydown = (event: KeyboardEvent) => {
-    const isWanted = event.ctrlKey || event.metaKey || event.target === url;
-    if (event.key !== "Enter" || event.isComposing || !isWanted || document.querySelector("dialog")) return;
+    const isSendShortcut = event.ctrlKey || event.metaKey || event.target === url;
+    if (event.key !== "Enter" || event.isComposing || !isSendShortcut || document.querySelector("dialog")) return;
     event.preventDefault();
     send.click();
   };
   addEventListener("keydown", onkeydown, { signal: draft.view.signal });
-  const job = button("Run scheduled", () => run(true));
-  const offerJob = () => (job.hidden = !/\bscheduled\b/.test(draft.parts.source ?? ""));
-  editor.input.addEventListener("input", offerJob);
-  offerJob();
+  const runScheduledButton = button("Run scheduled", () => run(true));
+  const updateScheduledButton = () => (runScheduledButton.hidden = !/\bscheduled\b/.test(draft.parts.source ?? ""));
+  editor.input.addEventListener("input", updateScheduledButton);
+  updateScheduledButton();
   const oninput = () =>
     saveToSession(name, { method: method.value, url: url.value, headers: headers.value, body: body.value });
   return panel(
@@ -136,7 +136,7 @@ export function tryPanel(
       mode.element,
       h(
         "details",
-        { open: !!(last.headers || last.body) },
+        { open: !!(savedRequest.headers || savedRequest.body) },
         h("summary", {}, "Headers and body"),
         h("div", { class: "stack" }, field("Headers", headers), field("Body", body)),
       ),
@@ -154,7 +154,7 @@ export function tryPanel(
         "div",
         { class: "row spread" },
         h("label", {}, network, " Allow the network: send real service and fetch requests"),
-        job,
+        runScheduledButton,
       ),
       announcement,
       result,
@@ -162,12 +162,12 @@ export function tryPanel(
   );
 }
 
-function outcome(result: TestRunResult, key: string, editor: Editor): Child {
+function renderResult(result: TestRunResult, key: string, editor: Editor): Child {
   const { route, mode, response, error, duration_ms, log, log_dropped } = result;
   const [namespace, name] = key.split("/");
   const status = response?.status ?? 0;
   const tone = error || status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
-  const entry = ({ kind, level, module, message, source_position: at }: Entry) =>
+  const entry = ({ kind, level, module, message, source_position: at }: LogEntry) =>
     h(
       "li",
       { class: level === "error" ? "bad" : level === "warn" && "warn" },
@@ -180,8 +180,9 @@ function outcome(result: TestRunResult, key: string, editor: Editor): Child {
       "div",
       { class: "row" },
       badge(status || (error ? "Failed" : "Done"), tone),
-      h("span", { class: "muted" }, seconds(duration_ms / 1000)),
-      response && h("span", { class: "muted" }, `${response.truncated ? "first " : ""}${count(response.bytes)} bytes`),
+      h("span", { class: "muted" }, formatSeconds(duration_ms / 1000)),
+      response &&
+        h("span", { class: "muted" }, `${response.truncated ? "first " : ""}${formatCount(response.bytes)} bytes`),
       response && h("span", { class: "muted" }, mode === "plugin" ? "as a plugin" : "as a route module"),
       response &&
         (route
@@ -190,20 +191,22 @@ function outcome(result: TestRunResult, key: string, editor: Editor): Child {
     ),
     error && !log.some(({ kind }) => kind === "exception") && h("p", { class: "notice bad" }, sentence(error)),
     log.length > 0 && h("ul", { class: "entries", "aria-label": "Log", tabindex: 0 }, log.map(entry)),
-    log_dropped > 0 && h("p", { class: "muted" }, `${count(log_dropped)} more entries were dropped.`),
+    log_dropped > 0 && h("p", { class: "muted" }, `${formatCount(log_dropped)} more entries were dropped.`),
     response &&
       h(
         "pre",
         { class: "code response", role: "group", "aria-label": "Response", tabindex: 0 },
         response.headers.map(([name, value]) => [h("span", { class: "muted" }, `${name}: `), value, "\n"]),
         response.headers.length > 0 && "\n",
-        response.body === null ? h("span", { class: "muted" }, "The body is not text.") : readable(response.body),
+        response.body === null
+          ? h("span", { class: "muted" }, "The body is not text.")
+          : prettyPrintJson(response.body),
       ),
   ];
 }
 
 /** Indents JSON, unless parsing would change one of its values. */
-function readable(text: string): string {
+function prettyPrintJson(text: string): string {
   try {
     const value = JSON.parse(text);
     if (JSON.stringify(value) === text.trim()) return JSON.stringify(value, null, 2);

@@ -1,26 +1,26 @@
 // The Modules view: the module list, and the editor with a module's source, settings and test panel.
 
 import { defaultNamespace, mayWrite } from "../api.ts";
-import { fill, h } from "../dom.ts";
-import { Editor, type Mark } from "../editor/code.ts";
-import { Draft, type Finding, type Parts } from "../editor/draft.ts";
-import { actions, deleteButton } from "../editor/review.ts";
+import { h, setChildren } from "../dom.ts";
+import { type Diagnostic, Editor } from "../editor/code.ts";
+import { type Buffers, Draft, type Finding } from "../editor/draft.ts";
+import { actionButtons, deleteButton } from "../editor/review.ts";
 import {
-  about,
-  draftName,
+  detailsPanel,
+  draftStorageKey,
   FROM_FILE_NOTICE,
-  load,
+  fetchReferences,
+  fetchResource,
   loadFromSession,
   type Resource,
-  referencesOf,
-  yamlOf,
+  resourceToYaml,
 } from "../editor/stored.ts";
 import { quoted } from "../editor/yaml.ts";
 import { showList } from "../resources/list.ts";
 import { href, type View } from "../router.ts";
-import { field, heading, prose } from "../ui.ts";
+import { field, heading, withInlineCode } from "../ui.ts";
 import { TestRunMode } from "./mode.ts";
-import { sampleRequest, tryPanel } from "./try.ts";
+import { sampleRequest, testPanel } from "./try.ts";
 
 const TEMPLATE = `import type { Context } from "dgate";
 
@@ -31,34 +31,34 @@ export function requestHandler(ctx: Context) {
 }
 `;
 
-const SETTINGS = "YAML with `env`, `permissions`, `limits`, `schedule`, `tags` and the other fields of a module.";
+const SETTINGS_HELP = "YAML with `env`, `permissions`, `limits`, `schedule`, `tags` and the other fields of a module.";
 
 /** Normalizes line endings to LF, as a `textarea` does. */
 const normalizeNewlines = (source: unknown) => String(source).replace(/\r\n?/g, "\n");
 
-function partsOf({ name, namespace, source, ...fields }: Resource): Parts {
-  return { source: normalizeNewlines(source), settings: yamlOf(fields).replace(/^\{\}\n$/, "") };
+function toBuffers({ name, namespace, source, ...fields }: Resource): Buffers {
+  return { source: normalizeNewlines(source), settings: resourceToYaml(fields).replace(/^\{\}\n$/, "") };
 }
 
 export async function show(view: View): Promise<void> {
   if (view.path.length === 0) return showList(view, "Modules", "module");
   const key = view.path.join("/") === "new" ? undefined : view.path.join("/");
   const canWrite = mayWrite("module", key && view.path[0]);
-  const stored = key ? await load("module", key, view.signal) : undefined;
-  if (!stored && key && !(canWrite && loadFromSession(draftName("module", key))))
+  const stored = key ? await fetchResource("module", key, view.signal) : undefined;
+  if (!stored && key && !(canWrite && loadFromSession(draftStorageKey("module", key))))
     throw new Error(`module \`${key}\` does not exist`);
   if (!key && !canWrite) throw new Error("your access to modules is read-only");
-  const references = key && stored ? await referencesOf("module", key, view.signal) : undefined;
+  const references = key && stored ? await fetchReferences("module", key, view.signal) : undefined;
   const sample = await sampleRequest(canWrite ? (references?.used_by ?? []) : [], view.signal);
 
-  let found: Mark[] = [];
-  let thrown: Mark[] = [];
+  let validationDiagnostics: Diagnostic[] = [];
+  let runtimeDiagnostics: Diagnostic[] = [];
   const source = new Editor({
     label: "Source",
     language: "script",
     readOnly: !canWrite,
     oninput(source) {
-      thrown = [];
+      runtimeDiagnostics = [];
       draft.edit({ source });
     },
   });
@@ -68,18 +68,18 @@ export async function show(view: View): Promise<void> {
     readOnly: !canWrite,
     oninput: (settings) => draft.edit({ settings }),
   });
-  const more = h(
+  const settingsSection = h(
     "details",
     { class: "settings" },
     h("summary", {}, "Settings"),
-    h("div", { class: "stack" }, h("p", { class: "muted" }, prose(SETTINGS)), settings.element),
+    h("div", { class: "stack" }, h("p", { class: "muted" }, withInlineCode(SETTINGS_HELP)), settings.element),
   );
   const input = (part: string): HTMLInputElement =>
     h("input", {
       spellcheck: "false",
       oninput: (event) => draft.edit({ [part]: (event.target as HTMLInputElement).value }),
     });
-  const names = { "/name": input("name"), "/namespace": input("namespace") };
+  const nameInputs = { "/name": input("name"), "/namespace": input("namespace") };
   // The settings come first in the submitted YAML, so their line numbers match the settings editor.
   const inSettings = ({ position }: Finding) => !!position && position.line <= settings.input.value.split("\n").length;
   const testRunMode = new TestRunMode();
@@ -89,7 +89,7 @@ export async function show(view: View): Promise<void> {
     stored,
     template: { source: TEMPLATE, settings: "", name: "hello", namespace: defaultNamespace() },
     fromFile: references?.from_file,
-    partsOf,
+    toBuffers,
     body(parts) {
       const [namespace = "", name = ""] = key ? view.path : [parts.namespace, parts.name];
       const old = String(stored?.resource.source);
@@ -98,66 +98,76 @@ export async function show(view: View): Promise<void> {
       else if (old.includes("\r\n")) text = text.replaceAll("\n", "\r\n");
       return `${parts.settings}\nname: ${quoted(name)}\nnamespace: ${quoted(namespace)}\nsource: ${quoted(text)}\n`;
     },
-    showParts(parts) {
+    showBuffers(parts) {
       source.text = parts.source ?? "";
       settings.text = parts.settings ?? "";
-      more.open ||= !!parts.settings;
-      names["/name"].value = parts.name ?? "";
-      names["/namespace"].value = parts.namespace ?? "";
+      settingsSection.open ||= !!parts.settings;
+      nameInputs["/name"].value = parts.name ?? "";
+      nameInputs["/namespace"].value = parts.namespace ?? "";
     },
     showChecked: (checked) => testRunMode.showChecked(checked),
     showFindings(all) {
       const settingsFindings = all.filter(inSettings);
       settings.mark(settingsFindings.map(({ tone, detail, position }) => ({ tone, text: detail, ...position })));
-      more.open ||= settingsFindings.length > 0;
+      settingsSection.open ||= settingsFindings.length > 0;
       const others = all.filter((finding) => !inSettings(finding));
-      found = others.map(({ tone, detail, source_position }) => ({ tone, text: detail, ...source_position }));
-      source.mark([...found, ...thrown]);
+      validationDiagnostics = others.map(({ tone, detail, source_position }) => ({
+        tone,
+        text: detail,
+        ...source_position,
+      }));
+      source.mark([...validationDiagnostics, ...runtimeDiagnostics]);
     },
     focusError(error) {
       const { pointer, position, source_position: at } = error;
       if (inSettings(error)) settings.goTo(position?.line ?? 1, position?.column);
-      else if (!key && (pointer === "/name" || pointer === "/namespace")) names[pointer].focus();
+      else if (!key && (pointer === "/name" || pointer === "/namespace")) nameInputs[pointer].focus();
       else source.goTo(at?.line ?? 1, at?.column);
     },
   });
-  const onthrown = (marks: Mark[]) => {
-    thrown = marks;
-    source.mark([...found, ...thrown]);
+  const onthrown = (marks: Diagnostic[]) => {
+    runtimeDiagnostics = marks;
+    source.mark([...validationDiagnostics, ...runtimeDiagnostics]);
   };
 
   const [namespace, module] = view.path;
   const isUnused = references?.used_by_count === 0 && !stored?.resource.schedule;
   const newRoute = href(["resources", "new"], { kind: "route", namespace, module });
-  const offer = h(
+  const addRouteNotice = h(
     "div",
     { class: "notice info heading" },
     "No route sends requests to this module yet.",
     h("a", { class: "button", href: newRoute }, "Add a route"),
   );
   view.title(key ? `module ${key}` : "New module");
-  fill(
+  setChildren(
     view.root,
-    heading(key ? [h("span", { class: "muted" }, "module "), key] : "New module", canWrite && actions(draft)),
+    heading(key ? [h("span", { class: "muted" }, "module "), key] : "New module", canWrite && actionButtons(draft)),
     canWrite && references?.from_file && h("p", { class: "notice info" }, FROM_FILE_NOTICE),
-    canWrite && isUnused && offer,
+    canWrite && isUnused && addRouteNotice,
     h(
       "div",
       { class: "workbench module" },
       h(
         "div",
         { class: "stack" },
-        !key && h("div", { class: "toolbar" }, field("Name", names["/name"]), field("Namespace", names["/namespace"])),
+        !key &&
+          h(
+            "div",
+            { class: "toolbar" },
+            field("Name", nameInputs["/name"]),
+            field("Namespace", nameInputs["/namespace"]),
+          ),
         source.element,
-        more,
+        settingsSection,
       ),
       h(
         "div",
         { class: "stack" },
-        canWrite && tryPanel(draft, source, testRunMode, sample, onthrown),
+        canWrite && testPanel(draft, source, testRunMode, sample, onthrown),
         key &&
           stored && [
-            about(stored.resource, references),
+            detailsPanel(stored.resource, references),
             h(
               "div",
               { class: "row" },
@@ -169,7 +179,7 @@ export async function show(view: View): Promise<void> {
     ),
   );
   if (canWrite) draft.start();
-  else if (stored) draft.subject.showParts(partsOf(stored.resource));
+  else if (stored) draft.subject.showBuffers(toBuffers(stored.resource));
   const line = Number(view.query.get("line"));
   if (line > 0) source.goTo(line);
 }

@@ -1,11 +1,11 @@
 // Shows the gateway's status in the overview: its problems, and the endpoints, circuits and certificates that cause
 // them.
 
-import type { Identity } from "../api.ts";
+import type { SessionInfo } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { count, now, plural, span, time } from "../format.ts";
+import { formatCount, formatDuration, now, plural, timeElement } from "../format.ts";
 import { href, listHref, resourceHref } from "../router.ts";
-import { badge, type Column, descriptionList, panel, prose, sentence, table } from "../ui.ts";
+import { badge, type Column, descriptionList, panel, sentence, table, withInlineCode } from "../ui.ts";
 
 export interface TruncatedList<T> {
   items: T[];
@@ -38,7 +38,7 @@ export interface Listener {
 
 export const portOf = ({ address }: Listener) => address.split(":").at(-1);
 
-export interface Status extends Identity {
+export interface Status extends SessionInfo {
   health: "ok" | "warning" | "error";
   summary: string;
   problems: { severity: "warning" | "error"; subject: string; summary: string; detail: string | null; code?: string }[];
@@ -74,12 +74,15 @@ const FOLLOW_UP_LINKS: Record<string, [text: string, target: string]> = {
   side_door: ["Show the routes", href(["routes"])],
 };
 
-function cause(detail: string, code?: string): Child {
+/** Renders a problem's detail. The code `side_door` denotes authentication bypasses, one per line. */
+function renderDetail(detail: string, code?: string): Child {
   if (code === "side_door") return detail.split("\n").map((bypass) => h("p", { class: "muted" }, sentence(bypass)));
-  return detail.includes("\n") ? h("pre", { class: "code" }, detail) : h("span", { class: "muted" }, prose(detail));
+  return detail.includes("\n")
+    ? h("pre", { class: "code" }, detail)
+    : h("span", { class: "muted" }, withInlineCode(detail));
 }
 
-export function health(status: Status): Child {
+export function renderHealth(status: Status): Child {
   const line = (tone: string, ...text: Child[]) => h("div", { class: "health" }, h("i", { class: tone }), text);
   const problems = status.problems.map(({ severity, subject, summary, detail, code }) => {
     const more = FOLLOW_UP_LINKS[code ?? subject] ?? FOLLOW_UP_LINKS[subject];
@@ -88,7 +91,7 @@ export function health(status: Status): Child {
       h("span", { class: "unseen" }, `${severity}: `),
       h("strong", {}, sentence(summary)),
       code && badge(h("code", {}, code)),
-      detail && cause(detail, code),
+      detail && renderDetail(detail, code),
       more && h("a", { href: more[1] }, more[0]),
     );
   });
@@ -100,18 +103,18 @@ export function qualifiedLink(target: string, namespace: string, name: string): 
   return h("a", { href: target, class: "name" }, h("span", { class: "muted" }, `${namespace}/`), name);
 }
 
-const resource = (kind: string, namespace: string, name: string) =>
+const resourceLink = (kind: string, namespace: string, name: string) =>
   qualifiedLink(resourceHref(kind, `${namespace}/${name}`), namespace, name);
 
 function listPanel<T>(title: string, list: TruncatedList<T>, columns: Column[], row: (item: T) => Child[]): Child {
-  const more = list.omitted > 0 && h("p", { class: "body muted" }, `and ${count(list.omitted)} more`);
+  const more = list.omitted > 0 && h("p", { class: "body muted" }, `and ${formatCount(list.omitted)} more`);
   return list.items.length > 0 && panel(title, table(title, columns, list.items.map(row)), more);
 }
 
 /** Renders a panel for each non-empty list of alerts, rollouts and notices. */
 export function alertPanels(status: Status): Child {
   const endpoint = ({ namespace, service, url, state, reason }: Endpoint) => [
-    resource("service", namespace, service),
+    resourceLink("service", namespace, service),
     [url ? h("code", {}, url) : "all", reason && h("div", { class: "muted" }, reason)],
     badge(state.replace("_", " "), state === "half_open" ? "warn" : "bad"),
   ];
@@ -119,8 +122,10 @@ export function alertPanels(status: Status): Child {
     listPanel("Endpoints that are down", status.endpoints_down, ["Service", "Endpoint", "State"], endpoint),
     listPanel("Open circuits", status.open_circuits, ["Service", "Endpoint", "State"], endpoint),
     listPanel("Certificates", status.certificates, ["Name", "Valid until", "State"], (entry) => [
-      entry.namespace && entry.kind !== "automatic" ? resource(entry.kind, entry.namespace, entry.name) : entry.name,
-      entry.not_after && time(entry.not_after),
+      entry.namespace && entry.kind !== "automatic"
+        ? resourceLink(entry.kind, entry.namespace, entry.name)
+        : entry.name,
+      entry.not_after && timeElement(entry.not_after),
       [badge(entry.state, entry.state === "expiring" ? "warn" : "bad"), entry.error && h("div", {}, entry.error)],
     ]),
     listPanel("Rollouts", status.rollouts, ["Rollout", "Namespace", "Share", "Status"], (entry) => [
@@ -129,12 +134,12 @@ export function alertPanels(status: Status): Child {
       `${entry.share}, step ${entry.step + 1} of ${entry.steps}`,
       badge(entry.status, entry.status === "paused" ? "warn" : "info"),
     ]),
-    notices(status),
+    noticesPanel(status),
   ];
 }
 
 /** Renders the panels for requests in flight and module memory. */
-export function load({ in_flight, module_memory }: Status): Child {
+export function utilizationPanels({ in_flight, module_memory }: Status): Child {
   return [
     in_flight &&
       listPanel(
@@ -142,25 +147,25 @@ export function load({ in_flight, module_memory }: Status): Child {
         in_flight,
         ["Service", "Endpoint", { title: "Requests", number: true }],
         (entry) => [
-          resource("service", entry.namespace, entry.service),
+          resourceLink("service", entry.namespace, entry.service),
           h("code", {}, entry.url),
-          count(entry.requests),
+          formatCount(entry.requests),
         ],
       ),
     module_memory &&
       listPanel("Module memory", module_memory, ["Module", { title: "Memory", number: true }], (entry) => [
-        resource("module", entry.namespace, entry.module),
+        resourceLink("module", entry.namespace, entry.module),
         `${(entry.bytes / 2 ** 20).toFixed(1)} MiB`,
       ]),
   ];
 }
 
-function age(time: string | null): string {
-  return time ? `${span((now() - Date.parse(time)) / 1000)} ago` : "none yet";
+function formatBackupAge(time: string | null): string {
+  return time ? `${formatDuration((now() - Date.parse(time)) / 1000)} ago` : "none yet";
 }
 
 /** Conditions that do not affect the health, such as drift from the configuration file. */
-function notices(status: Status): Child {
+function noticesPanel(status: Status): Child {
   const items = status.notices.map(({ summary, detail }) =>
     h(
       "div",
@@ -172,7 +177,7 @@ function notices(status: Status): Child {
   return items.length > 0 && panel("Notices", items);
 }
 
-export function gateway(status: Status): HTMLElement {
+export function gatewayPanel(status: Status): HTMLElement {
   const { cluster, resources, revision } = status;
   const kinds = (["route", "service", "module"] as const).map((kind, at) => [
     at > 0 && ", ",
@@ -185,11 +190,11 @@ export function gateway(status: Status): HTMLElement {
   });
   const list = descriptionList([
     ["Version", status.version],
-    ["Uptime", span((now() - Date.parse(status.started_at)) / 1000)],
+    ["Uptime", formatDuration((now() - Date.parse(status.started_at)) / 1000)],
     ["Revision", revision ? h("a", { href: href(["revisions", revision]) }, revision) : "0"],
     ["Resources", kinds],
     ["Requests in flight", status.requests_in_flight],
-    ["Newest backup", status.backups && age(status.backups.newest_at)],
+    ["Newest backup", status.backups && formatBackupAge(status.backups.newest_at)],
     ...listeners,
     ["This node", cluster && `${cluster.node}, ${cluster.role}`],
     ["Leader", cluster && (cluster.leader ?? "none")],

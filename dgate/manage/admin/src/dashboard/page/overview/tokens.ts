@@ -1,9 +1,9 @@
 // The overview panel for LLM token usage by consumer and model.
 
 import { h } from "../dom.ts";
-import { cost, count } from "../format.ts";
+import { formatCost, formatCount } from "../format.ts";
 import { href } from "../router.ts";
-import { empty, panel, table } from "../ui.ts";
+import { emptyMessage, panel, table } from "../ui.ts";
 import { qualifiedLink, type TruncatedList } from "./status.ts";
 
 export interface TokenStats {
@@ -27,11 +27,11 @@ export function tokens({ items, omitted }: TruncatedList<TokenStats>): HTMLEleme
   const rows = items.map((row) => [
     consumerLink(row),
     row.model,
-    count(row.input),
-    count(row.cached),
-    count(row.output),
-    cost(row.cost),
+    formatCount(row.input),
+    formatCount(row.cached),
+    formatCount(row.output),
+    formatCost(row.cost),
   ]);
-  const rest = omitted > 0 && empty(`${count(omitted)} more with a lower cost`);
+  const rest = omitted > 0 && emptyMessage(`${formatCount(omitted)} more with a lower cost`);
   return panel(title, table(title, ["Consumer", "Model", ...numbers], rows), rest);
 }

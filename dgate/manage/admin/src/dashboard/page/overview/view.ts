@@ -1,13 +1,21 @@
 // The Overview view, which shows the gateway's health and recent traffic. All statistics are computed by the gateway.
 
 import { get, mayWrite, poll, session, updateSession } from "../api.ts";
-import { type Child, fill, h, update } from "../dom.ts";
-import { count, milliseconds, percent, rate } from "../format.ts";
+import { type Child, h, patchChildren, setChildren } from "../dom.ts";
+import { formatCount, formatMillis, formatPercent, formatRate } from "../format.ts";
 import { href, type View } from "../router.ts";
 import { quotaPanel } from "../state/quotas.ts";
-import { empty, heading, panel, table, tile } from "../ui.ts";
+import { emptyMessage, heading, panel, statTile, table } from "../ui.ts";
 import { chart, type Series } from "./chart.ts";
-import { alertPanels, gateway, health, load, qualifiedLink, type Status, type TruncatedList } from "./status.ts";
+import {
+  alertPanels,
+  gatewayPanel,
+  qualifiedLink,
+  renderHealth,
+  type Status,
+  type TruncatedList,
+  utilizationPanels,
+} from "./status.ts";
 import { type TokenStats, tokens } from "./tokens.ts";
 import { welcome } from "./welcome.ts";
 
@@ -50,7 +58,7 @@ function logsHref(point: Point, step: number, filter: { status?: string } = {}):
   return href(["logs"], { ...filter, from, to });
 }
 
-function charts(signal: AbortSignal) {
+function createCharts(signal: AbortSignal) {
   const status = (name: `${2 | 3 | 4 | 5}xx`, tone: string): Series<Point> => ({
     name,
     tone,
@@ -58,12 +66,12 @@ function charts(signal: AbortSignal) {
     value: ({ per_second }) => per_second[name] + (name === "2xx" ? per_second["1xx"] : 0),
     href: href(["logs"], { status: name }),
   });
-  const latency = (rank: 50 | 95 | 99, tone: string): Series<Point> => ({
-    name: `p${rank}`,
+  const latency = (percentile: 50 | 95 | 99, tone: string): Series<Point> => ({
+    name: `p${percentile}`,
     tone,
-    value: (point) => point[`latency_p${rank}_ms`],
+    value: (point) => point[`latency_p${percentile}_ms`],
   });
-  const failed = (point: Point, step: number) =>
+  const errorLogsHref = (point: Point, step: number) =>
     logsHref(point, step, point.per_second["5xx"] ? { status: "5xx" } : {});
   const attempts: Series<Point> = {
     name: "Failed attempts",
@@ -73,47 +81,56 @@ function charts(signal: AbortSignal) {
   const statuses = [status("5xx", "red"), status("4xx", "amber"), status("3xx", "grey"), status("2xx", "pale")];
   const latencies = [latency(50, "blue"), latency(95, "purple"), latency(99, "grey")];
   return [
-    chart({ title: "Requests per second", kind: "bars", series: statuses, format: rate, details: failed }, signal),
-    chart({ title: "Latency", kind: "lines", series: latencies, format: milliseconds, details: logsHref }, signal),
     chart(
-      { title: "Upstream errors per second", kind: "bars", series: [attempts], format: rate, details: failed },
+      { title: "Requests per second", kind: "bars", series: statuses, format: formatRate, details: errorLogsHref },
+      signal,
+    ),
+    chart({ title: "Latency", kind: "lines", series: latencies, format: formatMillis, details: logsHref }, signal),
+    chart(
+      {
+        title: "Upstream errors per second",
+        kind: "bars",
+        series: [attempts],
+        format: formatRate,
+        details: errorLogsHref,
+      },
       signal,
     ),
   ];
 }
 
-function tiles({ total }: Traffic): Child {
+function renderTotals({ total }: Traffic): Child {
   const upstream = total.upstream_errors;
   return [
-    tile("Requests/s", rate(total.requests_per_second)),
-    tile("Error rate", percent(total.error_rate), total.errors > 0),
-    upstream !== undefined && tile("Upstream errors", count(upstream), upstream > 0),
-    tile("Latency p50", milliseconds(total.latency_p50_ms)),
-    tile("Latency p95", milliseconds(total.latency_p95_ms)),
-    tile("Latency p99", milliseconds(total.latency_p99_ms)),
+    statTile("Requests/s", formatRate(total.requests_per_second)),
+    statTile("Error rate", formatPercent(total.error_rate), total.errors > 0),
+    upstream !== undefined && statTile("Upstream errors", formatCount(upstream), upstream > 0),
+    statTile("Latency p50", formatMillis(total.latency_p50_ms)),
+    statTile("Latency p95", formatMillis(total.latency_p95_ms)),
+    statTile("Latency p99", formatMillis(total.latency_p99_ms)),
   ];
 }
 
-function routes(title: string, { items }: TruncatedList<Route>, none: string, status?: string): HTMLElement {
+function routesPanel(title: string, { items }: TruncatedList<Route>, emptyText: string, status?: string): HTMLElement {
   const numbers = ["Req/s", "Errors", "Rate", "p99"].map((title) => ({ title, number: true as const }));
   const rows = items.map(({ namespace, route, figures }) => [
     qualifiedLink(href(["logs"], { namespace, route, status }), namespace, route),
-    rate(figures.requests_per_second),
-    count(figures.errors),
-    h("span", { class: figures.errors ? "bad" : "muted" }, percent(figures.error_rate)),
-    milliseconds(figures.latency_p99_ms),
+    formatRate(figures.requests_per_second),
+    formatCount(figures.errors),
+    h("span", { class: figures.errors ? "bad" : "muted" }, formatPercent(figures.error_rate)),
+    formatMillis(figures.latency_p99_ms),
   ]);
-  return panel(title, rows.length ? table(title, ["Route", ...numbers], rows) : empty(none));
+  return panel(title, rows.length ? table(title, ["Route", ...numbers], rows) : emptyMessage(emptyText));
 }
 
 export async function show({ root, signal }: View): Promise<void> {
-  const plots = charts(signal);
-  const state = h("section", { class: "panel body stack live", "aria-label": "Health" });
+  const plots = createCharts(signal);
+  const healthSection = h("section", { class: "panel body stack live", "aria-label": "Health" });
   const numbers = h("dl", { class: "panel tiles" });
   const alerts = h("div", { class: "panels" });
   const lists = h("div", { class: "columns" });
-  const start = h("div", { class: "stack" });
-  const about = h("div");
+  const welcomeSection = h("div", { class: "stack" });
+  const gatewaySection = h("div");
   const chartGrid = h(
     "div",
     { class: "charts" },
@@ -123,8 +140,8 @@ export async function show({ root, signal }: View): Promise<void> {
   const period = h("span", { class: "muted" });
   const add = h("a", { class: "button", href: href(["resources", "application"]) }, "Add an application");
   // Stop re-rendering the welcome form once it is used, to preserve the input and the API key that is shown only once.
-  let isStartInUse = false;
-  start.addEventListener("input", () => (isStartInUse = true));
+  let isWelcomeInUse = false;
+  welcomeSection.addEventListener("input", () => (isWelcomeInUse = true));
   let renderedWelcomeKey = "";
   await poll(signal, 2500, async () => {
     const [status, traffic] = await Promise.all([
@@ -140,23 +157,34 @@ export async function show({ root, signal }: View): Promise<void> {
     chartGrid.hidden = isIdle || (!!session.namespaces && traffic.history.length === 0);
     add.hidden = isEmpty || !mayWrite("route");
     const welcomeKey = isEmpty ? `${session.role} ${session.canWrite}` : "";
-    if (welcomeKey !== renderedWelcomeKey && !isStartInUse) {
-      fill(start, isEmpty && (await welcome(status, signal)));
+    if (welcomeKey !== renderedWelcomeKey && !isWelcomeInUse) {
+      setChildren(welcomeSection, isEmpty && (await welcome(status, signal)));
       renderedWelcomeKey = welcomeKey;
     }
-    update(period, "Statistics for the last 5 minutes", status.cluster && ` on node ${status.cluster.node}`);
-    update(state, health(status));
-    update(numbers, tiles(traffic));
-    update(
+    patchChildren(period, "Statistics for the last 5 minutes", status.cluster && ` on node ${status.cluster.node}`);
+    patchChildren(healthSection, renderHealth(status));
+    patchChildren(numbers, renderTotals(traffic));
+    patchChildren(
       lists,
-      !isIdle && routes("Busiest routes", traffic.busiest, "No route has had a request"),
-      !isIdle && routes("Failing routes", traffic.failing, "No route has failed", "5xx"),
+      !isIdle && routesPanel("Busiest routes", traffic.busiest, "No route has had a request"),
+      !isIdle && routesPanel("Failing routes", traffic.failing, "No route has failed", "5xx"),
     );
-    update(alerts, alertPanels(status));
-    update(usage, load(status), traffic.tokens && tokens(traffic.tokens));
-    update(about, gateway(status));
+    patchChildren(alerts, alertPanels(status));
+    patchChildren(usage, utilizationPanels(status), traffic.tokens && tokens(traffic.tokens));
+    patchChildren(gatewaySection, gatewayPanel(status));
     for (const plot of plots) plot.draw(traffic.history, traffic.step_seconds);
   });
   const quotas = quotaPanel(signal);
-  root.append(heading("Overview", period, add), state, start, numbers, chartGrid, alerts, lists, quotas, usage, about);
+  root.append(
+    heading("Overview", period, add),
+    healthSection,
+    welcomeSection,
+    numbers,
+    chartGrid,
+    alerts,
+    lists,
+    quotas,
+    usage,
+    gatewaySection,
+  );
 }

@@ -1,19 +1,19 @@
 // The page for creating or editing a resource, either in a form or as YAML alongside a field reference.
 
 import { defaultNamespace, get, mayWrite, type Page, path, session } from "../api.ts";
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import { Editor } from "../editor/code.ts";
 import { Draft } from "../editor/draft.ts";
-import { actions } from "../editor/review.ts";
-import { FROM_FILE_NOTICE, type References, type Resource, type Stored, yamlOf } from "../editor/stored.ts";
+import { actionButtons } from "../editor/review.ts";
+import { FROM_FILE_NOTICE, type References, type Resource, resourceToYaml, type Stored } from "../editor/stored.ts";
 import { quoted } from "../editor/yaml.ts";
 import { namespaceOf } from "../forms/form.ts";
 import { loadPlugins } from "../forms/plugins.ts";
 import { PRIMARY_FIELDS_BY_KIND } from "../forms/primary.ts";
 import { credentialPattern, type Schema } from "../forms/schema.ts";
 import { EditorModes } from "../forms/views.ts";
-import { go, href, type View } from "../router.ts";
-import { field, heading, panel, prose, select } from "../ui.ts";
+import { href, navigate, type View } from "../router.ts";
+import { field, heading, panel, select, withInlineCode } from "../ui.ts";
 import { KINDS } from "./list.ts";
 
 const TEMPLATES: Record<string, Resource> = {
@@ -58,16 +58,16 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
   ]);
   const pluginNamespace = namespaceOf(kind, initial);
   const plugins = hasForm ? await loadPlugins(pluginNamespace, view.signal) : [];
-  const initialText = initial ? yamlOf(initial) : "";
+  const initialText = initial ? resourceToYaml(initial) : "";
   const editor = new Editor({
     label: "YAML",
     language: "yaml",
     oninput(resource) {
-      views?.setText(resource);
+      modes?.setText(resource);
       draft.edit({ resource });
     },
   });
-  const workbench = h("div", { class: "workbench" });
+  const yamlPane = h("div", { class: "workbench" });
   const formOptions = {
     kind,
     schema,
@@ -81,8 +81,8 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
     editor.text = resource;
     draft.edit({ resource });
   };
-  const views: EditorModes | undefined = hasForm
-    ? new EditorModes(view, workbench, formOptions, onFormChange)
+  const modes: EditorModes | undefined = hasForm
+    ? new EditorModes(view, yamlPane, formOptions, onFormChange)
     : undefined;
   // A secret's value has a separate input, because the YAML is displayed and saved in session storage.
   const secret = h("textarea", {
@@ -101,30 +101,30 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
     template: { resource: existing ? "" : initialText },
     templateName: view.query.has("module") ? `for ${initial?.namespace} ${initial?.name}` : undefined,
     fromFile: existing?.references?.from_file,
-    partsOf: (resource) => ({ resource: yamlOf(resource) }),
+    toBuffers: (resource) => ({ resource: resourceToYaml(resource) }),
     body: ({ resource = "" }) => (secret.value ? `${resource}\ndata: ${quoted(secret.value)}\n` : resource),
     hasExtraInput: () => secret.value !== "",
     hasSensitive: ({ resource = "" }) => credential.test(resource),
-    isComplete: () => views?.isComplete() ?? true,
-    showParts({ resource = "" }) {
+    isComplete: () => modes?.isComplete() ?? true,
+    showBuffers({ resource = "" }) {
       editor.text = resource;
-      views?.setText(resource, resource === initialText ? initial : undefined);
+      modes?.setText(resource, resource === initialText ? initial : undefined);
     },
-    showChecked: (checked) => views?.form.showOrder(checked),
+    showChecked: (checked) => modes?.form.showOrder(checked),
     showFindings(findings) {
-      views?.form.mark(findings);
-      const isOwn = (pointer: string) => kind !== "secret" || pointer !== "/data";
-      editor.mark(findings.map((f) => ({ tone: f.tone, text: f.detail, ...(isOwn(f.pointer) && f.position) })));
+      modes?.form.mark(findings);
+      const isInYaml = (pointer: string) => kind !== "secret" || pointer !== "/data";
+      editor.mark(findings.map((f) => ({ tone: f.tone, text: f.detail, ...(isInYaml(f.pointer) && f.position) })));
     },
     focusError({ pointer, position }) {
-      if (views?.isForm) views.form.goTo(pointer);
+      if (modes?.isForm) modes.form.goTo(pointer);
       else if (kind === "secret" && pointer === "/data") secret.focus();
       else editor.goTo(position?.line ?? 1, position?.column);
     },
   });
   const title = existing ? `Edit ${kind} ${existing.key}` : `New ${kind}`;
-  const choose = (kind: string) =>
-    go(kind === "module" ? href(["modules", "new"]) : href(["resources", "new"], { kind }));
+  const switchKind = (kind: string) =>
+    navigate(kind === "module" ? href(["modules", "new"]) : href(["resources", "new"], { kind }));
   const kinds = KINDS.filter((kind) => mayWrite(kind));
   const hidden = kind !== "secret" && existing?.references?.sensitive?.slice(1).replace("/", ".");
   const writable = Object.entries(schema.properties ?? {}).filter(([, field]) => !field.readOnly);
@@ -133,29 +133,30 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
       "div",
       {},
       h("dt", {}, h("code", {}, name), schema.required?.includes(name) && " required"),
-      h("dd", {}, prose(description)),
+      h("dd", {}, withInlineCode(description)),
     ),
   );
-  fill(
-    workbench,
+  setChildren(
+    yamlPane,
     h(
       "div",
       { class: "stack" },
       editor.element,
       kind === "secret" && field("Value", secret),
-      hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is never shown. It is kept unless you write it.`)),
+      hidden &&
+        h("p", { class: "muted" }, withInlineCode(`\`${hidden}\` is never shown. It is kept unless you write it.`)),
     ),
     panel("Fields", h("div", { class: "body fields", tabindex: 0 }, h("dl", {}, fields))),
   );
   view.title(title);
-  fill(
+  setChildren(
     view.root,
-    heading(title, actions(draft)),
+    heading(title, actionButtons(draft)),
     existing?.references?.from_file && h("p", { class: "notice info" }, FROM_FILE_NOTICE),
-    h("div", { class: "toolbar" }, !existing && field("Kind", select(kinds, kind, choose)), views?.switch),
-    views?.notice,
-    views?.form.element,
-    workbench,
+    h("div", { class: "toolbar" }, !existing && field("Kind", select(kinds, kind, switchKind)), modes?.switch),
+    modes?.notice,
+    modes?.form.element,
+    yamlPane,
   );
   draft.start();
 }

@@ -1,16 +1,16 @@
 // The searchable resource list. Searching is server-side, so the browser loads only the displayed rows.
 
 import { get, isAbort, mayWrite, poll, session } from "../api.ts";
-import { type Child, fill, h, update } from "../dom.ts";
+import { type Child, h, patchChildren, setChildren } from "../dom.ts";
 import { tagLinks } from "../editor/stored.ts";
-import { count } from "../format.ts";
+import { formatCount } from "../format.ts";
 import type { Status } from "../overview/status.ts";
 import { href, type View } from "../router.ts";
 import { accessCell } from "../state/access.ts";
 import { certificateBadge } from "../state/certificates.ts";
-import { badge, button, empty, field, heading, problem, table } from "../ui.ts";
+import { badge, button, emptyMessage, errorNotice, field, heading, table } from "../ui.ts";
 import { routeTable } from "./routes.ts";
-import { find, healthOf, nameCell, type Results, type SearchHit } from "./search.ts";
+import { nameCell, type Results, type SearchHit, searchResources, servicesHealth } from "./search.ts";
 
 export const KINDS = [
   "route",
@@ -48,7 +48,7 @@ function stateBadge(item: SearchHit): Child {
     const patterns = item.summary.split(" ").filter((word) => !word.endsWith("…"));
     return certificateBadge(item.state.certificates, item.key, patterns);
   }
-  const health = item.kind === "service" && healthOf(item, [item.name]);
+  const health = item.kind === "service" && servicesHealth(item, [item.name]);
   return health && badge(health.state, health.tone);
 }
 
@@ -104,19 +104,19 @@ export async function showList(view: View, title: string, only?: string): Promis
   function draw({ items, counts, next }: Results, q: string): void {
     const matches = (name: string) => (name ? (counts[name] ?? 0) : Object.values(counts).reduce((a, b) => a + b, 0));
     for (const { name, element } of filters) {
-      update(element, name ? `${name}s` : "all", " ", h("span", { class: "muted" }, count(matches(name))));
+      patchChildren(element, name ? `${name}s` : "all", " ", h("span", { class: "muted" }, formatCount(matches(name))));
       element.ariaPressed = String(name === kind);
     }
     create.href = kind === "module" ? href(["modules", "new"]) : href(["resources", "new"], { kind });
     create.hidden = !mayWrite(kind);
-    fill(create, `New ${kind || "resource"}`);
-    update(total, `${count(items.length)} of ${count(matches(kind))}`);
+    setChildren(create, `New ${kind || "resource"}`);
+    patchChildren(total, `${formatCount(items.length)} of ${formatCount(matches(kind))}`);
     if (items.length === 0) {
       const title = q ? "Nothing matches this search." : `There are no ${kind || "resource"}s yet.`;
-      fill(results, empty(title, !q && PURPOSES[kind]));
+      setChildren(results, emptyMessage(title, !q && PURPOSES[kind]));
       return;
     }
-    update(
+    patchChildren(
       results,
       kind === "route" ? routeTable(items, status) : resourceTable(title, items, !only),
       next && h("div", { class: "body" }, button("Show more", showMore)),
@@ -130,9 +130,9 @@ export async function showList(view: View, title: string, only?: string): Promis
     const q = input.value.trim();
     view.setQuery({ q, kind: only ? "" : kind });
     try {
-      draw(await find({ q, kind }, rowLimit, AbortSignal.any([controller.signal, view.signal])), q);
+      draw(await searchResources({ q, kind }, rowLimit, AbortSignal.any([controller.signal, view.signal])), q);
     } catch (error) {
-      if (!isAbort(error)) fill(results, problem(error));
+      if (!isAbort(error)) setChildren(results, errorNotice(error));
     }
     if (searching === controller) searching = undefined;
   }
@@ -152,7 +152,7 @@ export async function showList(view: View, title: string, only?: string): Promis
   await poll(view.signal, 10_000, async () => searching ?? search());
   const add = h("a", { class: "button", href: href(["resources", "application"]) }, "Add an application");
   const kinds = filters.map(({ element }) => element);
-  fill(
+  setChildren(
     view.root,
     heading(title, (!only || only === "route") && mayWrite("route") && add, session.canWrite && create),
     h("div", { class: "toolbar search" }, field("Search", input), total),

@@ -3,13 +3,13 @@
 import { session } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { linkTo, tagLinks } from "../editor/stored.ts";
-import { percent, plural } from "../format.ts";
+import { formatPercent, plural } from "../format.ts";
 import { type Listener, portOf, type Status } from "../overview/status.ts";
 import { href } from "../router.ts";
 import { type Access, accessCell } from "../state/access.ts";
-import { type CertificateState, certificateOf, hostsBadge } from "../state/certificates.ts";
+import { type CertificateState, findCertificate, hostsBadge } from "../state/certificates.ts";
 import { badge, type Column, table } from "../ui.ts";
-import { healthOf, nameCell, type SearchHit } from "./search.ts";
+import { nameCell, type SearchHit, servicesHealth } from "./search.ts";
 
 const COLUMNS: Column[] = [
   "Route",
@@ -51,7 +51,7 @@ function listenersOf({ ports }: Access, status: Status): Listener[] {
 
 /** A link that opens the application, unless the host is a pattern. */
 function hostLink(host: string, { state }: SearchHit, { paths }: Access, listeners: Listener[]): Child {
-  const hasCertificate = state.has_default_certificate || !!certificateOf(state.certificates, "", host)?.not_after;
+  const hasCertificate = state.has_default_certificate || !!findCertificate(state.certificates, "", host)?.not_after;
   const withPort = listeners.filter(({ address }) => !address.startsWith("unix:"));
   const listener = withPort.find(({ tls }) => tls === hasCertificate) ?? withPort[0];
   if (!listener || !/^[\w.-]+$/.test(host)) return host;
@@ -115,7 +115,7 @@ function certificateCell(item: SearchHit, route: Access, status: Status): Child 
  */
 function healthCell(item: SearchHit, route: Access): Child {
   const services = destinationsOf(route).filter(({ kind }) => kind === "service");
-  const endpoints = healthOf(
+  const endpoints = servicesHealth(
     item,
     services.map(({ name }) => name),
   );
@@ -133,7 +133,7 @@ function trafficCell({ key, namespace, name, state }: SearchHit): Child {
   if (!stats?.requests) return h("span", { class: "muted" }, "No requests");
   return [
     h("a", { href: href(["logs"], { namespace, route: name }) }, plural(stats.requests, "request")),
-    stats.errors > 0 && h("div", { class: "detail bad" }, `${percent(stats.error_rate)} errors`),
+    stats.errors > 0 && h("div", { class: "detail bad" }, `${formatPercent(stats.error_rate)} errors`),
   ];
 }
 

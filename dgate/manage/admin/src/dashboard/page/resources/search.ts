@@ -2,10 +2,10 @@
 
 import { get, type Query } from "../api.ts";
 import type { Child } from "../dom.ts";
-import { draftName, linkTo, loadFromSession, type Summary } from "../editor/stored.ts";
+import { draftStorageKey, linkTo, loadFromSession, type Summary } from "../editor/stored.ts";
 import type { Status } from "../overview/status.ts";
 import type { Certificate } from "../state/certificates.ts";
-import { type Counts, type HealthState, type ListedService, worstHealth } from "../state/endpoints.ts";
+import { type EndpointStats, type HealthState, type ListedService, worstHealth } from "../state/endpoints.ts";
 import { badge } from "../ui.ts";
 
 /** The Admin API's maximum page size. */
@@ -20,7 +20,7 @@ interface RouteStats extends Record<`latency_p${50 | 95 | 99}_ms`, number | null
 
 interface ListState {
   services: Record<string, ListedService>;
-  endpoints: Counts[];
+  endpoints: EndpointStats[];
   endpoints_down: Status["endpoints_down"]["items"];
   open_circuits: Status["open_circuits"]["items"];
   namespace_hosts: Record<string, string[]>;
@@ -43,7 +43,7 @@ export interface Results<Item = SearchHit> {
 }
 
 /** Fetches the first `wanted` matches, following pagination. */
-export async function find(query: Query, wanted: number, signal: AbortSignal): Promise<Results> {
+export async function searchResources(query: Query, wanted: number, signal: AbortSignal): Promise<Results> {
   const results: Results = { items: [], counts: {}, next: null };
   do {
     const range = { cursor: results.next, limit: Math.min(wanted - results.items.length, MAX_PAGE) };
@@ -63,12 +63,12 @@ export async function find(query: Query, wanted: number, signal: AbortSignal): P
 }
 
 export function nameCell(item: SearchHit): Child {
-  const isUnsaved = !!loadFromSession(draftName(item.kind, item.key));
+  const isUnsaved = !!loadFromSession(draftStorageKey(item.kind, item.key));
   return [linkTo(item, item.name), item.from_file && badge("file"), isUnsaved && badge("unsaved", "warn")];
 }
 
 /** Returns the worst health among the named services in the item's namespace. */
-export function healthOf({ namespace, state }: SearchHit, services: string[]): HealthState | undefined {
+export function servicesHealth({ namespace, state }: SearchHit, services: string[]): HealthState | undefined {
   const status = {
     endpoints_down: { items: state.endpoints_down, omitted: 0 },
     open_circuits: { items: state.open_circuits, omitted: 0 },

@@ -2,8 +2,8 @@
 
 import { get, mayWrite, type Page } from "../api.ts";
 import { showApplication } from "../application/form.ts";
-import { type Child, fill, h } from "../dom.ts";
-import { coloured, tokenize } from "../editor/highlight.ts";
+import { type Child, h, setChildren } from "../dom.ts";
+import { renderTokens, tokenize } from "../editor/highlight.ts";
 import { withSummaries } from "../editor/openapi.ts";
 import { deleteButton } from "../editor/review.ts";
 import * as stored from "../editor/stored.ts";
@@ -18,7 +18,7 @@ import { quotaPanel } from "../state/quotas.ts";
 import { trafficPanel } from "../state/traffic.ts";
 import { usagePanel } from "../state/usage.ts";
 import { traceLink } from "../trace/link.ts";
-import { badge, empty, heading, panel, prose } from "../ui.ts";
+import { badge, emptyMessage, heading, panel, withInlineCode } from "../ui.ts";
 import { showEditor } from "./edit.ts";
 import { showList } from "./list.ts";
 
@@ -33,36 +33,37 @@ export async function show(view: View): Promise<void> {
   }
   const key = names.slice(kind === "namespace" ? 1 : 0).join("/");
   if (kind === "module") return location.replace(resourceHref(kind, key));
-  const found = await stored.load(kind, key, view.signal);
+  const found = await stored.fetchResource(kind, key, view.signal);
   const canWrite = mayWrite(kind, key.split("/")[0]);
-  const hasDraft = canWrite && !!stored.loadFromSession(stored.draftName(kind, key));
+  const hasDraft = canWrite && !!stored.loadFromSession(stored.draftStorageKey(kind, key));
   if (!found && !hasDraft) throw new Error(`${kind} \`${key}\` does not exist`);
-  const references = found && kind !== "document" ? await stored.referencesOf(kind, key, view.signal) : undefined;
-  const isRounded = stored.isRounded(found?.resource);
-  const canEdit = canWrite && !isRounded;
+  const references = found && kind !== "document" ? await stored.fetchReferences(kind, key, view.signal) : undefined;
+  const hasUnsafeInteger = stored.hasUnsafeInteger(found?.resource);
+  const canEdit = canWrite && !hasUnsafeInteger;
   if (!found || hasDraft || (canEdit && view.query.has("edit"))) {
     return showEditor(view, kind, { key, stored: found, references });
   }
 
   const { namespace, name } = found.resource as Record<string, string>;
-  const hidden = kind !== "consumer" && references?.sensitive?.slice(1).replace("/", ".");
-  const rounded = "The browser rounds a large integer of this resource. Read and change it with the command line.";
+  const sensitiveField = kind !== "consumer" && references?.sensitive?.slice(1).replace("/", ".");
+  const roundingNotice =
+    "The browser rounds a large integer of this resource. Read and change it with the command line.";
   const consumer = kind === "consumer" && { namespace, consumer: name };
-  const traffic = ["route", "service", "consumer"].includes(kind) && { namespace, [kind]: name };
+  const logFilter = ["route", "service", "consumer"].includes(kind) && { namespace, [kind]: name };
   const isDisabled = kind === "consumer" && found.resource.disabled === true;
   view.title(`${kind} ${key}`);
-  fill(
+  setChildren(
     view.root,
     heading(
       [h("span", { class: "muted" }, `${kind} `), key],
-      traffic && h("a", { class: "button", href: href(["logs"], traffic) }, consumer ? "Requests" : "Logs"),
-      traffic && traceLink(traffic),
+      logFilter && h("a", { class: "button", href: href(["logs"], logFilter) }, consumer ? "Requests" : "Logs"),
+      logFilter && traceLink(logFilter),
       consumer && canWrite && suspendButton(key, isDisabled),
       canWrite && deleteButton(kind, key, found, references?.from_file),
       canEdit && h("a", { class: "button primary", href: href(["resources", ...view.path], { edit: 1 }) }, "Edit"),
     ),
     isDisabled && h("p", { class: "notice warn" }, "This consumer is disabled, so its requests get 403."),
-    isRounded && h("p", { class: "notice warn" }, rounded),
+    hasUnsafeInteger && h("p", { class: "notice warn" }, roundingNotice),
     kind === "route" && trafficPanel(key, view.signal),
     kind === "service" && endpointPanel(key, !!references?.from_file, view.signal),
     h(
@@ -77,17 +78,18 @@ export async function show(view: View): Promise<void> {
         kind === "consumer" && (await credentialPanel(key, view.signal)),
         consumer && quotaPanel(view.signal, consumer, () => canWrite && resetButton(key)),
         consumer && usagePanel(view.signal, consumer),
-        listing(stored.yamlOf(withSummaries(found.resource)), references?.uses ?? []),
-        hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is set, and is never shown.`)),
-        kind === "collection" && (await documents(view, namespace, name)),
+        renderYaml(stored.resourceToYaml(withSummaries(found.resource)), references?.uses ?? []),
+        sensitiveField &&
+          h("p", { class: "muted" }, withInlineCode(`\`${sensitiveField}\` is set, and is never shown.`)),
+        kind === "collection" && (await documentsPanel(view, namespace, name)),
       ),
-      stored.about(found.resource, references),
+      stored.detailsPanel(found.resource, references),
     ),
   );
 }
 
 /** Renders highlighted YAML with links to the referenced resources. */
-function listing(yaml: string, uses: stored.Summary[]): HTMLElement {
+function renderYaml(yaml: string, uses: stored.Summary[]): HTMLElement {
   let section = "";
   const lines = yaml.trimEnd().split("\n");
   const rows = lines.slice(0, 5000).map((line) => {
@@ -100,20 +102,20 @@ function listing(yaml: string, uses: stored.Summary[]): HTMLElement {
       [];
     const target = uses.find((entry) => entry.kind === (kind || "module") && entry.key.split("/").at(-1) === name);
     const [tokens = []] = tokenize(target ? before : line, "yaml");
-    return h("div", {}, h("span", {}, coloured(tokens), target && [stored.linkTo(target, name), after]));
+    return h("div", {}, h("span", {}, renderTokens(tokens), target && [stored.linkTo(target, name), after]));
   });
   const rest = lines.length > rows.length && h("p", {}, `… and ${lines.length - rows.length} more lines`);
   return h("div", { class: "panel listing", role: "group", "aria-label": "YAML" }, rows, rest);
 }
 
-async function documents(view: View, namespace?: string, collection?: string): Promise<Child> {
+async function documentsPanel(view: View, namespace?: string, collection?: string): Promise<Child> {
   const query = { namespace, collection };
   const { items, next } = await get<Page<{ id: string }>>("document", { ...query, limit: 50 }, view.signal);
   const link = (id: string) => stored.linkTo({ kind: "document", key: `${namespace}/${collection}/${id}` }, id);
   const create = href(["resources", "new"], { ...query, kind: "document" });
   return panel(
     ["Documents ", next && badge("the first 50")],
-    items.length === 0 && empty("There are no documents yet."),
+    items.length === 0 && emptyMessage("There are no documents yet."),
     h(
       "div",
       { class: "body stack" },

@@ -1,12 +1,30 @@
 // The Revisions view: history, comparison of any two revisions, undo and rollback.
 
 import { get, mayWrite, type Page, path, poll, request, session } from "../api.ts";
-import { type Child, fill, h, update } from "../dom.ts";
-import { plural, time } from "../format.ts";
-import { go, href, type View } from "../router.ts";
+import { type Child, h, patchChildren, setChildren } from "../dom.ts";
+import { plural, timeElement } from "../format.ts";
+import { href, navigate, type View } from "../router.ts";
 import { showNewWarnings, type Warning } from "../state/access.ts";
-import { badge, button, descriptionList, dialog, empty, field, heading, prose, table, toast } from "../ui.ts";
-import { between, type Change, differences, looksSame, type Revision, summary } from "./changes.ts";
+import {
+  badge,
+  button,
+  descriptionList,
+  dialog,
+  emptyMessage,
+  field,
+  heading,
+  table,
+  toast,
+  withInlineCode,
+} from "../ui.ts";
+import {
+  type Change,
+  fetchChangesBetween,
+  looksSame,
+  type Revision,
+  renderDiffs,
+  summarizeChanges,
+} from "./changes.ts";
 
 interface Applied {
   revision: number;
@@ -14,12 +32,13 @@ interface Applied {
   warnings?: Warning[];
 }
 
-const current = async (signal: AbortSignal) => (await get<Page<Revision>>("revision", { limit: 1 }, signal)).revision;
+const fetchCurrentRevision = async (signal: AbortSignal) =>
+  (await get<Page<Revision>>("revision", { limit: 1 }, signal)).revision;
 
 /** Previews a rollback or undo, and applies it after confirmation. */
 async function revert(target: { to: number } | { undo: number }, signal: AbortSignal): Promise<void> {
   const isUndo = "undo" in target;
-  const what = isUndo ? `Undo revision ${target.undo}` : `Roll back to revision ${target.to}`;
+  const actionLabel = isUndo ? `Undo revision ${target.undo}` : `Roll back to revision ${target.to}`;
   const preview = await request<Applied>("POST", "rollback", { query: { dry_run: true }, json: target, signal });
   const { revision: from, changes, warnings = [] } = preview.data;
   if (changes.length === 0) return toast(`There is nothing to change. ${warnings[0]?.detail ?? ""}`);
@@ -27,7 +46,7 @@ async function revert(target: { to: number } | { undo: number }, signal: AbortSi
   const previewed = warnings.map(({ detail }) => detail);
   let created = from;
   const confirmed = await dialog({
-    title: `${what}?`,
+    title: `${actionLabel}?`,
     wide: true,
     confirm: isUndo ? "Undo" : "Roll back",
     body: [
@@ -36,16 +55,16 @@ async function revert(target: { to: number } | { undo: number }, signal: AbortSi
         {},
         `A new revision changes ${plural(changes.length, "resource")}. Secrets and documents stay as they are.`,
       ),
-      previewed.map((detail) => h("p", { class: "notice warn" }, prose(detail))),
+      previewed.map((detail) => h("p", { class: "notice warn" }, withInlineCode(detail))),
       field("Message", message),
-      differences(changes),
+      renderDiffs(changes),
     ],
     async action() {
       // An undo needs no check here, because the gateway rejects it if its resources have changed.
-      if (!isUndo && (await current(signal)) !== from) {
+      if (!isUndo && (await fetchCurrentRevision(signal)) !== from) {
         throw new Error("The configuration has changed since this preview. Cancel, and open the preview again.");
       }
-      const json = { ...target, message: message.value.trim() || what };
+      const json = { ...target, message: message.value.trim() || actionLabel };
       const query = { unchanged_since: from };
       const { data } = await request<Applied>("POST", "rollback", { json, query });
       created = data.revision;
@@ -55,7 +74,7 @@ async function revert(target: { to: number } | { undo: number }, signal: AbortSi
   if (!confirmed) return;
   const result = isUndo ? `reverts revision ${target.undo}` : `has the resources of revision ${target.to}`;
   toast(`Revision ${created} ${result}.`);
-  go(href(["revisions", created]));
+  navigate(href(["revisions", created]));
 }
 
 const rollBackButton = (to: number, signal: AbortSignal) =>
@@ -71,7 +90,7 @@ function compareForm(from: number, to: number, newest: number): HTMLElement {
   const second = number(to);
   const onsubmit = (event: Event) => {
     event.preventDefault();
-    go(href(["revisions", second.valueAsNumber], { from: first.valueAsNumber }));
+    navigate(href(["revisions", second.valueAsNumber], { from: first.valueAsNumber }));
   };
   const controls = [field("From revision", first), field("To revision", second), h("button", {}, "Compare")];
   return h("form", { class: "toolbar compare", onsubmit }, controls);
@@ -79,7 +98,7 @@ function compareForm(from: number, to: number, newest: number): HTMLElement {
 
 async function showDetails(view: View, id: string): Promise<void> {
   const { signal } = view;
-  const newest = await current(signal);
+  const newest = await fetchCurrentRevision(signal);
   if (view.query.get("from")) {
     const from = Number(view.query.get("from"));
     const to = Number(id);
@@ -89,33 +108,33 @@ async function showDetails(view: View, id: string): Promise<void> {
     const title = `From revision ${from} to ${to}`;
     view.title(title);
     const pending = h("p", { class: "muted", role: "status" }, "Reading the revisions…");
-    fill(view.root, heading(title), compareForm(from, to, newest), pending);
-    const changes = await between(from, to, signal);
+    setChildren(view.root, heading(title), compareForm(from, to, newest), pending);
+    const changes = await fetchChangesBetween(from, to, signal);
     // Over several revisions, a resource that looks the same was usually changed and changed back.
     const isShown = (change: Change) => Math.abs(to - from) === 1 || change.kind === "secret" || !looksSame(change);
-    return pending.replaceWith(differences(changes.filter(isShown)));
+    return pending.replaceWith(renderDiffs(changes.filter(isShown)));
   }
   const revision = await get<Revision>(path("revision", id), {}, signal);
   const isCurrent = revision.id === newest;
-  const back = isCurrent ? revision.id - 1 : revision.id;
+  const rollbackTarget = isCurrent ? revision.id - 1 : revision.id;
   const about = descriptionList([
-    ["Time", time(revision.created_at)],
+    ["Time", timeElement(revision.created_at)],
     ["Author", revision.author],
     ["Rollout", revision.rollout && h("a", { href: href(["rollouts", revision.rollout]) }, revision.rollout)],
     ["Message", revision.message],
   ]);
   const compare = href(["revisions", newest], { from: revision.id });
   view.title(`Revision ${id}`);
-  fill(
+  setChildren(
     view.root,
     heading(
       [`Revision ${id} `, isCurrent && badge("current", "good")],
       !isCurrent && h("a", { class: "button", href: compare }, "Compare with current"),
       undoButton(revision, signal),
-      back > 0 && rollBackButton(back, signal),
+      rollbackTarget > 0 && rollBackButton(rollbackTarget, signal),
     ),
     h("div", { class: "panel body" }, about),
-    differences(revision.changes),
+    renderDiffs(revision.changes),
   );
 }
 
@@ -129,18 +148,21 @@ export async function show(view: View): Promise<void> {
     newest = page.revision;
     const rows = page.items.map(({ id, message, changes, change_count, author, created_at }): Child[] => [
       h("a", { href: href(["revisions", id]), "aria-label": `Revision ${id}` }, id),
-      [message && h("div", {}, message), h("div", { class: message && "muted" }, summary(changes, change_count))],
+      [
+        message && h("div", {}, message),
+        h("div", { class: message && "muted" }, summarizeChanges(changes, change_count)),
+      ],
       author,
-      time(created_at),
+      timeElement(created_at),
       id === newest ? badge("current", "good") : rollBackButton(id, signal),
     ]);
     const columns = ["Revision", "Change", "Author", "Time", { title: "Action", number: true as const }];
     const older = page.next && h("a", { class: "button", href: href(["revisions"], { before: page.next }) }, "Older");
-    update(
+    patchChildren(
       list,
-      rows.length ? table("Revisions", columns, rows) : empty("No revisions yet", "Each change creates one."),
+      rows.length ? table("Revisions", columns, rows) : emptyMessage("No revisions yet", "Each change creates one."),
       older && h("div", { class: "body" }, older),
     );
   });
-  fill(view.root, heading("Revisions"), newest > 0 && compareForm(newest - 1, newest, newest), list);
+  setChildren(view.root, heading("Revisions"), newest > 0 && compareForm(newest - 1, newest, newest), list);
 }

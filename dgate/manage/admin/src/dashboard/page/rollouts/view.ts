@@ -1,13 +1,24 @@
 // The Rollouts view: the rollout list, and a detail page with steps, statistics, changes and controls.
 
 import { ApiError, get, mayWrite, type Page, path, poll, type Query, request } from "../api.ts";
-import { type Child, fill, h, update } from "../dom.ts";
-import { candidateName, draftName, loadFromSession, saveToSession } from "../editor/stored.ts";
-import { now, span, time } from "../format.ts";
-import { type Change, differences, type Revision, summary } from "../revisions/changes.ts";
-import { go, href, resourceHref, type View } from "../router.ts";
-import { badge, button, descriptionList, dialog, empty, heading, prose, sentence, type Tone, table } from "../ui.ts";
-import { type Shadow, shadow, type Versions, versions } from "./stats.ts";
+import { type Child, h, patchChildren, setChildren } from "../dom.ts";
+import { candidateStorageKey, draftStorageKey, loadFromSession, saveToSession } from "../editor/stored.ts";
+import { formatDuration, now, timeElement } from "../format.ts";
+import { type Change, type Revision, renderDiffs, summarizeChanges } from "../revisions/changes.ts";
+import { href, navigate, resourceHref, type View } from "../router.ts";
+import {
+  badge,
+  button,
+  descriptionList,
+  dialog,
+  emptyMessage,
+  heading,
+  sentence,
+  type Tone,
+  table,
+  withInlineCode,
+} from "../ui.ts";
+import { comparisonPanel, type Shadow, shadowPanel, type Versions } from "./stats.ts";
 
 interface Rollout {
   id: number;
@@ -37,15 +48,15 @@ const TONES: Partial<Record<Rollout["status"], Tone>> = {
 };
 
 const isActive = ({ status }: Rollout) => status === "running" || status === "paused";
-const statusOf = ({ status }: Rollout) => badge(status.replace("_", " "), TONES[status]);
+const rolloutBadge = ({ status }: Rollout) => badge(status.replace("_", " "), TONES[status]);
 
-function next(rollout: Rollout): Child {
-  const left = (Date.parse(rollout.next_at ?? "") - now()) / 1000;
-  if (left > 0) return `in ${span(left)} at the earliest`;
-  return rollout.waiting_for && ["waits for ", prose(rollout.waiting_for.detail)];
+function describeNextStep(rollout: Rollout): Child {
+  const secondsLeft = (Date.parse(rollout.next_at ?? "") - now()) / 1000;
+  if (secondsLeft > 0) return `in ${formatDuration(secondsLeft)} at the earliest`;
+  return rollout.waiting_for && ["waits for ", withInlineCode(rollout.waiting_for.detail)];
 }
 
-function steps(rollout: Rollout): HTMLElement {
+function renderSteps(rollout: Rollout): HTMLElement {
   const reached = rollout.status === "completed" ? rollout.steps.length + 1 : rollout.step;
   const items = [...rollout.steps, "commit"].map((name, at) => {
     const tone = at < reached ? "done" : at === reached && `reached ${TONES[rollout.status] ?? "muted"}`;
@@ -54,25 +65,25 @@ function steps(rollout: Rollout): HTMLElement {
   return h("ol", { class: "steps", "aria-label": "Steps" }, items);
 }
 
-function progress(rollout: Rollout): HTMLElement {
+function progressPanel(rollout: Rollout): HTMLElement {
   const { revision, deadline_at } = rollout;
   const active = isActive(rollout);
   const about = descriptionList([
     ["Candidate's share", active && h("strong", {}, rollout.share)],
-    ["Next step", active && next(rollout)],
+    ["Next step", active && describeNextStep(rollout)],
     ["Revision", revision && h("a", { href: href(["revisions", revision]) }, `Revision ${revision}`)],
     ["Namespace", rollout.namespace],
     ["Author", rollout.author],
-    ["Started", time(rollout.created_at)],
-    ["Ended", !active && time(rollout.updated_at)],
-    ["Deadline", active && deadline_at && time(deadline_at)],
+    ["Started", timeElement(rollout.created_at)],
+    ["Ended", !active && timeElement(rollout.updated_at)],
+    ["Deadline", active && deadline_at && timeElement(deadline_at)],
     ["Message", rollout.message],
   ]);
-  return h("div", { class: "panel body stack" }, steps(rollout), about);
+  return h("div", { class: "panel body stack" }, renderSteps(rollout), about);
 }
 
 /** Fetches both versions of a rollout's resources. Once the rollout ends, they are available only from its revision. */
-async function changesOf(rollout: Rollout, signal: AbortSignal): Promise<Change[]> {
+async function fetchChanges(rollout: Rollout, signal: AbortSignal): Promise<Change[]> {
   const source = isActive(rollout) ? path("rollout", rollout.id, "changes") : path("revision", rollout.revision ?? 0);
   if (!isActive(rollout) && !rollout.revision) return rollout.changes;
   try {
@@ -84,30 +95,30 @@ async function changesOf(rollout: Rollout, signal: AbortSignal): Promise<Change[
 }
 
 /** Returns a button that restores the draft, if this tab started the rollout. */
-function editAgain({ changes: [change], status, created_at }: Rollout): Child {
+function restoreDraftButton({ changes: [change], status, created_at }: Rollout): Child {
   if (!change || status === "completed") return;
   const { kind, key } = change;
-  const candidate = loadFromSession<{ created_at: string; edit: unknown }>(candidateName(kind, key));
+  const candidate = loadFromSession<{ created_at: string; edit: unknown }>(candidateStorageKey(kind, key));
   if (candidate?.created_at !== created_at) return;
   return button("Edit the candidate", () => {
-    const name = draftName(kind, key);
+    const name = draftStorageKey(kind, key);
     if (loadFromSession(name)) throw new Error(`${kind} \`${key}\` has another unsaved edit: save or discard it first`);
     if (!saveToSession(name, candidate.edit)) throw new Error("the storage of this tab is full");
-    go(resourceHref(kind, key));
+    navigate(resourceHref(kind, key));
   });
 }
 
 async function showDetails(view: View, id: string): Promise<void> {
   const { signal } = view;
-  const live = h("div", { class: "stack" });
+  const content = h("div", { class: "stack" });
   let rollout: Rollout;
-  let compared: Shadow | undefined;
+  let shadowDiff: Shadow | undefined;
   /** Counts user actions, so that a poll started before an action cannot overwrite its result. */
-  let actions = 0;
+  let actionCount = 0;
 
   async function sendAction(action: string, query?: Query): Promise<void> {
     rollout = (await request<Rollout>("POST", path("rollout", id, action), { query })).data;
-    actions++;
+    actionCount++;
     render();
   }
 
@@ -146,39 +157,42 @@ async function showDetails(view: View, id: string): Promise<void> {
   function render(): void {
     const active = isActive(rollout);
     const canWrite = mayWrite("route", rollout.namespace);
-    update(
-      live,
-      heading([`Rollout ${id} `, statusOf(rollout)], canWrite && (active ? controls() : editAgain(rollout))),
+    patchChildren(
+      content,
+      heading(
+        [`Rollout ${id} `, rolloutBadge(rollout)],
+        canWrite && (active ? controls() : restoreDraftButton(rollout)),
+      ),
       h(
         "div",
         { role: "status" },
         rollout.reason && h("p", { class: `notice ${TONES[rollout.status] ?? ""}` }, sentence(rollout.reason)),
       ),
-      progress(rollout),
-      versions(
+      progressPanel(rollout),
+      comparisonPanel(
         active ? "Statistics for this step" : "Statistics for the last step",
         rollout.namespace,
         rollout.figures,
       ),
-      compared && shadow(compared),
+      shadowDiff && shadowPanel(shadowDiff),
     );
   }
 
   view.title(`Rollout ${id}`);
   const first = await get<Rollout>(path("rollout", id), {}, signal);
-  const changes = await changesOf(first, signal);
+  const changes = await fetchChanges(first, signal);
   rollout = first;
   await poll(signal, 1000, async () => {
-    if (live.firstChild && !isActive(rollout)) return;
-    const before = actions;
+    if (content.firstChild && !isActive(rollout)) return;
+    const before = actionCount;
     const fresh = await get<Rollout>(path("rollout", id), {}, signal);
-    if (fresh.steps.includes("shadow") && (!compared || fresh.share === "0%")) {
-      compared = await get<Shadow>(path("rollout", id, "diff"), {}, signal);
+    if (fresh.steps.includes("shadow") && (!shadowDiff || fresh.share === "0%")) {
+      shadowDiff = await get<Shadow>(path("rollout", id, "diff"), {}, signal);
     }
-    if (before === actions) rollout = fresh;
+    if (before === actionCount) rollout = fresh;
     render();
   });
-  fill(view.root, live, differences(changes));
+  setChildren(view.root, content, renderDiffs(changes));
 }
 
 export async function show(view: View): Promise<void> {
@@ -190,19 +204,23 @@ export async function show(view: View): Promise<void> {
       h("a", { href: href(["rollouts", rollout.id]), "aria-label": `Rollout ${rollout.id}` }, rollout.id),
       [
         rollout.message && h("div", {}, rollout.message),
-        h("div", { class: rollout.message && "muted" }, summary(rollout.changes)),
+        h("div", { class: rollout.message && "muted" }, summarizeChanges(rollout.changes)),
       ],
-      statusOf(rollout),
+      rolloutBadge(rollout),
       isActive(rollout) && rollout.share,
-      isActive(rollout) && next(rollout),
+      isActive(rollout) && describeNextStep(rollout),
       rollout.author,
-      time(rollout.created_at),
+      timeElement(rollout.created_at),
     ]);
     const columns = ["Rollout", "Change", "Status", "Share", "Next step", "Author", "Started"];
     const older = page.next && h("a", { class: "button", href: href(["rollouts"], { before: page.next }) }, "Older");
     const how = "A rollout serves a change to a growing share of the traffic. Start one from a module, or with";
-    const none = empty("No rollouts yet", h("p", {}, prose(`${how} \`dgate apply --rollout\`.`)));
-    update(list, rows.length ? table("Rollouts", columns, rows) : none, older && h("div", { class: "body" }, older));
+    const none = emptyMessage("No rollouts yet", h("p", {}, withInlineCode(`${how} \`dgate apply --rollout\`.`)));
+    patchChildren(
+      list,
+      rows.length ? table("Rollouts", columns, rows) : none,
+      older && h("div", { class: "body" }, older),
+    );
   });
-  fill(view.root, heading("Rollouts"), list);
+  setChildren(view.root, heading("Rollouts"), list);
 }

@@ -2,7 +2,7 @@
 
 import { type Child, h } from "../dom.ts";
 import { resourceHref } from "../router.ts";
-import { badge, panel, prose, sentence, type Tone, toast } from "../ui.ts";
+import { badge, panel, sentence, type Tone, toast, withInlineCode } from "../ui.ts";
 
 /** A warning from the gateway. Only access warnings have a `code`. */
 export interface Warning {
@@ -64,7 +64,7 @@ function bypassNotices(bypasses: AuthBypass[], title: (bypass: AuthBypass) => Ch
   const omitted = bypasses.length > MAX_LISTED;
   return [
     bypasses.slice(0, MAX_LISTED).map(notice),
-    omitted && h("p", { class: "muted" }, prose("There are more. `dgate access` lists all of them.")),
+    omitted && h("p", { class: "muted" }, withInlineCode("There are more. `dgate access` lists all of them.")),
   ];
 }
 

@@ -2,9 +2,9 @@
 
 import { get } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { day, now, plural, time } from "../format.ts";
+import { formatDate, now, plural, timeElement } from "../format.ts";
 import type { Status } from "../overview/status.ts";
-import { badge, prose, sentence, type Tone, table } from "../ui.ts";
+import { badge, sentence, type Tone, table, withInlineCode } from "../ui.ts";
 import { livePanel } from "./live.ts";
 
 export interface Certificate {
@@ -30,17 +30,17 @@ async function loadCertificates(signal: AbortSignal): Promise<Certificate[]> {
 /**
  * Finds the certificate for a hostname, preferring the domain's own certificate, then an exact match, then a wildcard.
  */
-export function certificateOf(all: Certificate[], key: string, pattern: string): Certificate | undefined {
+export function findCertificate(certificates: Certificate[], key: string, pattern: string): Certificate | undefined {
   const name = pattern.toLowerCase();
-  const exact = all.filter((certificate) => certificate.name === name);
+  const exact = certificates.filter((certificate) => certificate.name === name);
   const configuredOnDomain = exact.find(({ namespace, domain }) => `${namespace}/${domain}` === key);
-  const wildcard = all.find((certificate) => certificate.name === name.replace(/^[^.]+/, "*"));
-  return configuredOnDomain ?? exact[0] ?? wildcard ?? all.find((certificate) => certificate.name === "*");
+  const wildcard = certificates.find((certificate) => certificate.name === name.replace(/^[^.]+/, "*"));
+  return configuredOnDomain ?? exact[0] ?? wildcard ?? certificates.find((certificate) => certificate.name === "*");
 }
 
 const daysUntil = (when: string) => Math.floor((Date.parse(when) - now()) / 86_400_000);
 
-function stateOf(certificate?: Certificate): CertificateState {
+function certificateState(certificate?: Certificate): CertificateState {
   if (!certificate) return ["no certificate"];
   const { not_after, error, source } = certificate;
   if (!not_after) return error ? ["order failed", "bad"] : ["ordering", "info"];
@@ -52,18 +52,21 @@ function stateOf(certificate?: Certificate): CertificateState {
 }
 
 /** Returns a badge with the worst state among a domain's certificates. */
-export function certificateBadge(all: Certificate[], key: string, patterns: string[]): Child {
+export function certificateBadge(certificates: Certificate[], key: string, patterns: string[]): Child {
   // Include all of the domain's certificates, because `patterns` may be truncated.
-  const configuredOnDomain = all.filter(({ namespace, domain }) => `${namespace}/${domain}` === key);
-  const states = [...configuredOnDomain, ...patterns.map((pattern) => certificateOf(all, key, pattern))].map(stateOf);
+  const configuredOnDomain = certificates.filter(({ namespace, domain }) => `${namespace}/${domain}` === key);
+  const states = [...configuredOnDomain, ...patterns.map((pattern) => findCertificate(certificates, key, pattern))].map(
+    certificateState,
+  );
   return worstBadge(states);
 }
 
 /** Returns a badge with the worst state among a route's hosts. `fallback` applies to hosts without a certificate. */
-export function hostsBadge(all: Certificate[], hosts: string[], fallback: CertificateState): Child {
-  const found = hosts.map((host) => certificateOf(all, "", host));
+export function hostsBadge(certificates: Certificate[], hosts: string[], fallback: CertificateState): Child {
+  const found = hosts.map((host) => findCertificate(certificates, "", host));
   return (
-    worstBadge(found.map((certificate) => (certificate ? stateOf(certificate) : fallback))) ?? worstBadge([fallback])
+    worstBadge(found.map((certificate) => (certificate ? certificateState(certificate) : fallback))) ??
+    worstBadge([fallback])
   );
 }
 
@@ -85,21 +88,21 @@ function row(pattern: string, certificate?: Certificate): Child[] {
   return [
     [h("code", {}, pattern), name && name !== pattern.toLowerCase() && h("div", { class: "muted" }, `through ${name}`)],
     [
-      worstBadge([stateOf(certificate)]),
-      not_after && [" ", h("time", { datetime: not_after }, `until ${day(not_after)}`)],
+      worstBadge([certificateState(certificate)]),
+      not_after && [" ", h("time", { datetime: not_after }, `until ${formatDate(not_after)}`)],
       issuer && h("div", { class: "muted" }, `Issuer: ${issuer}`),
       error && h("div", {}, sentence(error)),
-      error && next_try && h("div", { class: "muted" }, "Next attempt: ", time(next_try)),
+      error && next_try && h("div", { class: "muted" }, "Next attempt: ", timeElement(next_try)),
     ],
   ];
 }
 
 export function certificatePanel(key: string, patterns: string[], signal: AbortSignal): HTMLElement {
   return livePanel("Certificates", signal, async () => {
-    const [all, status] = await Promise.all([loadCertificates(signal), get<Status>("status", {}, signal)]);
-    const found = patterns.map((pattern) => certificateOf(all, key, pattern));
+    const [certificates, status] = await Promise.all([loadCertificates(signal), get<Status>("status", {}, signal)]);
+    const found = patterns.map((pattern) => findCertificate(certificates, key, pattern));
     const rows = patterns.map((pattern, at) => row(pattern, found[at]));
-    const hint = found.includes(undefined) && h("p", { class: "body muted" }, prose(whyMissing(status)));
+    const hint = found.includes(undefined) && h("p", { class: "body muted" }, withInlineCode(whyMissing(status)));
     return [table("Certificates", ["Name", "State"], rows), hint];
   });
 }

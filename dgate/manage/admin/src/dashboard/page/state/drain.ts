@@ -2,10 +2,10 @@
 
 import { request } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { FROM_FILE_NOTICE, pathOf } from "../editor/stored.ts";
+import { FROM_FILE_NOTICE, resourcePath } from "../editor/stored.ts";
 import { plural } from "../format.ts";
-import { go } from "../router.ts";
-import { badge, button, dialog, field, prose, toast } from "../ui.ts";
+import { navigate } from "../router.ts";
+import { badge, button, dialog, field, toast, withInlineCode } from "../ui.ts";
 
 export interface ConfiguredEndpoint {
   url: string;
@@ -53,7 +53,11 @@ function drainEffects(service: Service, url: string): Child {
   const others = configuredEndpoints(service).filter((endpoint) => endpoint.url !== url);
   const warning = (text: string) => h("p", { class: "notice warn" }, text);
   return [
-    h("p", {}, prose(`This sets the weight of \`${url}\` to 0 in a new revision. Requests in flight can finish.`)),
+    h(
+      "p",
+      {},
+      withInlineCode(`This sets the weight of \`${url}\` to 0 in a new revision. Requests in flight can finish.`),
+    ),
     service.load_balancer?.sticky && warning("Clients with a sticky session keep using this endpoint."),
     areAllDrained(others) && warning("All endpoints would have weight 0, so they would all receive requests."),
   ];
@@ -64,7 +68,7 @@ export function drainButton(key: string, { url, weight }: ConfiguredEndpoint, is
   const isDrained = weight === 0;
   const verb = isDrained ? "Restore" : "Drain";
   const element = button(`${verb}…`, async () => {
-    const { data: service, etag = "" } = await request<Service>("GET", pathOf("service", key));
+    const { data: service, etag = "" } = await request<Service>("GET", resourcePath("service", key));
     if (!configuredEndpoints(service).some((endpoint) => endpoint.url === url)) {
       throw new Error(`\`${url}\` is no longer an endpoint of this service`);
     }
@@ -72,7 +76,7 @@ export function drainButton(key: string, { url, weight }: ConfiguredEndpoint, is
     function action(): Promise<unknown> {
       const weight = isDrained ? input.valueAsNumber : 0;
       const urls = service.urls?.map((entry) => (expanded(entry).url === url ? { ...expanded(entry), weight } : entry));
-      return request("PATCH", pathOf("service", key), {
+      return request("PATCH", resourcePath("service", key), {
         json: { urls },
         type: "application/merge-patch+json",
         // The patch replaces the whole list, which must not undo a concurrent change.
@@ -82,13 +86,13 @@ export function drainButton(key: string, { url, weight }: ConfiguredEndpoint, is
     }
     const body = [
       isDrained
-        ? [h("p", {}, prose(`\`${url}\` will receive requests again.`)), field("Weight", input)]
+        ? [h("p", {}, withInlineCode(`\`${url}\` will receive requests again.`)), field("Weight", input)]
         : drainEffects(service, url),
       isFromFile && h("p", { class: "notice warn" }, FROM_FILE_NOTICE),
     ];
     if (!(await dialog({ title: `${verb} this endpoint?`, body, confirm: verb, danger: !isDrained, action }))) return;
     toast(`${isDrained ? "Restored" : "Draining"} ${url}.`);
-    go(location.hash);
+    navigate(location.hash);
   });
   // A refresh can move another endpoint into this row, and must then replace the listener.
   element.dataset.key = `${verb} ${url}`;

@@ -3,10 +3,10 @@
 
 import { get, mayWrite } from "../api.ts";
 import { type Child, h } from "../dom.ts";
-import { pathOf } from "../editor/stored.ts";
-import { count } from "../format.ts";
+import { resourcePath } from "../editor/stored.ts";
+import { formatCount } from "../format.ts";
 import type { Status } from "../overview/status.ts";
-import { badge, type Column, prose, sentence, type Tone, table } from "../ui.ts";
+import { badge, type Column, sentence, type Tone, table, withInlineCode } from "../ui.ts";
 import {
   areAllDrained,
   configuredEndpoints,
@@ -17,7 +17,7 @@ import {
 } from "./drain.ts";
 import { livePanel } from "./live.ts";
 
-export interface Counts {
+export interface EndpointStats {
   namespace: string;
   service: string;
   url: string;
@@ -29,7 +29,7 @@ export interface Counts {
 
 export interface Health {
   status: Pick<Status, "endpoints_down" | "open_circuits">;
-  counts: Counts[];
+  counts: EndpointStats[];
 }
 
 export interface HealthState {
@@ -40,7 +40,7 @@ export interface HealthState {
 interface Endpoint extends HealthState {
   url: string;
   reason?: string;
-  counts?: Counts;
+  counts?: EndpointStats;
 }
 
 const REASONS: Record<string, string> = {
@@ -52,7 +52,7 @@ const REASONS: Record<string, string> = {
 async function loadHealth(signal: AbortSignal): Promise<Health> {
   const [status, stats] = await Promise.all([
     get<Status>("status", {}, signal),
-    get<{ endpoints: Counts[] }>("stats", {}, signal),
+    get<{ endpoints: EndpointStats[] }>("stats", {}, signal),
   ]);
   return { status, counts: stats.endpoints };
 }
@@ -61,24 +61,31 @@ async function loadHealth(signal: AbortSignal): Promise<Health> {
  * Whether a reported endpoint name refers to `url`. The name is the URL, the URL plus an IP address, or an unresolved
  * hostname.
  */
-function isNameOf(name: string, url: string): boolean {
+function refersToUrl(name: string, url: string): boolean {
   const plain = url.replace(/\/$/, "");
   return name === plain || name.startsWith(`${plain} (`) || url.split(/[/:]+/)[1] === name;
 }
 
-function endpointsOf({ status, counts }: Health, key: string, urls: string[], isProbed = false): Endpoint[] {
-  const isOwn = (candidate: { namespace: string; service: string }) =>
+/** Determines the state of each endpoint of the service `key`, from health checks, circuit breakers and traffic. */
+function resolveEndpointStates(
+  { status, counts }: Health,
+  key: string,
+  urls: string[],
+  hasActiveChecks = false,
+): Endpoint[] {
+  const belongsToService = (candidate: { namespace: string; service: string }) =>
     `${candidate.namespace}/${candidate.service}` === key;
-  const down = status.endpoints_down.items.filter(isOwn);
-  const circuits = status.open_circuits.items.filter(isOwn);
+  const down = status.endpoints_down.items.filter(belongsToService);
+  const circuits = status.open_circuits.items.filter(belongsToService);
   // Ignore counters left over from removed endpoints.
-  const counted = counts.filter(
-    (candidate) => isOwn(candidate) && (candidate.health || urls.some((url) => isNameOf(candidate.url, url))),
+  const serviceStats = counts.filter(
+    (candidate) =>
+      belongsToService(candidate) && (candidate.health || urls.some((url) => refersToUrl(candidate.url, url))),
   );
-  const known = [...new Set([...down, ...counted].map(({ url }) => url ?? ""))];
-  const unused = urls.filter((url) => !known.some((name) => isNameOf(name, url)));
-  return [...known, ...unused].sort().map((url): Endpoint => {
-    const counts = counted.find((candidate) => candidate.url === url);
+  const reportedUrls = [...new Set([...down, ...serviceStats].map(({ url }) => url ?? ""))];
+  const unreportedUrls = urls.filter((url) => !reportedUrls.some((name) => refersToUrl(name, url)));
+  return [...reportedUrls, ...unreportedUrls].sort().map((url): Endpoint => {
+    const counts = serviceStats.find((candidate) => candidate.url === url);
     const { requests = 0, errors = 0, health } = counts ?? {};
     const failure = down.find((candidate) => candidate.url === url);
     const state = failure?.state ?? health;
@@ -88,9 +95,9 @@ function endpointsOf({ status, counts }: Health, key: string, urls: string[], is
       return { ...row, state: "circuit open", tone: "bad" };
     if (requests > 0 && errors === requests) return { ...row, state: "failing", tone: "warn" };
     // The endpoint may be down but missing from the truncated list.
-    if (status.endpoints_down.omitted > 0 && !isProbed) return { ...row, state: "unknown" };
+    if (status.endpoints_down.omitted > 0 && !hasActiveChecks) return { ...row, state: "unknown" };
     if (!health) return { ...row, state: "not checked" };
-    return isProbed || requests > 0 ? { ...row, state: health, tone: "good" } : { ...row, state: "no failures" };
+    return hasActiveChecks || requests > 0 ? { ...row, state: health, tone: "good" } : { ...row, state: "no failures" };
   });
 }
 
@@ -106,7 +113,7 @@ export function worstHealth(
   keys: string[],
 ): HealthState | undefined {
   const all = keys.flatMap((key) =>
-    endpointsOf(health, key, services[key]?.urls ?? [], services[key]?.has_active_checks),
+    resolveEndpointStates(health, key, services[key]?.urls ?? [], services[key]?.has_active_checks),
   );
   const down = all.filter(({ tone }) => tone === "bad").length;
   if (down > 0) return { state: all.length > 1 ? `${down} of ${all.length} down` : "down", tone: "bad" };
@@ -123,39 +130,39 @@ const NUMBER_COLUMNS: Column[] = ["Weight", "In flight", "Attempts", "Failed"].m
 export function endpointPanel(key: string, isFromFile: boolean, signal: AbortSignal): HTMLElement {
   const [namespace, name] = key.split("/");
   return livePanel("Endpoints", signal, async () => {
-    const service = await get<Service>(pathOf("service", key), {}, signal);
+    const service = await get<Service>(resourcePath("service", key), {}, signal);
     const [health, { nodes }] = await Promise.all([
       loadHealth(signal),
       get<{ nodes: NodeLoad[] }>("in-flight", { namespace, service: name }, signal),
     ]);
     const configured = configuredEndpoints(service);
     const ignoresWeights = configured.length > 0 && areAllDrained(configured);
-    const isProbed = !!service.health_check?.active;
+    const hasActiveChecks = !!service.health_check?.active;
     const canWrite = mayWrite("service", namespace);
 
     function row({ url, state, tone, reason, counts }: Endpoint): Child[] {
-      const entry = configured.find((candidate) => isNameOf(url, candidate.url));
+      const entry = configured.find((candidate) => refersToUrl(url, candidate.url));
       const progress = entry?.weight === 0 && !ignoresWeights && drainProgress(service, nodes, entry.url);
       const cells: Child[] = [
         [h("code", {}, url), " ", entry?.backup && badge("backup")],
         [badge(state, tone), " ", progress, reason && h("div", {}, sentence(reason))],
-        count(entry && (entry.weight ?? 1)),
-        count(counts?.inflight ?? 0),
-        count(counts?.requests ?? 0),
-        h("span", { class: !!counts?.errors && "bad" }, count(counts?.errors ?? 0)),
+        formatCount(entry && (entry.weight ?? 1)),
+        formatCount(counts?.inflight ?? 0),
+        formatCount(counts?.requests ?? 0),
+        h("span", { class: !!counts?.errors && "bad" }, formatCount(counts?.errors ?? 0)),
       ];
       if (canWrite) cells.push(entry && drainButton(key, entry, isFromFile));
       return cells;
     }
 
     const urls = configured.map(({ url }) => url);
-    const rows = endpointsOf(health, key, urls, isProbed).map(row);
+    const rows = resolveEndpointStates(health, key, urls, hasActiveChecks).map(row);
     const columns = ["Endpoint", "State", ...NUMBER_COLUMNS];
     if (canWrite) columns.push({ title: "Action", number: true });
     return [
       h("div", { class: "endpoints" }, table("Endpoints", columns, rows)),
       ignoresWeights && h("p", { class: "body warn" }, "All endpoints have weight 0, so they all receive requests."),
-      !isProbed && h("p", { class: "body muted" }, prose(NO_ACTIVE_CHECKS)),
+      !hasActiveChecks && h("p", { class: "body muted" }, withInlineCode(NO_ACTIVE_CHECKS)),
     ];
   });
 }

@@ -1,10 +1,11 @@
 // The panel with remaining quotas, shown on the overview for all clients and on each consumer's page.
 
 import { ApiError, get, isAbort, type Page, poll } from "../api.ts";
-import { type Child, fill, h, update } from "../dom.ts";
-import { cost, count, span } from "../format.ts";
-import { badge, panel, problem, prose, table } from "../ui.ts";
+import { type Child, h, patchChildren, setChildren } from "../dom.ts";
+import { formatCost, formatCount, formatDuration } from "../format.ts";
+import { badge, errorNotice, panel, table, withInlineCode } from "../ui.ts";
 
+/** One client's balance in one quota. `budget` is where the quota is configured, `by` is how clients are identified, `count` is the unit (requests, tokens or cost), and `burst` is the maximum balance. */
 interface Account {
   namespace: string | null;
   budget: string;
@@ -23,47 +24,47 @@ interface Account {
 }
 
 const TITLE = "Quotas";
-const MAX_READ = 1000;
+const MAX_FETCHED = 1000;
 const MAX_SHOWN = 20;
 
-const shareLeft = (account: Account) => (account.exhausted ? 0 : account.remaining / account.burst);
+const remainingFraction = (account: Account) => (account.exhausted ? 0 : account.remaining / account.burst);
 
-function holder({ by, name, source }: Account): string {
+function clientLabel({ by, name, source }: Account): string {
   if (name === null) return by === "global" ? "Shared by all" : `Each new ${by}`;
   if (source && source !== "declared") return `${name} (${source})`;
   return by === "consumer" || by === "client_ip" ? name : `${by} ${name}`;
 }
 
-function amount(account: Account, value: number): string {
-  return account.count === "cost" ? cost(value) : `${count(value)} ${account.count}`;
+function formatAmount(account: Account, value: number): string {
+  return account.count === "cost" ? formatCost(value) : `${formatCount(value)} ${account.count}`;
 }
 
-function gauge(account: Account): HTMLElement {
+function renderGauge(account: Account): HTMLElement {
   const wait = account.retry_after_seconds;
   if (account.exhausted && account.enforce === false) return badge("over the limit", "warn");
-  if (account.exhausted) return badge(wait === null ? "used up" : `used up, retry in ${span(wait)}`, "bad");
-  return h("meter", { value: shareLeft(account), low: 0.2, optimum: 1, "aria-label": "Remaining share" });
+  if (account.exhausted) return badge(wait === null ? "used up" : `used up, retry in ${formatDuration(wait)}`, "bad");
+  return h("meter", { value: remainingFraction(account), low: 0.2, optimum: 1, "aria-label": "Remaining share" });
 }
 
-function row(account: Account): Child[] {
-  const place = [account.namespace, account.budget].filter(Boolean).join(", ");
+function renderRow(account: Account): Child[] {
+  const configuredAt = [account.namespace, account.budget].filter(Boolean).join(", ");
   const time = account.period ? `per ${account.period}` : `in ${account.window}`;
   return [
-    [h("span", { class: "name" }, holder(account)), h("span", { class: "name muted" }, place)],
-    [h("div", {}, amount(account, account.remaining)), gauge(account)],
-    [account.count === "cost" && "cost of ", `${amount(account, account.limit)} ${time}`],
+    [h("span", { class: "name" }, clientLabel(account)), h("span", { class: "name muted" }, configuredAt)],
+    [h("div", {}, formatAmount(account, account.remaining)), renderGauge(account)],
+    [account.count === "cost" && "cost of ", `${formatAmount(account, account.limit)} ${time}`],
   ];
 }
 
-function content({ items, next }: Page<Account>, action: Child): Child {
+function renderQuotas({ items, next }: Page<Account>, action: Child): Child {
   if (items.length === 0) return undefined;
-  const lowest = [...items].sort((a, b) => shareLeft(a) - shareLeft(b)).slice(0, MAX_SHOWN);
-  const among = next ? `the first ${count(MAX_READ)}` : count(items.length);
-  const rest = `Showing the closest to their limit among ${among} quotas. \`dgate budgets\` lists all.`;
+  const lowest = [...items].sort((a, b) => remainingFraction(a) - remainingFraction(b)).slice(0, MAX_SHOWN);
+  const totalLabel = next ? `the first ${formatCount(MAX_FETCHED)}` : formatCount(items.length);
+  const truncationNote = `Showing the closest to their limit among ${totalLabel} quotas. \`dgate budgets\` lists all.`;
   return panel(
     TITLE,
-    table(TITLE, ["Client", "Left", "Limit"], lowest.map(row)),
-    (next || items.length > MAX_SHOWN) && h("p", { class: "body muted" }, prose(rest)),
+    table(TITLE, ["Client", "Left", "Limit"], lowest.map(renderRow)),
+    (next || items.length > MAX_SHOWN) && h("p", { class: "body muted" }, withInlineCode(truncationNote)),
     action && h("div", { class: "body" }, action),
   );
 }
@@ -76,10 +77,10 @@ export function quotaPanel(
 ): HTMLElement {
   const element = h("div", { class: "panels" });
   poll(signal, 5000, async () => {
-    update(element, content(await get("budgets", { ...filter, limit: MAX_READ }, signal), action?.()));
+    patchChildren(element, renderQuotas(await get("budgets", { ...filter, limit: MAX_FETCHED }, signal), action?.()));
   }).catch((error) => {
     const isEarlierRelease = error instanceof ApiError && error.status === 404;
-    if (!isAbort(error) && !isEarlierRelease) fill(element, panel(TITLE, problem(error)));
+    if (!isAbort(error) && !isEarlierRelease) setChildren(element, panel(TITLE, errorNotice(error)));
   });
   return element;
 }

@@ -1,10 +1,11 @@
 // Charts what a consumer has used of each monthly and daily quota.
 
-import { ApiError, isAbort, list, poll } from "../api.ts";
-import { fill, h, svg, update } from "../dom.ts";
-import { cost, count, now } from "../format.ts";
-import { panel, problem } from "../ui.ts";
+import { ApiError, fetchAllPages, isAbort, poll } from "../api.ts";
+import { h, patchChildren, setChildren, svg } from "../dom.ts";
+import { formatCost, formatCount, now } from "../format.ts";
+import { errorNotice, panel } from "../ui.ts";
 
+/** Usage of one quota in one period. `budget` is where the quota is configured, and `count` is its unit. */
 interface Usage {
   budget: string;
   source: string;
@@ -31,12 +32,12 @@ function recentPeriods(): string[][] {
 }
 
 function describe(row: Usage): string {
-  if (row.count === "cost") return `${row.period}: cost of ${cost(row.used)} of ${cost(row.limit)}`;
-  return `${row.period}: ${count(row.used)} of ${count(row.limit)} ${row.count}`;
+  if (row.count === "cost") return `${row.period}: cost of ${formatCost(row.used)} of ${formatCost(row.limit)}`;
+  return `${row.period}: ${formatCount(row.used)} of ${formatCount(row.limit)} ${row.count}`;
 }
 
 /** Draws one quota. The usage of each period is a bar in front of its limit. */
-function chart(periods: string[], rows: Usage[]): HTMLElement {
+function renderChart(periods: string[], rows: Usage[]): HTMLElement {
   const highest = Math.max(...rows.flatMap((row) => [row.used, row.limit]));
   const bar = (row: Usage, value: number, kind: string) => {
     const height = Math.max((value / highest) * HEIGHT, 1);
@@ -61,27 +62,27 @@ function chart(periods: string[], rows: Usage[]): HTMLElement {
 /** The panel is empty until the consumer has used a quota. */
 export function usagePanel(signal: AbortSignal, filter: { namespace?: string; consumer?: string }): HTMLElement {
   const element = h("div", { class: "panels" });
-  const finished = new Map<string, Usage[]>();
+  const pastUsageCache = new Map<string, Usage[]>();
 
-  async function read(period: string, isCurrent: boolean): Promise<Usage[]> {
-    const rows = finished.get(period) ?? (await list<Usage>("usage", { ...filter, period }, signal));
-    if (!isCurrent) finished.set(period, rows);
+  async function fetchUsage(period: string, isCurrent: boolean): Promise<Usage[]> {
+    const rows = pastUsageCache.get(period) ?? (await fetchAllPages<Usage>("usage", { ...filter, period }, signal));
+    if (!isCurrent) pastUsageCache.set(period, rows);
     return rows.filter((row) => row.source === "declared");
   }
 
-  async function charts(periods: string[]): Promise<HTMLElement[]> {
-    const rows = (await Promise.all(periods.map((period) => read(period, period === periods.at(-1))))).flat();
+  async function loadCharts(periods: string[]): Promise<HTMLElement[]> {
+    const rows = (await Promise.all(periods.map((period) => fetchUsage(period, period === periods.at(-1))))).flat();
     const quotaOf = (row: Usage) => `${row.budget} ${row.count}`;
     const rowsOf = (quota: string) => rows.filter((row) => quotaOf(row) === quota);
-    return [...new Set(rows.map(quotaOf))].map((quota) => chart(periods, rowsOf(quota)));
+    return [...new Set(rows.map(quotaOf))].map((quota) => renderChart(periods, rowsOf(quota)));
   }
 
   poll(signal, 5000, async () => {
-    const all = (await Promise.all(recentPeriods().map(charts))).flat();
-    update(element, all.length > 0 && panel(TITLE, h("div", { class: "body stack" }, all)));
+    const all = (await Promise.all(recentPeriods().map(loadCharts))).flat();
+    patchChildren(element, all.length > 0 && panel(TITLE, h("div", { class: "body stack" }, all)));
   }).catch((error) => {
     const isEarlierRelease = error instanceof ApiError && error.status === 404;
-    if (!isAbort(error) && !isEarlierRelease) fill(element, panel(TITLE, problem(error)));
+    if (!isAbort(error) && !isEarlierRelease) setChildren(element, panel(TITLE, errorNotice(error)));
   });
   return element;
 }

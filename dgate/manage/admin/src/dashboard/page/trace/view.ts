@@ -1,10 +1,10 @@
 // The Trace view, which records live requests that match a filter. Leaving the view ends the trace.
 
 import { isAbort, mayWrite, request } from "../api.ts";
-import { fill, h } from "../dom.ts";
+import { h, setChildren } from "../dom.ts";
 import { plural } from "../format.ts";
 import type { View } from "../router.ts";
-import { empty, field, heading, problem, select } from "../ui.ts";
+import { emptyMessage, errorNotice, field, heading, select } from "../ui.ts";
 import { type TracedRequest, waterfall } from "./waterfall.ts";
 
 const MINUTES = 5;
@@ -52,8 +52,11 @@ function filterFields(query: URLSearchParams) {
 
 export function show(view: View): void {
   if (!mayWrite("route")) {
-    const reason = empty("Tracing requires write access", "A trace shows the headers of other people's requests.");
-    fill(view.root, heading("Trace"), h("div", { class: "panel" }, reason));
+    const reason = emptyMessage(
+      "Tracing requires write access",
+      "A trace shows the headers of other people's requests.",
+    );
+    setChildren(view.root, heading("Trace"), h("div", { class: "panel" }, reason));
     return;
   }
   const { fields, values } = filterFields(view.query);
@@ -62,7 +65,7 @@ export function show(view: View): void {
   const notices = h("div", { class: "stack" });
   const results = h("div", { class: "stack" });
   const about = "See what each plugin changed, and what the upstream received. Bodies are never captured.";
-  const hint = h("div", { class: "panel" }, empty("No requests traced yet", about));
+  const hint = h("div", { class: "panel" }, emptyMessage("No requests traced yet", about));
   let running: AbortController | undefined;
 
   /** Shows requests as they arrive, until the gateway ends the trace. */
@@ -82,14 +85,14 @@ export function show(view: View): void {
         notices.append(h("p", { class: "notice warn" }, `Node ${event.data.node} is not traced: ${event.data.reason}`));
       } else if (event.name === "lost") {
         lost += event.data.lost;
-        fill(lostNotice, `Dropped ${plural(lost, "request")}, because this page could not keep up.`);
+        setChildren(lostNotice, `Dropped ${plural(lost, "request")}, because this page could not keep up.`);
         notices.append(lostNotice);
       } else if (event.name === "end") {
         hasEnded = true;
         const isExpired = event.data.reason === "duration";
         if (isExpired) notices.append(h("p", { class: "notice" }, `The trace ended after ${MINUTES} minutes.`));
       }
-      fill(
+      setChildren(
         state,
         h("i", { class: "recording" }),
         `Waiting for ${plural(count - results.childElementCount, "request")}`,
@@ -102,17 +105,17 @@ export function show(view: View): void {
 
   async function start(): Promise<void> {
     running = new AbortController();
-    fill(toggle, "Stop");
-    for (const element of [state, notices, results]) fill(element);
+    setChildren(toggle, "Stop");
+    for (const element of [state, notices, results]) setChildren(element);
     hint.hidden = false;
     try {
       await record(AbortSignal.any([view.signal, running.signal]));
     } catch (error) {
-      if (!isAbort(error)) notices.append(problem(error));
+      if (!isAbort(error)) notices.append(errorNotice(error));
     }
     running = undefined;
-    fill(toggle, "Start trace");
-    fill(state, `Traced ${plural(results.childElementCount, "request")}`);
+    setChildren(toggle, "Start trace");
+    setChildren(state, `Traced ${plural(results.childElementCount, "request")}`);
   }
 
   function onsubmit(event: Event): void {
@@ -122,7 +125,7 @@ export function show(view: View): void {
   }
 
   const filters = h("div", { class: "trace-filters" }, fields);
-  fill(
+  setChildren(
     view.root,
     h("form", { class: "stack", onsubmit }, heading("Trace", state, toggle), filters),
     notices,

@@ -1,9 +1,9 @@
 // Draws one traced request: its steps on a shared time axis, each with its changes and notes.
 
 import { type Child, h, svg } from "../dom.ts";
-import { clock, milliseconds } from "../format.ts";
+import { formatMillis, formatTimeOfDay } from "../format.ts";
 import { href, resourceHref } from "../router.ts";
-import { badge, descriptionList, prose, statusBadge } from "../ui.ts";
+import { badge, descriptionList, statusBadge, withInlineCode } from "../ui.ts";
 
 type HeaderValues = Record<string, string>;
 
@@ -75,47 +75,47 @@ function headerList(title: string, headers: HeaderValues = {}): Child {
   return lines.length > 0 && h("details", {}, h("summary", {}, title), h("pre", { class: "code" }, lines));
 }
 
-function changes({ set = {}, removed = [] }: HeaderChanges = {}): HTMLElement[] {
+function renderHeaderChanges({ set = {}, removed = [] }: HeaderChanges = {}): HTMLElement[] {
   return [
     ...removed.map((name) => badge(h("code", {}, `− ${name}`), "bad")),
     ...Object.entries(set).map(([name, value]) => badge(h("code", {}, `+ ${name}: ${value}`), "good")),
   ];
 }
 
-function effects(step: Step): Child {
+function renderEffects(step: Step): Child {
   const target = [step.method, step.url ?? step.path].filter(Boolean).join(" ");
   const failure = [step.error, step.cause].filter(Boolean).join(": ");
-  const responseChanges = changes(step.response_headers);
+  const responseChanges = renderHeaderChanges(step.response_headers);
   return [
     !!step.status && statusBadge(step.status),
     target && h("code", {}, `→ ${target}`),
     step.address && muted(step.address),
     step.connection && muted(`${step.connection} connection`),
-    !!step.upload_ms && muted(`upload ${milliseconds(step.upload_ms)}`),
+    !!step.upload_ms && muted(`upload ${formatMillis(step.upload_ms)}`),
     step.unfinished && badge("unfinished", "warn"),
-    step.note && h("span", {}, prose(step.note)),
-    changes(step.headers),
+    step.note && h("span", {}, withInlineCode(step.note)),
+    renderHeaderChanges(step.headers),
     responseChanges.length > 0 && [muted("in the response:"), responseChanges],
-    failure && h("p", { class: "bad" }, prose(failure), step.failed_in && ` (${step.failed_in} phase)`),
+    failure && h("p", { class: "bad" }, withInlineCode(failure), step.failed_in && ` (${step.failed_in} phase)`),
     !!step.console?.length && h("pre", { class: "code" }, step.console.join("\n")),
     headerList("Sent headers", step.sent_headers),
     headerList("Received headers", step.received_headers),
   ];
 }
 
-function bar(step: Step, total: number): SVGElement {
+function renderBar(step: Step, total: number): SVGElement {
   const width = Math.max((100 * step.duration_ms) / total, MIN_WIDTH);
   const start = Math.min((100 * step.start_ms) / total, 100 - width);
   const hasFailed = !!step.error || (step.status ?? 0) >= 500;
   const colour = hasFailed ? "red" : (PHASE_COLOURS[step.phase] ?? "purple");
   return svg(
     "svg",
-    { role: "img", "aria-label": `starts at ${milliseconds(step.start_ms)}` },
+    { role: "img", "aria-label": `starts at ${formatMillis(step.start_ms)}` },
     svg("rect", { class: `bars ${colour}`, x: `${start}%`, width: `${width}%`, height: "100%", rx: 2 }),
   );
 }
 
-function steps(traced: TracedRequest): Child {
+function renderSteps(traced: TracedRequest): Child {
   if (traced.steps.length === 0) return undefined;
   const ends = traced.steps.map((step) => step.start_ms + step.duration_ms);
   const total = Math.max(traced.duration_ms, ...ends) || 1;
@@ -129,12 +129,12 @@ function steps(traced: TracedRequest): Child {
         h("strong", {}, step.name, step.attempt !== undefined && ` ${step.attempt}`),
         step.phase !== step.name && muted(` ${step.phase}`),
       ),
-      h("td", { class: "number" }, milliseconds(step.duration_ms)),
-      h("td", {}, bar(step, total)),
-      h("td", {}, h("div", { class: "effects" }, effects(step))),
+      h("td", { class: "number" }, formatMillis(step.duration_ms)),
+      h("td", {}, renderBar(step, total)),
+      h("td", {}, h("div", { class: "effects" }, renderEffects(step))),
     ),
   );
-  const ticks = [0, total / 2, total].map((time) => h("span", {}, milliseconds(time)));
+  const ticks = [0, total / 2, total].map((time) => h("span", {}, formatMillis(time)));
   const titles = ["Step", "Duration", h("div", { class: "axis" }, ticks), "Effect"];
   const head = titles.map((title) => h("th", { scope: "col", class: title === "Duration" && "number" }, title));
   return h(
@@ -153,8 +153,8 @@ export function waterfall(traced: TracedRequest, isOpen: boolean): HTMLElement {
     {},
     statusBadge(traced.status),
     h("code", {}, `${traced.method} `, muted(traced.host), traced.path, traced.query && muted(`?${traced.query}`)),
-    h("strong", {}, milliseconds(traced.duration_ms)),
-    muted(clock(traced.time)),
+    h("strong", {}, formatMillis(traced.duration_ms)),
+    muted(formatTimeOfDay(traced.time)),
   );
   const about = descriptionList([
     ["Route", link("route", traced.route)],
@@ -168,14 +168,14 @@ export function waterfall(traced: TracedRequest, isOpen: boolean): HTMLElement {
   ]);
   const failure = traced.error && [
     h("code", {}, traced.error),
-    traced.error_detail && [": ", prose(traced.error_detail)],
+    traced.error_detail && [": ", withInlineCode(traced.error_detail)],
   ];
   return h(
     "details",
     { class: "panel traced", open: isOpen },
     summary,
     h("div", { class: "body stack" }, about, failure && h("p", { class: "notice bad" }, failure)),
-    steps(traced),
+    renderSteps(traced),
     h(
       "div",
       { class: "body effects" },
