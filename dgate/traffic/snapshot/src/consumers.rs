@@ -1,8 +1,6 @@
 //! Attaches consumers to routes lazily, so that changing a consumer does not recompile any route.
 //!
-//! Plugins find the consumers in the [`RouteInfo`] of a request. A route is compiled without them.
-//! Its first request after a change creates a copy of the `RouteInfo` with the new consumers, and
-//! later requests share that copy.
+//! Consumers are the configured API clients, which authentication plugins look up through a request's [`RouteInfo`]. A route is compiled without them. Its first request after a change creates a copy of the `RouteInfo` with the new consumers, and later requests share that copy.
 
 use arc_swap::ArcSwapOption;
 use dgate_core::consumer::Consumers;
@@ -13,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 /// A route's cached [`RouteInfo`] for the newest consumer version that it has used, with that
 /// version's number.
-pub(super) type LatestInfo = ArcSwapOption<(u64, Arc<RouteInfo>)>;
+pub(super) type RouteInfoCache = ArcSwapOption<(u64, Arc<RouteInfo>)>;
 
 /// An immutable version of a namespace's consumers.
 pub(super) struct ConsumerVersion {
@@ -23,7 +21,7 @@ pub(super) struct ConsumerVersion {
     pub(super) all: Option<Arc<Consumers>>,
     /// The route caches that refer to this version. They are cleared on drop, so that idle routes
     /// do not keep an old index alive.
-    route_caches: Mutex<Vec<Weak<LatestInfo>>>,
+    route_caches: Mutex<Vec<Weak<RouteInfoCache>>>,
 }
 
 impl ConsumerVersion {
@@ -36,20 +34,25 @@ impl ConsumerVersion {
         })
     }
 
-    /// Returns a copy of `info` with these consumers, cached in `latest`.
-    pub(super) fn attach_to(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
-        match latest.load().as_deref() {
+    /// Returns a copy of `info` with these consumers, cached in `info_cache`.
+    pub(super) fn attach_to(
+        &self,
+        info: &RouteInfo,
+        info_cache: &Arc<RouteInfoCache>,
+    ) -> Arc<RouteInfo> {
+        match info_cache.load().as_deref() {
             Some((number, copy)) if *number == self.number => copy.clone(),
-            _ => self.copy(info, latest),
+            _ => self.copy(info, info_cache),
         }
     }
 
+    /// Creates the copy and caches it, unless the cache already holds this version or a newer one.
     #[cold]
-    fn copy(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
+    fn copy(&self, info: &RouteInfo, info_cache: &Arc<RouteInfoCache>) -> Arc<RouteInfo> {
         let copy = Arc::new(info.with_consumers(self.all.clone()));
         let new_entry = Some(Arc::new((self.number, copy.clone())));
         let is_current = |cached: &(u64, _)| cached.0 >= self.number;
-        let before = latest.rcu(|cached| {
+        let before = info_cache.rcu(|cached| {
             if cached.as_deref().is_some_and(is_current) {
                 cached.clone()
             } else {
@@ -61,12 +64,12 @@ impl ConsumerVersion {
             // create its own response cache scope, and requests must share a single scope.
             Some((number, first)) if *number == self.number => return first.clone(),
             Some(newer) if is_current(newer) => {}
-            _ => self.register(latest),
+            _ => self.register(info_cache),
         }
         copy
     }
 
-    fn register(&self, latest: &Arc<LatestInfo>) {
+    fn register(&self, info_cache: &Arc<RouteInfoCache>) {
         let mut route_caches = self.route_caches.lock();
         // Prune deleted routes only when the vector is full, and then double the capacity, so that
         // the cost per insertion stays constant on average.
@@ -75,19 +78,19 @@ impl ConsumerVersion {
             let remaining = route_caches.len();
             route_caches.reserve(remaining);
         }
-        route_caches.push(Arc::downgrade(latest));
+        route_caches.push(Arc::downgrade(info_cache));
     }
 }
 
 impl Drop for ConsumerVersion {
     fn drop(&mut self) {
-        for latest in self.route_caches.get_mut().iter().filter_map(Weak::upgrade) {
-            let cached = latest.load_full();
+        for info_cache in self.route_caches.get_mut().iter().filter_map(Weak::upgrade) {
+            let cached = info_cache.load_full();
             if cached
                 .as_deref()
                 .is_some_and(|cached| cached.0 == self.number)
             {
-                latest.compare_and_swap(&cached, None);
+                info_cache.compare_and_swap(&cached, None);
             }
         }
     }
@@ -121,16 +124,16 @@ mod tests {
     fn each_version_gets_its_consumers_and_the_newer_one_keeps_its_copy() {
         let [old, new] = versions();
         let info = RouteInfo::default();
-        let latest = Arc::default();
-        let copy = new.attach_to(&info, &latest);
+        let info_cache = Arc::default();
+        let copy = new.attach_to(&info, &info_cache);
         for version in [&old, &new, &old] {
-            let attached = version.attach_to(&info, &latest).consumers.clone();
+            let attached = version.attach_to(&info, &info_cache).consumers.clone();
             assert!(Arc::ptr_eq(
                 &attached.unwrap(),
                 version.all.as_ref().unwrap()
             ));
         }
-        assert!(Arc::ptr_eq(&copy, &new.attach_to(&info, &latest)));
+        assert!(Arc::ptr_eq(&copy, &new.attach_to(&info, &info_cache)));
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl OuterMatch {
         Self { path, params }
     }
 
-    /// axum keeps parameters in a private type, so they can be overwritten but not removed.
+    /// Restores this match in `extensions`. axum keeps parameters in a private type that cannot be removed, so they are overwritten instead.
     fn restore(self, extensions: &mut Extensions) {
         static EMPTY: LazyLock<Option<Extensions>> = LazyLock::new(|| with_params(&[]));
         let match_extensions = if self.params.is_empty() {
@@ -189,13 +189,14 @@ impl RouteExtractors {
         Some(extensions)
     }
 
+    /// Returns whether the pattern ends in a catch-all, so that its service may be a nested router.
     fn is_mount(&self) -> bool {
         let last = self.segments.last();
         last.is_some_and(|segment| segment == "**" || segment.starts_with("{*"))
     }
 
     /// Adds this route's matched path and parameters, once.
-    fn provide(&self, ctx: &Exchange, req: &mut Request) {
+    fn insert_route_match(&self, ctx: &Exchange, req: &mut Request) {
         let address = std::ptr::from_ref(self).addr();
         let owner = req.extensions().get::<MatchOwner>();
         if matches!(owner, Some(MatchOwner::Route(known, _)) if *known == address) {
@@ -259,6 +260,7 @@ impl Extractors for RouteExtractors {
         }
     }
 
+    /// Sets up the request's extensions for the kind of service that receives it next.
     fn prepare(&self, ctx: &Exchange, req: &mut Request, recipient: Recipient) {
         add_connect_info(ctx, req);
         match recipient {
@@ -267,7 +269,7 @@ impl Extractors for RouteExtractors {
             Recipient::Middleware | Recipient::Unknown if has_inner_match(req.extensions()) => {}
             Recipient::Unknown if self.is_mount() => remove_route_match(req),
             Recipient::Handler | Recipient::Middleware | Recipient::Unknown => {
-                self.provide(ctx, req)
+                self.insert_route_match(ctx, req)
             }
         }
     }

@@ -83,7 +83,7 @@ use ambiguity::{DotSegments, RouteResources};
 use arc_swap::ArcSwap;
 use certificates::Access;
 use compile::{Domains, MatchedDomain};
-use consumers::LatestInfo;
+use consumers::RouteInfoCache;
 use dgate_core::consumer::Consumers;
 use dgate_core::exchange::{Params, RouteInfo};
 use dgate_core::hook::Handlers;
@@ -163,7 +163,7 @@ pub struct CompiledRoute {
     /// Route information without the consumers. Requests use [`Site::info_of`].
     pub info: Arc<RouteInfo>,
     /// A cached copy of `info` with the consumers. Present only if a plugin needs them.
-    latest: Option<Arc<LatestInfo>>,
+    latest: Option<Arc<RouteInfoCache>>,
     pub pipeline: Pipeline,
     pub(crate) max_body: Option<u64>,
     /// The public view of the route, created on first use.

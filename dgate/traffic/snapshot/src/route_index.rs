@@ -1,6 +1,6 @@
-//! A secondary route index for the access audit. It provides lookups that the router cannot: routes
-//! by the path that they forward, and the anonymous consumers in use. An updated index shares its
-//! unchanged parts with the previous one.
+//! A secondary route index for the access audit, which searches for public routes that reach a protected route's content.
+//!
+//! The router finds routes by request path, so it cannot tell that `/v1/**` with `strip_path` reaches the same upstream paths as `/admin/**`. This index finds such routes by their destination (a service, module or plugin) and the path that they forward. It also counts protected routes, and tracks the anonymous consumers in use. An updated index shares its unchanged parts with the previous one.
 
 use crate::CompiledRoute;
 use crate::destination::{Destination, hash};
@@ -33,13 +33,13 @@ pub(crate) enum Protection {
 #[derive(Clone, Default)]
 pub(crate) struct RouteIndex {
     /// The routes that rewrite paths or serve assets.
-    rewriting: SharedMap<Entry, ()>,
+    rewriting: SharedMap<IndexKey, ()>,
     /// The anonymous consumers whose groups or routes affect access. This may include stale
     /// entries.
     anonymous_consumers: SharedMap<String, ()>,
     /// The number of routes that are not [`Protection::Unprotected`].
     guarded_count: usize,
-    /// The route counts, by each destination's first key.
+    /// The route counts per destination, keyed by the destination's first identifying hash.
     route_counts: SharedMap<u64, RouteCounts>,
 }
 
@@ -50,8 +50,9 @@ struct RouteCounts {
     unprotected: isize,
 }
 
+/// A key in the sorted index. The field order lets a query scan a contiguous range.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Entry {
+struct IndexKey {
     /// One of the [keys](Destination::keys) of a destination.
     destination: u64,
     protection: Protection,
@@ -143,8 +144,9 @@ impl RouteIndex {
         let mut found = Vec::new();
         for destination in query.destination.keys() {
             for &protection in query.protections {
-                let from = |prefix: &str, host| {
-                    let first = Entry {
+                // Iterates from the given prefix and host to the last entry with this destination and protection.
+                let scan_from = |prefix: &str, host| {
+                    let first = IndexKey {
                         destination,
                         protection,
                         prefix: prefix.into(),
@@ -156,23 +158,24 @@ impl RouteIndex {
                         entry.destination == destination && entry.protection == protection
                     })
                 };
+                // Look up each ancestor of the query's path, and then the path itself.
                 let ends = query.prefix.match_indices('/').map(|(end, _)| end);
                 for end in ends.chain([query.prefix.len()]) {
                     let prefix = &query.prefix[..end];
-                    let has_prefix = |entry: &&Entry| *entry.prefix == *prefix;
+                    let has_prefix = |entry: &&IndexKey| *entry.prefix == *prefix;
                     if has_all_hosts {
-                        found.extend(from(prefix, ANY_HOST).take_while(has_prefix));
+                        found.extend(scan_from(prefix, ANY_HOST).take_while(has_prefix));
                         continue;
                     }
                     for &host in &hosts {
-                        let with_prefix = from(prefix, host).take_while(has_prefix);
+                        let with_prefix = scan_from(prefix, host).take_while(has_prefix);
                         found.extend(with_prefix.take_while(|entry| entry.host == host));
                     }
                 }
                 if query.includes_narrower {
                     let start = format!("{}/", query.prefix);
-                    let below =
-                        from(&start, ANY_HOST).take_while(|entry| entry.prefix.starts_with(&start));
+                    let below = scan_from(&start, ANY_HOST)
+                        .take_while(|entry| entry.prefix.starts_with(&start));
                     found
                         .extend(below.filter(|entry| has_all_hosts || hosts.contains(&entry.host)));
                 }
@@ -213,7 +216,8 @@ impl Protection {
     }
 }
 
-fn entries(route: &CompiledRoute, protection: Protection) -> Vec<Entry> {
+/// Returns a route's index keys. A route that neither rewrites paths nor serves assets has none.
+fn entries(route: &CompiledRoute, protection: Protection) -> Vec<IndexKey> {
     let mut entries = Vec::new();
     let Some(spec) = route.spec() else {
         return entries;
@@ -233,7 +237,7 @@ fn entries(route: &CompiledRoute, protection: Protection) -> Vec<Entry> {
         };
         for key in destination.keys() {
             for host in host_keys(&spec.hosts) {
-                entries.extend(prefixes.iter().map(|prefix| Entry {
+                entries.extend(prefixes.iter().map(|prefix| IndexKey {
                     destination: key,
                     protection,
                     prefix: prefix.clone(),
@@ -277,6 +281,7 @@ fn forwarded_prefixes(route: &Route) -> Vec<Arc<str>> {
     route.effective_paths().iter().map(prefix_for).collect()
 }
 
+/// Returns a hash for each exact host, or only `ANY_HOST` if the hosts cannot be indexed individually.
 fn host_keys(hosts: &[String]) -> Vec<u64> {
     let is_exact = |host: &String| !host.contains(['*', '/']);
     if hosts.is_empty() || hosts.len() > MAX_HOSTS || !hosts.iter().all(is_exact) {

@@ -1,5 +1,11 @@
-//! Assembles a route's stack of layers. `upstream/stack.rs` in `dgate-core` does the same for a
-//! service.
+//! Assembles a route's stack of tower layers. `upstream/stack.rs` in `dgate-core` does the same for a service. A request passes through the layers in this order:
+//!
+//! 1. `OuterLayers`, such as error pages, which plugins add around the whole stack.
+//! 2. *Exclusive* plugins such as `cors`, of which only the most specific instance runs.
+//! 3. The gRPC timeout and the body limit.
+//! 4. All other plugins, and then the JavaScript modules.
+//! 5. The `upstream_path` rewrite.
+//! 6. The request handlers, which plugins and modules defer to this point, and then the upstream.
 
 use super::order::PluginLayer;
 use dgate_core::hook::Handlers;
@@ -23,7 +29,7 @@ pub(super) struct OuterLayers {
     /// The plugins with outer layers, outermost first.
     plugins: Vec<Arc<Declarations>>,
     /// The plugins that serve paths of their own.
-    serving: Vec<Arc<Declarations>>,
+    with_endpoints: Vec<Arc<Declarations>>,
     /// The parts of the original request that placeholders read.
     pub(super) reads: RequestParts,
     pub(super) ping: Option<PingLayer>,
@@ -37,7 +43,7 @@ impl OuterLayers {
             self.plugins.push(declared.clone());
         }
         if !declared.paths.is_empty() {
-            self.serving.push(declared.clone());
+            self.with_endpoints.push(declared.clone());
         }
     }
 
@@ -48,9 +54,9 @@ impl OuterLayers {
         }
     }
 
-    /// The paths that its plugins serve, with their handlers.
+    /// Returns the paths that the plugins serve themselves, each with its handler.
     pub(super) fn paths(&self) -> impl Iterator<Item = &(String, Pipeline)> {
-        self.serving.iter().flat_map(|plugin| &plugin.paths)
+        self.with_endpoints.iter().flat_map(|plugin| &plugin.paths)
     }
 
     /// Returns a copy without the plugin layers that `other` also contains.
@@ -88,7 +94,7 @@ impl OuterLayers {
     }
 }
 
-/// Assembles the stack inside the plugins.
+/// Assembles the part of the stack that follows the plugins: modules, the path rewrite and the upstream.
 pub(super) fn inside_plugins(
     modules: &[Arc<dyn Hooks>],
     has_plugin_handler: bool,
@@ -107,8 +113,7 @@ pub(super) fn inside_plugins(
     for module in modules.iter().rev() {
         stack = ModuleLayer::shared(module.clone()).layer(stack);
     }
-    // If a module changes a partial response, all modules get the whole one, and plugins see only
-    // that.
+    // A module cannot safely modify a partial (206) response. If one does, the modules receive the complete response instead, and plugins see only that result.
     with_whole_responses(modules, has_plugin_handler, stack)
 }
 
@@ -148,8 +153,7 @@ pub(super) fn route(
     }
 }
 
-/// Makes the deferred request handlers that may authenticate run before the stack of a route that
-/// is defined in code, because its middleware may respond. A cache stays at the end of that stack.
+/// Runs request handlers that may authenticate before the stack of a route defined in code. Handlers are normally deferred to the end of the stack, where the application's middleware could respond first and bypass them. A cache still runs at the end.
 pub(super) fn after_authenticating_handlers(stack: Pipeline) -> Pipeline {
     /// A no-op handler. Its `HookLayer` runs the deferred handlers first.
     struct PassThrough;
@@ -221,7 +225,7 @@ pub(super) fn reject(
     impl Answer for Rejecting {
         fn answer(&self, _: Request) -> BoxFuture<Result<Response, BoxError>> {
             let error = self.0.lock().take();
-            // For a layer that calls the inner service twice.
+            // The error can be taken only once, so a layer that retries gets a generic error.
             let error = error.unwrap_or_else(|| dgate_core::ErrorKind::BadRequest.into());
             Box::pin(std::future::ready(Err(error.into())))
         }

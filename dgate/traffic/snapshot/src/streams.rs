@@ -25,7 +25,9 @@ pub struct Stream {
     pub upstream: Upstream,
     pub terminates_tls: bool,
     pub idle_timeout: Option<Duration>,
+    /// Whether to close open connections when their endpoint becomes unhealthy.
     pub closes_unhealthy: bool,
+    /// Whether to close open connections when their endpoint is removed.
     pub closes_removed: bool,
     pub(crate) max_connections: Option<NonZeroU32>,
     /// Empty for all clients.
@@ -157,7 +159,7 @@ impl StreamCounters {
     }
 }
 
-/// A stream with one of its patterns.
+/// A stream with one of its server name (SNI) patterns.
 pub(crate) struct NamedStream {
     pub(crate) pattern: DomainPattern,
     pub(crate) stream: Arc<Stream>,
@@ -184,8 +186,8 @@ impl Streams {
         port: u16,
         has_https: bool,
     ) -> impl Iterator<Item = &DomainTable<NamedStream>> {
-        let takes_any = has_https || !self.unnamed.contains_key(&port);
-        let anywhere = takes_any.then_some(&self.anywhere);
+        let routes_by_sni = has_https || !self.unnamed.contains_key(&port);
+        let anywhere = routes_by_sni.then_some(&self.anywhere);
         self.named.get(&port).into_iter().chain(anywhere)
     }
 }
@@ -222,9 +224,9 @@ impl Snapshot {
                 .tables(port, has_https)
                 .filter_map(|table| table.find(name));
             let best = found.min_by_key(|found| found.pattern.rank())?;
-            let is_taken = (has_https || best.stream.terminates_tls)
+            let belongs_to_domain = (has_https || best.stream.terminates_tls)
                 && self.is_outranked_by_domain(name, port, best);
-            (!is_taken).then_some(&best.stream)
+            (!belongs_to_domain).then_some(&best.stream)
         });
         if has_https {
             return named;
@@ -238,11 +240,11 @@ impl Snapshot {
     pub fn default_server_name(&self, port: u16) -> Option<String> {
         let entries = self.streams.named.get(&port)?.values();
         let stream = &entries.first()?.stream;
-        let is_alone = !self.streams.unnamed.contains_key(&port)
+        let is_only_stream = !self.streams.unnamed.contains_key(&port)
             && entries
                 .iter()
                 .all(|other| Arc::ptr_eq(&other.stream, stream));
-        if !is_alone || !stream.terminates_tls {
+        if !is_only_stream || !stream.terminates_tls {
             return None;
         }
         let host = stream
@@ -274,8 +276,8 @@ impl Snapshot {
                 port_domain_rank.is_some() && &*found.stream.namespace == "default";
             return found.stream.terminates_tls && !has_own_domain;
         };
-        let is_foreign = domain.namespace != found.stream.namespace;
-        if is_foreign && (found.stream.terminates_tls || domain.priority > 0) {
+        let is_other_namespace = domain.namespace != found.stream.namespace;
+        if is_other_namespace && (found.stream.terminates_tls || domain.priority > 0) {
             return true;
         }
         domain.rank < found.pattern.rank()

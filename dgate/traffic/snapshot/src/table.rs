@@ -139,11 +139,11 @@ impl Table {
 
     /// The route of a request, without the checks for ambiguous paths.
     pub(super) fn route_of(&self, client: &Client, req: &Request) -> Option<&Arc<CompiledRoute>> {
-        let normal = path::normalize(req.uri().path());
-        let lookup = self.lookup(None, client, req, &normal);
+        let normalized = path::normalize(req.uri().path());
+        let lookup = self.lookup(None, client, req, &normalized);
         let found = self
             .preflight(&lookup)
-            .or_else(|| self.find(&lookup, &normal).ok());
+            .or_else(|| self.find(&lookup, &normalized).ok());
         found.map(|found| found.value())
     }
 
@@ -156,12 +156,12 @@ impl Table {
         req: &Request,
     ) -> Option<&Arc<CompiledRoute>> {
         /// Only a catch-all route matches this path.
-        const UNNAMED_PATH: &str = "/%00";
-        let normal = path::normalize(req.uri().path());
-        let mut lookup = self.lookup(None, client, req, &normal);
+        const CATCH_ALL_PROBE_PATH: &str = "/%00";
+        let normalized = path::normalize(req.uri().path());
+        let mut lookup = self.lookup(None, client, req, &normalized);
         let get = Method::GET;
         lookup.method = &get;
-        let paths = [UNNAMED_PATH, &*normal, "/"];
+        let paths = [CATCH_ALL_PROBE_PATH, &*normalized, "/"];
         paths
             .into_iter()
             .find_map(|path| self.find(&lookup, path).ok().map(|found| found.value()))
@@ -174,8 +174,8 @@ impl Table {
         request: &Lookup<'_>,
         path: &'p str,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
-        let admitted = |conditions: Option<&Conditions>, _: &_| request.meets(conditions);
-        self.search(request.host, request.method, path, &admitted)
+        let predicate = |conditions: Option<&Conditions>, _: &_| request.meets(conditions);
+        self.search(request.host, request.method, path, &predicate)
     }
 
     /// Whether a route matches a request, even if another one takes precedence.
@@ -203,11 +203,11 @@ impl Table {
         let method = Method::from_bytes(method.as_bytes()).ok()?;
         let search = |certain: bool| {
             // An uncertain match must not hide another route that responds to the preflight.
-            let admitted = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
+            let predicate = |conditions: Option<&Conditions>, route: &Arc<CompiledRoute>| {
                 lookup.may_meet(conditions, certain)
                     && (route.handles_preflights() || lookup.meets(conditions))
             };
-            self.search(lookup.host, &method, lookup.path, &admitted)
+            self.search(lookup.host, &method, lookup.path, &predicate)
                 .ok()
         };
         let found = search(true).or_else(|| search(false))?;
@@ -224,12 +224,12 @@ impl Table {
         host: &str,
         method: &Method,
         path: &'p str,
-        admitted: &impl Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
+        predicate: &impl Fn(Option<&Conditions>, &Arc<CompiledRoute>) -> bool,
     ) -> Result<RouteMatch<'t, 'p>, Methods> {
-        let found = self.router.search(host, method, path, admitted);
+        let found = self.router.search(host, method, path, predicate);
         match &found {
             Err(allow) if method == Method::HEAD && allow.contains(&Method::GET) => {
-                self.router.search(host, &Method::GET, path, admitted)
+                self.router.search(host, &Method::GET, path, predicate)
             }
             _ => found,
         }

@@ -19,7 +19,7 @@
 use super::assets;
 use super::conditions;
 use super::findings::{Finding, Findings, is_suppressed};
-use super::paths::{self, FILLERS, common_examples};
+use super::paths::{self, SAMPLE_VALUES, common_examples};
 use super::route_version::{Overlap, Region, RouteVersion};
 use super::samples::PathSamples;
 use super::version::{NamespaceVersion, Probe};
@@ -399,7 +399,7 @@ impl RoutePair<'_, '_> {
         let mut examples = Vec::new();
         for parent in common_examples(public_path, protected_path) {
             let parent = parent.trim_end_matches('/');
-            examples.extend(FILLERS.map(|filler| format!("{parent}/{filler}")));
+            examples.extend(SAMPLE_VALUES.map(|filler| format!("{parent}/{filler}")));
         }
         let probe = self.overlap().find(&examples, |probe| {
             self.exposes(probe) && !self.matches_protected(probe)
@@ -425,7 +425,7 @@ impl RoutePair<'_, '_> {
         let table = self.public.version.table;
         let samples = self.protected.samples().iter().flat_map(|path| &path.paths);
         samples.filter(|path| paths::is_script(path)).find_map(|script| {
-            let with_path_info = [format!("{script}/{}", FILLERS[0])];
+            let with_path_info = [format!("{script}/{}", SAMPLE_VALUES[0])];
             let probe = self.overlap().find(&with_path_info, |probe| {
                 let direct = probe.with_path(script);
                 // A public route for only the script's subpaths is a deliberate exception.

@@ -1,6 +1,8 @@
 //! Finds what a configuration change exposes: new authentication bypasses, routes that lose their
 //! protection, and requests that move from a protected route to a public one.
 //!
+//! The old and new snapshots are compared one namespace at a time. A rollout's candidate is compared as a separate version of its namespace. Findings are confirmed by routing sample requests (`Probe`) through both versions. A `Region` is the set of hosts and paths in which competing routes are searched.
+//!
 //! Only the affected routes and their neighbours in the router are examined. A route is affected if
 //! it was recompiled, if the domain for one of its hosts changed, or if its access level depends on
 //! a changed domain or consumer.
@@ -65,6 +67,7 @@ impl Snapshot {
         findings.finish()
     }
 
+    /// Pairs each changed routing table with its previous version. After a rollout completes, the previous version is its candidate, which was already audited.
     fn changes_since<'a>(
         &'a self,
         old: &'a Self,
@@ -203,17 +206,19 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Adds warnings about ineffective `require_auth` settings and about paths that the audit cannot check.
     fn add_notes(&self, findings: &mut Findings) {
         for route in self.affected_routes(Some(self.new)) {
             let before = self.old_route(route.name());
             require_auth::find_unsatisfiable(&route, before.as_ref(), findings);
             require_auth::find_stripped_prefixes(&route, findings);
             for part in route.skipped_parts() {
-                findings.note(route.key(), not_analyzed(&route, &part));
+                findings.note(route.key(), not_analyzed_message(&route, &part));
             }
         }
     }
 
+    /// Reports routes that lose their protection, and requests that move from a protected route to a public one.
     fn find_newly_public(&self, findings: &mut Findings) {
         let Some(old) = self.old.filter(NamespaceVersion::may_have_protected_routes) else {
             return;
@@ -256,7 +261,7 @@ impl<'a> Change<'a> {
     }
 }
 
-fn not_analyzed(route: &RouteVersion<'_>, reason: &str) -> String {
+fn not_analyzed_message(route: &RouteVersion<'_>, reason: &str) -> String {
     let last = route.route.destinations.last();
     let advice = last.map(|destination| destination.require_auth_advice());
     format!(
@@ -426,7 +431,7 @@ fn find_moved_request(
                 "it takes {} from a protected route, and the audit cannot tell whether its code rejects that request",
                 public.version.describe_request(&probe)
             );
-            findings.note(public.key(), not_analyzed(public, &reason));
+            findings.note(public.key(), not_analyzed_message(public, &reason));
         }
         return;
     }

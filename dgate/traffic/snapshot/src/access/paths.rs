@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 /// Parameter values for sample paths. The second is a fallback in case another route matches the
 /// first.
-pub(super) const FILLERS: [&str; 2] = ["x", "any-name"];
+pub(super) const SAMPLE_VALUES: [&str; 2] = ["x", "any-name"];
 
 /// The number of segments that replace a catch-all in a deeply nested sample.
 const DEEP_SAMPLE_SEGMENTS: usize = 4;
@@ -31,7 +31,7 @@ pub(super) fn common_examples(left: &Pattern, right: &Pattern) -> Vec<String> {
     if shorter.rest.is_none() && shorter.segments.len() < longer.segments.len() {
         return examples;
     }
-    for filler in FILLERS {
+    for filler in SAMPLE_VALUES {
         let mut stem = String::new();
         for (position, segment) in longer.segments.iter().enumerate() {
             let segment = match (segment, shorter.segments.get(position)) {

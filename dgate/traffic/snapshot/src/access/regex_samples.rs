@@ -8,7 +8,7 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 const MAX_SAMPLES: usize = 32;
 
 /// Maximum length of a sample in bytes.
-const MAX_LENGTH: usize = 512;
+const MAX_SAMPLE_BYTES: usize = 512;
 
 /// Returns samples that together cover each branch of the expression, up to [`MAX_SAMPLES`].
 pub(super) fn samples(regex: &str) -> Vec<String> {
@@ -42,12 +42,12 @@ fn generate(hir: &Hir) -> Vec<Vec<u8>> {
     let mut results: Vec<Vec<u8>> = match hir.kind() {
         HirKind::Empty | HirKind::Look(_) => vec![Vec::new()],
         HirKind::Literal(literal) => vec![literal.0.to_vec()],
-        HirKind::Class(class) => members(class).map(|byte| vec![byte]).collect(),
+        HirKind::Class(class) => sample_class(class).map(|byte| vec![byte]).collect(),
         HirKind::Capture(capture) => generate(&capture.sub),
         HirKind::Alternation(branches) => branches.iter().flat_map(generate).collect(),
         HirKind::Concat(parts) => concatenate(parts),
         HirKind::Repetition(repetition) => {
-            let count = (repetition.min as usize).clamp(1, MAX_LENGTH + 1);
+            let count = (repetition.min as usize).clamp(1, MAX_SAMPLE_BYTES + 1);
             let inner_samples = generate(&repetition.sub);
             let mut results: Vec<_> = inner_samples
                 .iter()
@@ -59,7 +59,7 @@ fn generate(hir: &Hir) -> Vec<Vec<u8>> {
             results
         }
     };
-    results.retain(|sample| sample.len() <= MAX_LENGTH);
+    results.retain(|sample| sample.len() <= MAX_SAMPLE_BYTES);
     results.truncate(MAX_SAMPLES);
     results
 }
@@ -84,7 +84,7 @@ fn concatenate(parts: &[Hir]) -> Vec<Vec<u8>> {
 
 /// Returns every member of a small class such as `[12]`, or one member of a large class. Letters
 /// that differ only in case count once.
-fn members(class: &Class) -> impl Iterator<Item = u8> {
+fn sample_class(class: &Class) -> impl Iterator<Item = u8> {
     const MAX_ENUMERATED_MEMBERS: usize = 4;
     let contains = |byte: u8| match class {
         Class::Bytes(class) => class

@@ -1,7 +1,7 @@
 //! Models `strip_path` and `upstream_path` for the access audit. Maps a route pattern to the paths
 //! that the upstream receives, and an upstream path back to a request path.
 
-use super::paths::{FILLERS, fill};
+use super::paths::{SAMPLE_VALUES, fill};
 use crate::route_index::WHOLE_PATH;
 use dgate_model::resource::Route;
 use dgate_pattern::route::{Pattern, Rest, Segment};
@@ -85,7 +85,7 @@ impl<'a> Rewrite<'a> {
         let mut names = self.route_pattern.parameters();
         let mut next_value = || {
             let value = names.next().and_then(|name| values.get(name));
-            value.map_or(FILLERS[0], |value| *value)
+            value.map_or(SAMPLE_VALUES[0], |value| *value)
         };
         let mut path = String::new();
         for segment in &self.route_pattern.segments {
@@ -93,7 +93,7 @@ impl<'a> Rewrite<'a> {
             match segment {
                 Segment::Parameter => path += next_value(),
                 Segment::Mixed(_) => return None,
-                _ => path += &fill(segment, FILLERS[0]),
+                _ => path += &fill(segment, SAMPLE_VALUES[0]),
             }
         }
         match self.route_pattern.rest {

@@ -1,7 +1,7 @@
 //! Generates sample paths for the access audit that match one pattern or two patterns at the same
 //! time. Supports regular expressions.
 
-use super::paths::{FILLERS, common_examples, fill};
+use super::paths::{SAMPLE_VALUES, common_examples, fill};
 use super::regex_samples::{anchored_literal, samples};
 use crate::domain::DomainPattern;
 use dgate_pattern::path::normalize;
@@ -131,7 +131,7 @@ fn append_suffixes<'a>(start: &'a str, path: &'a str) -> impl Iterator<Item = St
 /// Generates paths for a `~regex` pattern. The expression may be unanchored, so a sample may need a
 /// leading slash and may allow further segments.
 fn from_whole_regex(regex: &str) -> Vec<String> {
-    let filler = FILLERS[0];
+    let filler = SAMPLE_VALUES[0];
     let mut paths = Vec::new();
     for sample in samples(regex) {
         let path = match sample.chars().next() {
@@ -154,13 +154,13 @@ fn from_parameters(pattern: &Pattern) -> Vec<String> {
         };
         parts.push(match regex {
             Some(regex) => samples(regex.as_str()),
-            None => vec![fill(segment, FILLERS[0])],
+            None => vec![fill(segment, SAMPLE_VALUES[0])],
         });
     }
     if let Some(regex) = &pattern.regex {
         parts.push(samples(regex.as_str()));
     } else if pattern.rest.is_some() {
-        parts.push(vec![FILLERS[0].to_owned()]);
+        parts.push(vec![SAMPLE_VALUES[0].to_owned()]);
     }
     let mut paths = vec![String::new()];
     for choices in parts {

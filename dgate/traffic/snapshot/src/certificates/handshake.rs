@@ -17,6 +17,7 @@ use std::sync::Arc;
 /// The TLS configuration for a domain that sets `cert` or `mtls`.
 #[derive(Debug)]
 pub struct DomainTls {
+    /// The domain's own certificate and its server configuration.
     pub(crate) served: Option<Served>,
     pub(crate) mutual: Option<MutualTls>,
 }

@@ -1,5 +1,6 @@
-//! Port-specific domains. A domain with `ports` overrides a host's certificate or `mtls` settings
-//! on those listeners, but never changes the host's namespace.
+//! Applies port-specific domains. A domain with `ports` overrides a host's certificate or mutual TLS (`mtls`) settings on those listeners, but never changes the host's namespace.
+//!
+//! A host first resolves to a `Site`, which contains its namespace and the access rules for all ports. `ListenerAccess::find` then applies the `PortRule` that matches the host on the request's port.
 
 use super::Access;
 use crate::domain::{DomainPattern, DomainTable, Rank};
@@ -9,10 +10,9 @@ use std::sync::Arc;
 
 /// The domains that list one port.
 pub(crate) struct PortDomains {
-    /// The patterns of all these domains, which take precedence over a stream's less specific
-    /// pattern.
+    /// The precedence of each domain pattern. A TCP stream on the same port cannot capture a server name that one of these patterns matches more specifically.
     pub(crate) names: DomainTable<Rank>,
-    /// The domains without `certificate_only`.
+    /// The rule for each host pattern. Domains with `certificate_only` have no rule.
     pub(crate) rules: DomainTable<Arc<PortRule>>,
     /// The patterns of the domains with `mtls`, for the access audit.
     pub(crate) mtls_hosts: Vec<(DomainPattern, Arc<PortRule>)>,

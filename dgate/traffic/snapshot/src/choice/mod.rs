@@ -1,4 +1,4 @@
-//! Runtime service selection, which lets a route's modules call `ctx.next(request, {service})`.
+//! Lets a route's JavaScript modules select the upstream service at request time, with `ctx.next(request, {service})`. The *route's own service* is the one in the route's configuration, and the *chosen service* is the one that a module selects instead.
 //!
 //! ```text
 //! route plugins ─▶ handlers ─┬─ the route's own service
@@ -63,6 +63,7 @@ impl ChoosableService {
         }
     }
 
+    /// Returns the service's upstream and fallback with the route's settings applied.
     fn upstream_for(&self, route: Option<&Route>, prefixes: &Arc<[Box<str>]>) -> Pipeline {
         let with_route_settings = |shared: &Upstream| match route {
             Some(route) => upstream::for_route(shared, route, prefixes),

@@ -6,7 +6,7 @@
 //! produces a warning.
 
 use super::super::extractors::RouteExtractors;
-use super::super::order::{PluginOrder, note_credentials};
+use super::super::order::{PluginOrder, track_client_credentials};
 use super::super::router::Pattern;
 use super::super::stack;
 use super::likely_mistakes::check_patterns;
@@ -324,7 +324,7 @@ impl Compilation<'_> {
         let compares_credentials =
             may_require_auth && order.watch_supplied_credentials(&members, false);
         if may_hide_client {
-            order.wrap_plugins(&members, note_credentials);
+            order.wrap_plugins(&members, track_client_credentials);
         }
 
         let ignores_preflights = order

@@ -71,7 +71,7 @@ impl Compilation<'_> {
             return;
         }
         let mut fields = BTreeSet::new();
-        for ((owner, _), plugin) in self.artifacts.plugins.declaring() {
+        for ((owner, _), plugin) in self.artifacts.plugins.needing_checks() {
             if let Some(field) = plugin.limit_field() {
                 fields.insert((
                     owner.as_ref().map(|key| key.namespace.clone()),

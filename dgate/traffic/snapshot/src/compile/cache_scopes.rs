@@ -1,10 +1,8 @@
-//! Decides whether a route's cached responses survive a configuration change. Cached responses
-//! belong to a [`CacheScope`], which a new version of the route inherits if nothing that affects
-//! responses has changed.
+//! Decides whether a route's cached responses survive a configuration change.
 //!
-//! A rollout's candidate never inherits the live scope, because cache hits would hide the
-//! candidate's errors and its responses would reach all clients. The candidate keeps its own scope
-//! during and after the rollout.
+//! A [`CacheScope`] identifies the cache entries of one route, so assigning a new scope invalidates them. A recompiled route keeps its scope only if its `ResponseDependencies` are unchanged.
+//!
+//! A rollout's candidate (the new version under test) never inherits the live scope, because cache hits would hide the candidate's errors and its responses would reach all clients. The candidate keeps its own scope during and after the rollout.
 
 use super::lineage::is_equal_without;
 use super::{Artifacts, Compilation, secrets};
@@ -24,12 +22,12 @@ const IGNORED_FIELDS: [&str; 8] = [
 /// A version of a route that has a cache.
 pub(super) struct CachedRoute {
     scope: Arc<CacheScope>,
-    sources: ResponseSources,
+    dependencies: ResponseDependencies,
 }
 
 /// Everything that can affect a route's responses. The cache handles consumer changes itself,
 /// because they do not recompile routes.
-struct ResponseSources {
+struct ResponseDependencies {
     /// Detects a recreated namespace, because a cluster node may compile the deletion and the
     /// recreation in one step.
     namespace_created_at: OffsetDateTime,
@@ -41,14 +39,14 @@ struct ResponseSources {
     reads_paths: bool,
     /// The tags of the namespace, the service and the route, if a hook can read them.
     tags: Option<[Vec<String>; 3]>,
-    /// The lineage IDs of the services that can respond.
+    /// The lineage ID of each service that can respond. An ID changes only if an edit to the service can affect its responses.
     services: Vec<u64>,
     /// The secrets in the route's `env`.
     secrets: Vec<Arc<Stored>>,
     via: Option<Via>,
 }
 
-impl ResponseSources {
+impl ResponseDependencies {
     fn is_same(&self, other: &Self) -> bool {
         let address = |hooks: &Arc<dyn Hooks>| Arc::as_ptr(hooks).cast::<()>();
         self.namespace_created_at == other.namespace_created_at
@@ -115,9 +113,12 @@ impl Compilation<'_> {
         for plugin in plugins {
             #[deny(clippy::wildcard_enum_match_arm)]
             match self.cache_role(plugin) {
+                // These plugins do not affect the content of a stored response.
                 CacheRole::Outside | CacheRole::ChoosesService => continue,
                 CacheRole::Stores => has_cache = true,
+                // The plugin transforms requests or responses.
                 CacheRole::Shapes => has_transform_plugin = true,
+                // Assume that an unknown plugin reads everything.
                 CacheRole::Unknown => reads_tags = true,
                 _ => reads_tags = true,
             }
@@ -128,7 +129,7 @@ impl Compilation<'_> {
         }
         hooks.extend_from_slice(modules);
         let tags = [&info.namespace_tags, &info.service_tags, &info.tags];
-        let sources = ResponseSources {
+        let dependencies = ResponseDependencies {
             namespace_created_at: namespace.created_at,
             route: route.clone(),
             hooks,
@@ -139,28 +140,32 @@ impl Compilation<'_> {
             via: self.compiler.globals.via.clone(),
         };
         let scope = self
-            .inherited_scope(info, &sources)
+            .inherited_scope(info, &dependencies)
             .unwrap_or_else(|| CacheScope::new(info));
         info.internals.cache_scope.get_or_init(|| scope.clone());
-        Some(Arc::new(CachedRoute { scope, sources }))
+        Some(Arc::new(CachedRoute {
+            scope,
+            dependencies,
+        }))
     }
 
+    /// Returns the scope of the route's previous live or candidate version, if its dependencies are unchanged.
     fn inherited_scope(
         &self,
         info: &RouteInfo,
-        sources: &ResponseSources,
+        dependencies: &ResponseDependencies,
     ) -> Option<Arc<CacheScope>> {
         let old = self.old?;
         if !info.internals.is_candidate
             && let Some(live) = old.cached_route(info)
-            && live.sources.is_same(sources)
+            && live.dependencies.is_same(dependencies)
         {
             return Some(live.scope.clone());
         }
         let candidate = old.cached_candidate(info)?;
         candidate
-            .sources
-            .is_same(sources)
+            .dependencies
+            .is_same(dependencies)
             .then(|| candidate.scope.clone())
     }
 

@@ -38,6 +38,7 @@ impl<'a> Changes<'a> {
         let mut module_namespaces = HashSet::new();
         let mut deleted_consumers = HashSet::new();
         let mut consumer_namespaces = HashSet::new();
+        // First, collect the changed resources and classify their effects.
         for (key, old) in base.state.differences(state) {
             keys.insert(key);
             let namespace = key.namespace.as_str();
@@ -55,6 +56,7 @@ impl<'a> Changes<'a> {
             };
             partly_affected.insert(namespace);
         }
+        // Then add the resources that depend on them.
         for namespace in consumer_namespaces {
             let first = Key::new(Kind::Route, namespace, "");
             let routes = base

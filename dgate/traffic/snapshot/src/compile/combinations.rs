@@ -1,6 +1,6 @@
-//! Warns about plugins that do not work together. Each route's [problems](PluginProblem) are cached
-//! until the route is recompiled. When several routes in a namespace share a problem with the same
-//! plugin, they produce a single warning.
+//! Warns about plugins that do not work together, such as an `acl` on a route without authentication.
+//!
+//! Each changed route is checked separately, and its [problems](PluginProblem) are cached until it is recompiled. A plugin may be inherited by many routes from its *owner*, the namespace or service that lists it. The problems are therefore grouped by plugin instance, and each group produces one warning.
 
 use super::super::order::{
     ChainMember, Checks, PluginProblem, find_plugin_problems, find_supplied_values,
@@ -37,8 +37,7 @@ struct InstanceProblem<'a> {
 }
 
 impl Snapshot {
-    /// Returns the plugin warnings that a written resource contributes to, but that are attached to
-    /// another resource.
+    /// Returns the plugin warnings that a change contributes to, but that are attached to a resource outside the change. `is_written` returns whether the change includes a resource.
     // Public only for `dgate-control`.
     #[doc(hidden)]
     pub fn warnings_caused_by(
@@ -65,7 +64,7 @@ impl Compilation<'_> {
     pub(super) fn check_combinations(&mut self) {
         let changes = self.changes;
         for key in changes.keys_of_kind(Kind::Route) {
-            match self.route_problems(key) {
+            match self.find_route_problems(key) {
                 Some(problems) => self
                     .artifacts
                     .plugin_problems
@@ -81,7 +80,7 @@ impl Compilation<'_> {
         }
     }
 
-    fn route_problems(&self, key: &Key) -> Option<RouteProblems> {
+    fn find_route_problems(&self, key: &Key) -> Option<RouteProblems> {
         let route = &self
             .artifacts
             .routes
@@ -110,7 +109,7 @@ impl Compilation<'_> {
             ));
         }
         for plugin in &listed {
-            for (target, problem) in self.skipped_checks(route, plugin) {
+            for (target, problem) in self.find_skipped_checks(route, plugin) {
                 causes.push(target);
                 problems.push(problem);
             }
@@ -129,6 +128,7 @@ impl Compilation<'_> {
         })
     }
 
+    /// Combines each listed plugin with its registry entry and the namespace's consumers, for analysis.
     pub(super) fn members<'p>(
         &'p self,
         namespace: &str,
@@ -143,7 +143,7 @@ impl Compilation<'_> {
 
     /// Finds the services to which `plugin` forwards requests even though they list an access check
     /// that the route lacks.
-    fn skipped_checks(
+    fn find_skipped_checks(
         &self,
         route: &CompiledRoute,
         plugin: &ListedPlugin<'_>,
@@ -190,8 +190,7 @@ impl Compilation<'_> {
         for (key, route) in self.artifacts.plugin_problems.iter() {
             let namespace = key.namespace.as_str();
             for problem in &route.problems {
-                // This is checked here because changing such a service does not recompile the
-                // route.
+                // A quota lacks a plugin that measures its usage. Suppress the warning if the route's modules may select a service with such a plugin. This result cannot be cached, because changing that service does not recompile the route.
                 if let Some(usage) = problem.missing_usage
                     && route.has_modules
                     && self
@@ -219,6 +218,7 @@ impl Compilation<'_> {
         let mut warnings = Vec::new();
         for (instance, routes) in instances {
             let namespace = instance.namespace;
+            // Report this kind of problem only if it affects every route that uses the plugin.
             if instance.problem.is_acceptable_on_some_routes {
                 let total: usize = match instance.problem.listing.owner {
                     Some(Kind::Route) => 1,
@@ -229,7 +229,7 @@ impl Compilation<'_> {
                         counts.get(instance.owner).copied().unwrap_or_default()
                     }
                     Some(_) => all_routes.get(namespace).map_or(0, |routes| routes.len()),
-                    // A candidate lacks the routes of other namespaces.
+                    // A rollout's candidate lacks the routes of other namespaces, so the total for a global plugin is unknown.
                     None if self.live.is_some() => continue,
                     None => all_routes.values().map(|routes| routes.len()).sum(),
                 };

@@ -1,4 +1,4 @@
-//! Compiles the consumers of each namespace into an index of their credentials.
+//! Compiles each namespace's consumers (configured API clients) into an index that authentication plugins search by credential.
 
 use super::super::consumers::ConsumerVersion;
 use super::{Artifacts, Compilation, ProblemKind};
@@ -26,7 +26,7 @@ impl Compilation<'_> {
     /// Updates the index of each namespace with the consumers that have changed since the last
     /// compilation.
     pub(super) fn consumers(&mut self) {
-        // Rollouts cannot change consumers.
+        // `live` is set when compiling a rollout's candidate. Rollouts cannot change consumers, so it shares the live index.
         if let Some(live) = self.live {
             self.artifacts.consumers.clone_from(&live.consumers);
             return;
@@ -64,6 +64,7 @@ impl Compilation<'_> {
                 .consumers
                 .insert(namespace.to_owned(), version);
         }
+        // Report consumers whose namespace does not exist.
         for namespace in self.changes.namespaces() {
             if let Some((first, _)) = state.of_kind_in(Kind::Consumer, namespace).next() {
                 self.namespace_of(first);

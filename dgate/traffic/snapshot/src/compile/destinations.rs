@@ -27,6 +27,7 @@ impl Compilation<'_> {
         }
         let mut all = Vec::new();
         for plugin in plugins {
+            // The plugin serves files from a directory.
             if plugin.role.folder.is_some() {
                 all.push(Destination::from_plugin(plugin));
             }
@@ -41,6 +42,7 @@ impl Compilation<'_> {
             }
         }
         all.extend(self.module_destinations(route, plugins, modules));
+        // Add the route's own service, unless a plugin always selects a different one.
         let mut outputs = plugins.iter().flat_map(|plugin| &plugin.role.outputs);
         let is_replaced = outputs
             .any(|output| output.fact == Fact::Service && output.effect == Effect::Overwrites);
@@ -91,7 +93,7 @@ impl Compilation<'_> {
             .zip(modules);
         // A later native handler such as `files` responds instead of the module, whereas a cache
         // only forwards requests.
-        let is_candidate = |hooks: &Arc<dyn Hooks>| {
+        let may_respond = |hooks: &Arc<dyn Hooks>| {
             !self
                 .compiler
                 .registry
@@ -99,7 +101,7 @@ impl Compilation<'_> {
                 .is_some_and(|entry| entry.passes_on())
         };
         let hooks: Vec<_> = entries
-            .filter(|(_, hooks)| is_candidate(hooks))
+            .filter(|(_, hooks)| may_respond(hooks))
             .chain(listed)
             .collect();
         let last_handler = hooks.iter().rposition(|(_, hooks)| is_handler(hooks));

@@ -1,5 +1,6 @@
-//! Compiles the domain table. The table refers to namespaces by name and contains no routes, so
-//! snapshots share it until a domain changes.
+//! Compiles domain resources into lookup tables that map a host to its namespace, access rules and certificate. The tables refer to namespaces by name and contain no routes, so snapshots share them until a domain changes. A `Site` combines a matched domain with one snapshot's routing table.
+//!
+//! Two kinds of domains do not select a namespace. A domain with `ports` only overrides TLS settings on those ports, and a `certificate_only` domain provides a certificate for hosts that are routed as usual.
 
 use super::super::access::NamespaceHosts;
 #[cfg(feature = "tls")]

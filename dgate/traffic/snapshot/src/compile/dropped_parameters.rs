@@ -1,7 +1,6 @@
-//! Decides whether a cache key can omit the query parameters that a later plugin removes.
+//! Decides whether a cache key can omit the query parameters that a later plugin removes, such as tracking parameters. Omitting them is unsafe if their values can still affect the response, for example by being copied into a header.
 //!
-//! Omitting them is unsafe if their values can still affect the response, for example by being
-//! copied into a header.
+//! The decision uses the inputs and outputs that each plugin (`ChainMember`) declares. `Fact::Query` identifies a query parameter, and `Effect::Overwrites` means that the plugin discards its value.
 
 use super::super::order::ChainMember;
 use dgate_core::Registry;
@@ -26,17 +25,21 @@ pub(super) fn can_omit_from_cache_key(
         return false;
     };
     let later = &members[cache + 1..];
-    let may_read_all = |member: &ChainMember<'_>| {
+    // An unknown plugin or an external authentication service may read any parameter.
+    let may_read_any_parameter = |member: &ChainMember<'_>| {
         let login = member.role.login.as_ref();
         cache_role(member) == CacheRole::Unknown || login.is_some_and(|login| login.is_delegated)
     };
-    later.iter().any(|member| drops(member, &Fact::query("*")))
-        && !later.iter().any(may_read_all)
+    // A later plugin must remove a parameter, and no plugin or placeholder may read the removed value.
+    later
+        .iter()
+        .any(|member| removes_parameter(member, &Fact::query("*")))
+        && !later.iter().any(may_read_any_parameter)
         && !(0..later.len()).any(|at| may_copy_dropped_value(&later[at], &later[at + 1..]))
         && !lists.iter().copied().flatten().any(has_query_placeholder)
 }
 
-fn drops(member: &ChainMember<'_>, parameter: &Fact) -> bool {
+fn removes_parameter(member: &ChainMember<'_>, parameter: &Fact) -> bool {
     let mut outputs = member.role.outputs.iter();
     outputs.any(|output| output.effect == Effect::Overwrites && output.affects(parameter))
 }
@@ -48,18 +51,22 @@ fn may_copy_dropped_value(member: &ChainMember<'_>, later: &[ChainMember<'_>]) -
     member.changes_requests()
         && parameters.any(|parameter| {
             let remains_in_query = member.effect_on(parameter) != Some(Effect::Overwrites);
-            remains_in_query && later.iter().any(|other| drops(other, parameter))
+            remains_in_query
+                && later
+                    .iter()
+                    .any(|other| removes_parameter(other, parameter))
         })
 }
 
+/// Returns whether the plugin's configuration contains a placeholder that can expand to a query value.
 fn has_query_placeholder(plugin: &PluginUse) -> bool {
     let config = plugin.settings().to_string();
     let config = config.replace("{raw.", "{");
-    let starts = [
+    let prefixes = [
         "{request.query",
         "{request.raw_query",
         "{request.uri",
         "{request.sent_uri",
     ];
-    starts.iter().any(|start| config.contains(start))
+    prefixes.iter().any(|start| config.contains(start))
 }

@@ -20,7 +20,7 @@ pub(super) fn plugin_problems(
         }
         for (pointer, behavior) in &member.role.behaviors {
             let subject = subject(pointer);
-            let detail = warning(route, members, position, behavior, &subject);
+            let detail = check_behavior(route, members, position, behavior, &subject);
             problems.extend(detail.map(|detail| PluginProblem::new(member, pointer, &detail)));
         }
         if sets_host(member) && discards_host(state, route) {
@@ -39,7 +39,8 @@ fn subject(pointer: &str) -> String {
     }
 }
 
-fn warning(
+/// Returns a warning if `behavior`, declared by the plugin at `position`, conflicts with the route or an earlier plugin.
+fn check_behavior(
     route: &Route,
     members: &[ChainMember<'_>],
     position: usize,

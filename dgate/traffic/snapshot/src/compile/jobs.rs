@@ -1,5 +1,4 @@
-//! Connects scheduled jobs to the services of their namespace. A call passes through the service's
-//! own plugins, as when a request handler chooses the service.
+//! Lets scheduled jobs, which are JavaScript modules run on a cron schedule, call the services in their namespace. Each call passes through the service's plugins. Plugins expect a route, so the job gets a synthetic one.
 
 use super::references::NamespaceServices;
 use super::route_info::add_referenced_services;
@@ -20,6 +19,7 @@ use tower_layer::Layer;
 /// A module that is prepared for a scheduled run.
 pub struct Job {
     pub module: JsModule,
+    /// What to do if the previous run has not finished.
     pub overlap: Overlap,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct CallableServices {
 }
 
 impl Compilation<'_> {
-    /// Compiles the services for jobs in the changed namespaces. Candidates run no jobs.
+    /// Compiles the services for jobs in the changed namespaces. A rollout's candidate (`self.live` is set) is skipped, because it runs no jobs.
     pub(super) fn job_services(&mut self) {
         if self.live.is_some() || !self.problems.is_empty() {
             return;
@@ -111,6 +111,7 @@ impl CallableServices {
             .ok_or_else(|| "it does not exist in the module's namespace".to_owned())
     }
 
+    /// Builds the pipeline for one call to the named service.
     fn stack(&self, name: &str, info: Arc<RouteInfo>) -> Result<Pipeline, String> {
         let FoundService { choice, stack } = self.find(name)?;
         let enter = on_request(move |ctx, req| {
@@ -118,7 +119,7 @@ impl CallableServices {
             ctx.note_service_choice(Some(choice.clone()));
             req.extensions_mut().insert(choice.clone());
         });
-        // `require_auth` compares credentials with the headers that the job sent.
+        // Save the job's original headers, because `require_auth` checks that a credential came from the caller and not from a plugin.
         Ok(enter.layer(RequestParts::Headers.around(stack)))
     }
 }

@@ -1,5 +1,4 @@
-//! Tracks which versions of a service produce the same responses, so that cached responses survive
-//! changes such as a new timeout. `cache_scopes.rs` does the same for routes.
+//! Decides whether editing a service invalidates its cached responses. Each compiled service has a `Lineage`, an ID that stays the same across edits that cannot affect responses, such as a new timeout. `cache_scopes.rs` discards a route's cached responses when this ID changes.
 
 use dgate_core::Target;
 use dgate_model::resource::{Endpoint, Service};
@@ -42,9 +41,9 @@ impl Lineage {
         if !sends_the_same_requests(old, new) {
             return Self::new();
         }
-        // Compare the primaries separately, because swapping a primary and a backup may switch
-        // releases.
-        if keeps_urls(old, new, |_| true) && keeps_urls(old, new, |endpoint| !endpoint.is_backup())
+        // Compare all endpoints, and then only the primaries. Swapping a primary and a backup keeps the same URLs, but may switch traffic to another release of the upstream.
+        if retains_endpoints(old, new, |_| true)
+            && retains_endpoints(old, new, |endpoint| !endpoint.is_backup())
         {
             return self.clone();
         }
@@ -54,7 +53,7 @@ impl Lineage {
 
 /// Returns whether the endpoints selected by `is_included` are unchanged, except for additions with
 /// the same base paths.
-fn keeps_urls(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) -> bool {
+fn retains_endpoints(old: &Service, new: &Service, is_included: fn(&Endpoint) -> bool) -> bool {
     let old_urls = serving_urls(old, is_included);
     let new_urls = serving_urls(new, is_included);
     if old_urls == new_urls {
@@ -76,12 +75,12 @@ fn sends_the_same_requests(old: &Service, new: &Service) -> bool {
 /// Returns the URLs that receive traffic. Endpoints with weight 0 are excluded, because changing
 /// weights can switch releases. If every weight is 0, all endpoints receive traffic.
 fn serving_urls(service: &Service, is_included: fn(&Endpoint) -> bool) -> BTreeSet<&str> {
-    let all_serve = service.urls.iter().all(|endpoint| endpoint.weight() == 0);
+    let are_all_weights_zero = service.urls.iter().all(|endpoint| endpoint.weight() == 0);
     let serving = service
         .urls
         .iter()
         .filter(|endpoint| is_included(endpoint))
-        .filter(|endpoint| all_serve || endpoint.weight() > 0);
+        .filter(|endpoint| are_all_weights_zero || endpoint.weight() > 0);
     serving.map(|endpoint| endpoint.url()).collect()
 }
 

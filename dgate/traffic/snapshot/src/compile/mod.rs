@@ -1,6 +1,8 @@
 //! Compiles the configuration state into a snapshot, and validates everything that involves more
 //! than one resource. Unchanged parts of the previous snapshot are reused, including their
 //! connections and plugin state. [`changes`] determines what to recompile.
+//!
+//! `Compiler` holds the long-lived settings, `Compilation` is the state of one run, and `Artifacts` holds the reusable output. The *live* configuration is compiled first. Each active rollout (canary release) then gets its own compilation for its *candidate*, the namespace with the rollout's changes applied.
 
 mod admin_routes;
 mod app_routes;
@@ -309,7 +311,7 @@ impl Compiler {
     ) -> T {
         let empty = Artifacts::default();
         // A candidate contains only part of the state, so it cannot start from the live version.
-        let base = origin.map_or(old, |origin| origin.older);
+        let base = origin.map_or(old, |origin| origin.previous_version);
         let base = base.filter(|base| base.is_base_for(state, self));
         let older_candidate = origin.and(base);
         let base = base.unwrap_or(&empty);
@@ -396,12 +398,13 @@ impl<'a> Compilation<'a> {
 
     /// Returns whether the state contains only part of `namespace`. A candidate for another
     /// namespace includes only the secrets from `default`.
-    fn is_incomplete(&self, namespace: &str) -> bool {
+    fn is_partial_namespace(&self, namespace: &str) -> bool {
         namespace == "default"
             && self.live.is_some()
             && self.state.of_kind(Kind::Namespace).count() > 1
     }
 
+    /// Compiles the changed resources in dependency order, and collects errors in `problems`.
     fn snapshot(&mut self) -> Option<Snapshot> {
         self.warn_of_likely_mistakes();
         let global = self.plugins(None, &self.compiler.globals.plugins, &Setup::default());
@@ -427,7 +430,7 @@ impl<'a> Compilation<'a> {
         self.artifacts
             .modules_without_hooks
             .sort_by(|a, b| a.warning.key.cmp(&b.warning.key));
-        self.unused_plugins();
+        self.validate_unused_plugins();
         self.check_references();
         #[cfg(feature = "js")]
         self.job_services();

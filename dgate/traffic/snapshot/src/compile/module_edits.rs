@@ -25,7 +25,7 @@ impl Compiler {
         if let Some(compiled) = compiled {
             problems = find_lost_authentication(&compiled.artifacts, live);
         } else if lists_modules(current)
-            && let Some(stored) = self.modules_of(current, live, None)
+            && let Some(stored) = self.compile_only_modules(current, live, None)
         {
             problems = find_lost_authentication(&stored, live);
         }

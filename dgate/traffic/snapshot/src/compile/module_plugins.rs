@@ -1,5 +1,4 @@
-//! Creates the plugins for `module/NAME` entries. An entry makes the same declarations as a native
-//! plugin, so ordering, the access audit and the cache need no separate rules for it.
+//! Creates plugins from JavaScript modules that are listed as `module/NAME` in a `plugins` list. Such an entry declares its credentials and outputs through `Setup`, as a native plugin does, so plugin ordering, the access audit and the cache need no separate rules for it.
 
 use super::Compilation;
 use super::plugins::{PluginArtifact, PluginPosition};
@@ -13,7 +12,7 @@ impl Compilation<'_> {
     /// must be recreated. `existing` is reusable unless its module was recompiled. In that case, a
     /// rollout's candidate may already have an instance for the new module, and reusing that
     /// instance preserves the candidate's cached responses.
-    pub(super) fn with_current_module<'p>(
+    pub(super) fn find_reusable_instance<'p>(
         &'p self,
         slot: &PluginPosition,
         existing: &'p Arc<PluginArtifact>,
@@ -52,16 +51,17 @@ impl Compilation<'_> {
             self.invalid(&Key::globals(), pointer, detail);
             return None;
         };
-        if self.is_incomplete(&owner.namespace) {
+        if self.is_partial_namespace(&owner.namespace) {
             return None;
         }
-        if let Some(detail) = self.unknown_module(&owner.namespace, usage.module()?) {
+        if let Some(detail) = self.missing_module_error(&owner.namespace, usage.module()?) {
             self.invalid(owner, pointer, detail);
             return None;
         }
         self.configure_module(owner, index, usage, resolved)
     }
 
+    /// Validates the entry's configuration against the module's schema, declares how it authenticates, and creates the instance.
     #[cfg(feature = "js")]
     fn configure_module(
         &mut self,
@@ -77,7 +77,7 @@ impl Compilation<'_> {
 
         let modules = self.artifacts.modules.get(&owner.namespace)?;
         let module = modules.compiled.get(usage.module()?)?;
-        let misspelling = modules.compiled.unused_authenticate(usage.module()?);
+        let unused_auth_reason = modules.compiled.unused_authenticate(usage.module()?);
         let reads_consumer = modules.compiled.modifier_reads_consumer(usage.module()?);
         let sets_fields = modules.compiled.modifier_sets_fields(usage.module()?);
         let schema = match module.plugin_schema() {
@@ -136,7 +136,7 @@ impl Compilation<'_> {
             };
             setup.authenticates(login);
             setup.provides(Fact::Consumer);
-        } else if let Some(reason) = misspelling {
+        } else if let Some(reason) = unused_auth_reason {
             let detail = format!("it does not authenticate requests, because {reason}");
             setup.warn("", detail);
         }

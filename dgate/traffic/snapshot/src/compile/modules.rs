@@ -332,7 +332,7 @@ impl Compilation<'_> {
     }
 
     /// The error for a reference to a module, if the module does not exist.
-    pub(super) fn unknown_module(&self, namespace: &str, name: &str) -> Option<String> {
+    pub(super) fn missing_module_error(&self, namespace: &str, name: &str) -> Option<String> {
         if self
             .state
             .get(&Key::new(Kind::Module, namespace, name))
@@ -364,7 +364,7 @@ impl Compilation<'_> {
             }
             if spec.modules[..at].contains(name) {
                 self.invalid(key, pointer, format!("module `{name}` is listed twice"));
-            } else if let Some(detail) = self.unknown_module(&key.namespace, name) {
+            } else if let Some(detail) = self.missing_module_error(&key.namespace, name) {
                 self.invalid(key, pointer, detail);
             } else if let Some(modules) = self.artifacts.modules.get(&key.namespace)
                 && let Some(hooks) = modules.hooks.get(name)

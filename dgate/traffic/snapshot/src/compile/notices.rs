@@ -32,7 +32,8 @@ fn listing(owner: Option<&Key>, index: usize) -> ListPosition {
 }
 
 impl Compilation<'_> {
-    pub(super) fn notices(&mut self, sites: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
+    /// Returns all notices, after rechecking the reachability of the routes that the changes affect.
+    pub(super) fn notices(&mut self, domains: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
         let state = self.state;
         let changes = self.changes;
         let mut routes: Vec<_> = changes
@@ -56,7 +57,7 @@ impl Compilation<'_> {
                             .next()
                             .is_some()
                     };
-                    unreachable(key, route, sites, has_domain)
+                    check_reachability(key, route, domains, has_domain)
                 }
                 _ => Vec::new(),
             };
@@ -66,7 +67,7 @@ impl Compilation<'_> {
                 self.artifacts.unreachable.insert(key.clone(), notices);
             }
         }
-        let mut notices = self.plugin_notices(sites);
+        let mut notices = self.plugin_notices(domains);
         notices.extend(self.artifacts.unreachable.values().flatten().cloned());
         notices.append(&mut self.artifacts.app.notices);
         notices.sort_by(|(a, a_pointer), (b, b_pointer)| {
@@ -78,8 +79,10 @@ impl Compilation<'_> {
 
     /// Returns whether a route or plugin serves exactly this path on `host`. Takes time linear in
     /// the number of routes.
-    fn is_served(&self, sites: &DomainTable<Arc<MatchedDomain>>, host: &str, path: &str) -> bool {
-        let namespace = sites.find(host).map_or("default", |site| &*site.namespace);
+    fn is_served(&self, domains: &DomainTable<Arc<MatchedDomain>>, host: &str, path: &str) -> bool {
+        let namespace = domains
+            .find(host)
+            .map_or("default", |site| &*site.namespace);
         let table = self.artifacts.tables.get(namespace);
         table.is_some_and(|table| table.router.paths(host).any(|known| known == path))
     }
@@ -150,14 +153,16 @@ impl Compilation<'_> {
         routes
     }
 
-    fn plugin_notices(&self, sites: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
+    /// Returns the warnings that plugins declared at setup. A plugin cannot see its route or other plugins, so it may attach conditions to a warning, which are evaluated here.
+    fn plugin_notices(&self, domains: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
         let mut notices = Vec::new();
         let mut served = HashMap::new();
         let routes_by_service = LazyCell::new(|| self.routes_by_service());
         let global = Key::globals();
-        for ((owner, at), plugin) in self.artifacts.plugins.declaring() {
+        for ((owner, at), plugin) in self.artifacts.plugins.needing_checks() {
             let key = owner.as_ref().unwrap_or(&global);
-            let applies = |(name, exists): &(String, bool)| {
+            // A warning may apply only if the route has, or lacks, a named path parameter.
+            let meets_parameter_condition = |(name, exists): &(String, bool)| {
                 let route = self
                     .artifacts
                     .routes
@@ -169,16 +174,21 @@ impl Compilation<'_> {
                     })
             };
             let declared = plugin.declared.notices.iter();
-            for declared in
-                declared.filter(|declared| declared.parameter.as_ref().is_none_or(applies))
-            {
+            for declared in declared.filter(|declared| {
+                declared
+                    .parameter
+                    .as_ref()
+                    .is_none_or(meets_parameter_condition)
+            }) {
+                // Skip a warning about an unserved URL if a route serves it.
                 if let Some(location @ (host, path)) = &declared.unless_served
                     && *served
                         .entry(location)
-                        .or_insert_with(|| self.is_served(sites, host, path))
+                        .or_insert_with(|| self.is_served(domains, host, path))
                 {
                     continue;
                 }
+                // Skip a warning about a client-controlled value if an earlier plugin removes the value, or (below) a later plugin verifies it as a credential.
                 if let Some(fact) = &declared.unless_removed
                     && self.is_removed_before(owner.as_ref(), *at, fact)
                 {
@@ -226,10 +236,10 @@ fn is_in_field(pointer: &str, field: &str) -> bool {
 
 /// Warns about hosts that resolve to another namespace, and literal paths that look like regular
 /// expressions.
-fn unreachable(
+fn check_reachability(
     key: &Key,
     route: &Route,
-    sites: &DomainTable<Arc<MatchedDomain>>,
+    domains: &DomainTable<Arc<MatchedDomain>>,
     has_domain: impl Fn() -> bool,
 ) -> Vec<Notice> {
     let mut notices = Vec::new();
@@ -246,7 +256,7 @@ fn unreachable(
         if host.trim_start_matches("*.").contains(['*', '/']) {
             continue;
         }
-        let site = sites.find(&host.replace('*', "any-name"));
+        let site = domains.find(&host.replace('*', "any-name"));
         let namespace = &key.namespace;
         let actual = site.map_or("default", |site| &*site.namespace);
         // Do not warn about a wildcard if the namespace has any domain. That domain may cover some

@@ -37,7 +37,9 @@ impl Snapshot {
     fn outdated_fields(&self) -> Vec<OutdatedField<'_>> {
         let mut fields = Vec::new();
         let versions = self.candidate_artifacts.values().chain([&self.artifacts]);
-        for ((owner, index), plugin) in versions.flat_map(|version| version.plugins.declaring()) {
+        for ((owner, index), plugin) in
+            versions.flat_map(|version| version.plugins.needing_checks())
+        {
             for error in &plugin.declared.outdated {
                 fields.push(OutdatedField {
                     owner: owner.as_ref(),

@@ -1,5 +1,6 @@
-//! Pairs a plugin that a rollout changes with its live instance, so that the two can share state
-//! such as rate limit counters.
+//! Lets a plugin that a rollout reconfigures share state, such as rate limit counters, with its live instance.
+//!
+//! During a rollout, the live configuration and the new one (the *candidate*) both serve traffic. Plugin entries have no IDs, so this module matches each new instance to the live instance that it most likely replaces. A `Handover` gives the new instance access to that instance's state. An *owner* is the route or service that lists a plugin.
 
 use super::Compilation;
 use dgate_core::handover::Handover;
@@ -21,26 +22,32 @@ impl Compilation<'_> {
         let Some(owner) = owner else {
             return Handover::default();
         };
-        let replaced = |owner: Key| {
-            let listed = self.plugins_of(&owner);
+        let find_replaced = |owner: Key| {
+            let listed = self.listed_plugins(&owner);
             (0..)
                 .map_while(move |at| live.plugins.get_key_value(&(Some(owner.clone()), at)))
                 .filter(move |(_, artifact)| !listed.contains(&artifact.usage))
-                .filter(|(slot, artifact)| {
-                    artifact.usage.name == usage.name && !self.paired.contains(*slot)
+                .filter(|(position, artifact)| {
+                    artifact.usage.name == usage.name && !self.paired.contains(*position)
                 })
-                .min_by_key(|(_, artifact)| differences(&artifact.usage.config, &usage.config))
+                .min_by_key(|(_, artifact)| {
+                    count_differing_fields(&artifact.usage.config, &usage.config)
+                })
         };
-        let found = replaced(owner.clone())
-            .or_else(|| self.related_owners(owner).into_iter().find_map(replaced));
-        let Some((slot, artifact)) = found else {
+        let found = find_replaced(owner.clone()).or_else(|| {
+            self.related_owners(owner)
+                .into_iter()
+                .find_map(find_replaced)
+        });
+        let Some((position, artifact)) = found else {
             return Handover::default();
         };
-        self.paired.insert(slot.clone());
+        self.paired.insert(position.clone());
         Handover::for_candidate(&artifact.handover)
     }
 
-    fn plugins_of(&self, owner: &Key) -> &[PluginUse] {
+    /// Returns the plugin entries that `owner` lists in the candidate.
+    fn listed_plugins(&self, owner: &Key) -> &[PluginUse] {
         match self.state.get(owner).map(|stored| &stored.spec) {
             Some(Spec::Route(route)) => &route.plugins,
             Some(Spec::Service(service)) => &service.plugins,
@@ -70,13 +77,19 @@ impl Compilation<'_> {
 }
 
 /// The number of fields that differ between two configurations.
-fn differences(one: &Json, other: &Json) -> usize {
-    let Some(one) = one.as_object() else {
+fn count_differing_fields(left: &Json, right: &Json) -> usize {
+    let Some(left) = left.as_object() else {
         return 0;
     };
-    let Some(other) = other.as_object() else {
+    let Some(right) = right.as_object() else {
         return 0;
     };
-    let changed = one.keys().filter(|name| one.get(*name) != other.get(*name));
-    changed.count() + other.keys().filter(|name| !one.contains_key(*name)).count()
+    let changed = left
+        .keys()
+        .filter(|name| left.get(*name) != right.get(*name));
+    changed.count()
+        + right
+            .keys()
+            .filter(|name| !left.contains_key(*name))
+            .count()
 }

@@ -55,7 +55,7 @@ impl PluginSchemas {
 
     /// Returns the sensitive fields in a module's configuration, or `None` if no version contains
     /// the module.
-    fn fields_of_module(
+    fn module_sensitive_fields(
         &self,
         namespace: &str,
         module: &str,
@@ -88,7 +88,7 @@ impl Schemas for PluginSchemas {
     fn sensitive_fields(&self, namespace: &str, plugin: &str, config: &Json) -> Vec<MarkedField> {
         if let Some(module) = plugin.strip_prefix(PluginUse::MODULE_PREFIX)
             && self.registry.get(plugin).is_none()
-            && let Some(fields) = self.fields_of_module(namespace, module, config)
+            && let Some(fields) = self.module_sensitive_fields(namespace, module, config)
         {
             return fields;
         }

@@ -1,5 +1,6 @@
-//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is
-//! reused, which preserves its state.
+//! Creates plugin instances from `plugins` lists. An instance with an unchanged configuration is reused, which preserves its state.
+//!
+//! A `PluginUse` is one list entry, and its *owner* is the namespace, service or route that lists it. Compiling the entry produces a `PluginArtifact`, which contains the runnable instance (`Plugged`) and the `Declarations` that the plugin made at setup, such as the services that it references.
 
 use super::super::order::{ChainMember, ConfigSummary, ListPosition};
 use super::super::stack::OuterLayers;
@@ -27,7 +28,7 @@ pub(super) struct PluginArtifacts {
     all: SharedMap<PluginPosition, Arc<PluginArtifact>>,
     /// The subset with references, notices, secrets or consumer limits, which every compilation
     /// checks.
-    declaring: SharedMap<PluginPosition, Arc<PluginArtifact>>,
+    needing_checks: SharedMap<PluginPosition, Arc<PluginArtifact>>,
 }
 
 impl PluginArtifacts {
@@ -42,10 +43,10 @@ impl PluginArtifacts {
         self.all.get_key_value(slot)
     }
 
-    pub(super) fn declaring(
+    pub(super) fn needing_checks(
         &self,
     ) -> impl Iterator<Item = (&PluginPosition, &Arc<PluginArtifact>)> {
-        self.declaring.iter()
+        self.needing_checks.iter()
     }
 
     /// Whether a warning or an explanation about any namespace can quote the secret of a global
@@ -69,9 +70,9 @@ impl PluginArtifacts {
             && plugin.secrets.is_none()
             && plugin.limit_field().is_none()
         {
-            drop(self.declaring.remove(&slot));
+            drop(self.needing_checks.remove(&slot));
         } else {
-            self.declaring.insert(slot.clone(), plugin.clone());
+            self.needing_checks.insert(slot.clone(), plugin.clone());
         }
         self.all.insert(slot, plugin);
     }
@@ -126,7 +127,7 @@ impl PluginArtifacts {
         let slots: Vec<_> = self.all_of(owner).map(|(slot, _)| slot.clone()).collect();
         for slot in &slots {
             self.all.remove(slot);
-            self.declaring.remove(slot);
+            self.needing_checks.remove(slot);
         }
     }
 
@@ -204,7 +205,7 @@ impl Snapshot {
     pub fn retain_secrets(&self) {
         secrets::forget_unused();
         let versions = self.candidate_artifacts.values().chain([&self.artifacts]);
-        for (_, plugin) in versions.flat_map(|version| version.plugins.declaring()) {
+        for (_, plugin) in versions.flat_map(|version| version.plugins.needing_checks()) {
             if let Some(secrets) = &plugin.secrets {
                 secrets.retain(&plugin.plugged.hooks);
             }
@@ -347,6 +348,7 @@ impl Compilation<'_> {
                 continue;
             };
             let usage = &PluginUse::new(&declared.name, resolved.config.clone());
+            // Reuse an instance with the same configuration, from this position or from elsewhere in the list.
             let known = self
                 .artifacts
                 .plugins
@@ -355,7 +357,7 @@ impl Compilation<'_> {
                 .filter(|artifact| artifact.usage == *usage)
                 .or_else(|| self.find_moved(owner, uses, usage))
                 .filter(|known| setup.keeps_ordinal(&known.declared))
-                .and_then(|known| self.with_current_module(&slot, known));
+                .and_then(|known| self.find_reusable_instance(&slot, known));
             let artifact = match known {
                 Some(artifact) => Some(artifact.clone()),
                 None => self
@@ -390,7 +392,7 @@ impl Compilation<'_> {
 
     /// Creates plugins of namespaces and services that no route uses, so that errors in their
     /// configuration are reported immediately.
-    pub(super) fn unused_plugins(&mut self) {
+    pub(super) fn validate_unused_plugins(&mut self) {
         let state = self.state;
         let keys: Vec<_> = self
             .changes
@@ -524,8 +526,9 @@ impl Compilation<'_> {
         let pointer = format!("/plugins/{index}");
         let Some(entry) = self.compiler.registry.get(&usage.name).cloned() else {
             let known: Vec<_> = self.compiler.registry.names().collect();
-            let is_module = namespace
-                .is_some_and(|namespace| self.unknown_module(namespace, &usage.name).is_none());
+            let is_module = namespace.is_some_and(|namespace| {
+                self.missing_module_error(namespace, &usage.name).is_none()
+            });
             let known = if is_module {
                 format!("write `module/{}` to use the module", usage.name)
             } else if known.is_empty() {

@@ -34,13 +34,14 @@ impl Compiler {
         let compiler = self
             .clone()
             .with_engine(self.engine.preloading(&preloaded.groups));
-        let Some(live) = compiler.modules_of(state, &previous.reusable_for(state), None) else {
+        let Some(live) = compiler.compile_only_modules(state, &previous.reusable_for(state), None)
+        else {
             return preloaded;
         };
         for rollout in state.active_rollouts() {
             let reusable = live.reusable_for_candidate(rollout.id, Some(previous));
             let origin = super::CandidateOrigin::new(&live, rollout, Some(previous));
-            compiler.modules_of(&origin.state(rollout), &reusable, Some(origin));
+            compiler.compile_only_modules(&origin.state(rollout), &reusable, Some(origin));
         }
         preloaded
     }
@@ -53,7 +54,7 @@ impl Compiler {
 
 impl Compiler {
     /// Compiles only the modules. Returns `None` if they contain errors.
-    pub(super) fn modules_of(
+    pub(super) fn compile_only_modules(
         &self,
         state: &State,
         old: &super::Artifacts,

@@ -3,7 +3,9 @@
 //! that its modules can select with `ctx.next`.
 
 use super::super::choice::{ChoosableService, ChoosableServices};
-use super::super::order::{ChainMember, PluginOrder, note_credentials, note_intended};
+use super::super::order::{
+    ChainMember, PluginOrder, track_client_credentials, track_upstream_headers,
+};
 use super::plugins::PluginArtifact;
 use super::services::ServiceArtifact;
 use super::{Compilation, Problem, ProblemKind};
@@ -29,6 +31,7 @@ pub(super) struct NamespaceServices {
     pub(super) wants_consumers: bool,
 }
 
+/// The compiled parts of one selectable service, compared by pointer to detect changes.
 struct ServiceSources {
     service: ServiceArtifact,
     fallback: Option<ServiceArtifact>,
@@ -149,8 +152,10 @@ impl Compilation<'_> {
             order.watch_supplied_credentials(&members, true);
         }
         if spec.hide_client {
-            order.wrap_plugins(&members, note_credentials);
-            order.wrap_plugins(&members, |member| note_intended(member, &spec.name));
+            order.wrap_plugins(&members, track_client_credentials);
+            order.wrap_plugins(&members, |member| {
+                track_upstream_headers(member, &spec.name)
+            });
         }
         let upstream = |service: &ServiceArtifact| Upstream::clone(&service.upstream);
         ChoosableService {
@@ -171,7 +176,7 @@ impl Compilation<'_> {
 
     /// Rejects configurations that would leak a third-party API key to a second service. A
     /// fallback, `traffic-split` and `mirror` all forward the request after the first service's
-    /// plugins have added the key. `at` is the service or one of its routes.
+    /// plugins have added the key. `at` is the key of the service or of one of its routes.
     pub(super) fn check_api_key_leak(&mut self, at: &Key, service: &Service) {
         if !service.hide_client {
             return;
@@ -219,12 +224,12 @@ impl Compilation<'_> {
     /// because references resolve in the route's namespace.
     pub(super) fn check_references(&mut self) {
         let mut found = Vec::new();
-        for ((owner, at), plugin) in self.artifacts.plugins.declaring() {
+        for ((owner, at), plugin) in self.artifacts.plugins.needing_checks() {
             if plugin.declared.services.is_empty() && plugin.declared.consumers.is_empty() {
                 continue;
             }
             match owner {
-                Some(owner) if self.is_incomplete(&owner.namespace) => {}
+                Some(owner) if self.is_partial_namespace(&owner.namespace) => {}
                 Some(owner) => found.extend(self.missing_references(owner, Some(*at), plugin)),
                 None => {
                     let has_missing = |namespace: &&String| {

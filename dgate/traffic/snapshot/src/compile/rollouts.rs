@@ -1,5 +1,4 @@
-//! Compiles rollout candidates. A candidate shares all unchanged artifacts with the live version,
-//! and its own artifacts keep their state across snapshots.
+//! Compiles rollout candidates. A *candidate* is a namespace with a rollout's changes applied, and a `Split` divides traffic between it and the live version. A candidate shares all unchanged compiled resources (`Artifacts`) with the live version, and its own artifacts keep their state across snapshots.
 //!
 //! A candidate's first compilation covers every resource in its namespace. Later compilations are
 //! incremental.
@@ -23,10 +22,10 @@ pub enum CandidateError {
 /// The versions from which a candidate is compiled.
 #[derive(Clone, Copy)]
 pub(super) struct CandidateOrigin<'a> {
-    /// The candidate shares its limits with this version.
+    /// The live version, with which the candidate shares state such as rate limit counters.
     pub(super) live: &'a Artifacts,
     /// The same candidate in the previous snapshot.
-    pub(super) older: Option<&'a Artifacts>,
+    pub(super) previous_version: Option<&'a Artifacts>,
 }
 
 impl<'a> CandidateOrigin<'a> {
@@ -35,15 +34,21 @@ impl<'a> CandidateOrigin<'a> {
         rollout: &Rollout,
         previous: Option<&'a Snapshot>,
     ) -> Self {
-        let older = previous.and_then(|previous| previous.candidate_artifacts.get(&rollout.id));
-        Self { live, older }
+        let previous_version =
+            previous.and_then(|previous| previous.candidate_artifacts.get(&rollout.id));
+        Self {
+            live,
+            previous_version,
+        }
     }
 
     /// The resources of the candidate.
     pub(super) fn state(&self, rollout: &Rollout) -> State {
-        self.live
-            .state
-            .candidate(rollout, self.older.map(|older| &older.state))
+        self.live.state.candidate(
+            rollout,
+            self.previous_version
+                .map(|previous_version| &previous_version.state),
+        )
     }
 }
 
@@ -74,18 +79,17 @@ impl Compiler {
         rollout: &Arc<Rollout>,
         previous: Option<&Snapshot>,
     ) -> Result<(Split, Artifacts), CandidateError> {
-        let older = previous.and_then(|previous| previous.split_with_id(rollout.id));
+        let previous_version = previous.and_then(|previous| previous.split_with_id(rollout.id));
         let reusable = live.reusable_for_candidate(rollout.id, previous);
         let mut origin = CandidateOrigin::new(live, rollout, previous);
         let state = origin.state(rollout);
-        // The live version has just built its set of selectable services. Recompile the whole
-        // candidate so that it shares this set.
+        // If the live version gained its first route whose modules can select a service, it has just compiled the set of selectable services. Recompile the whole candidate so that it shares this set.
         let namespace = &rollout.settings.namespace;
         if live.has_service_selecting_route(namespace)
             && previous
                 .is_some_and(|previous| !previous.artifacts.has_service_selecting_route(namespace))
         {
-            origin.older = None;
+            origin.previous_version = None;
         }
         let compiled = self.compile_resources(&state, Some(&reusable), Some(origin));
         let artifacts = compiled.map_err(CandidateError::Invalid)?.artifacts;
@@ -96,7 +100,7 @@ impl Compiler {
             return Err(CandidateError::NoRoute);
         }
         Ok((
-            Split::new(rollout.clone(), live, candidate, older),
+            Split::new(rollout.clone(), live, candidate, previous_version),
             artifacts,
         ))
     }
@@ -136,9 +140,9 @@ impl Artifacts {
         previous: Option<&Snapshot>,
     ) -> Cow<'_, Self> {
         if let Some(previous) = previous
-            && let Some(older) = previous.split_with_id(id)
+            && let Some(previous_version) = previous.split_with_id(id)
         {
-            return Cow::Owned(self.with_candidate(older, previous));
+            return Cow::Owned(self.with_candidate(previous_version, previous));
         }
         Cow::Borrowed(self)
     }

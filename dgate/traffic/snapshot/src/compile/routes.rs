@@ -1,10 +1,11 @@
-//! Compiles each route into a layer stack. A route with unchanged inputs is reused.
+//! Compiles each route into a layer stack. `route_inputs` collects the resources that the route depends on. If they are unchanged, the previous `RouteArtifact` is reused. Otherwise, `build_route` creates and orders the plugins, and assembles the stack.
 
 use super::super::CompiledRoute;
 use super::super::ambiguity::RouteResources;
 use super::super::host_groups::HostGroups;
 use super::super::order::{
-    ChainMember, PluginOrder, note_credentials, note_intended, watch_limited_headers,
+    ChainMember, PluginOrder, track_client_credentials, track_upstream_headers,
+    watch_limited_headers,
 };
 use super::super::router::{Audience, Pattern};
 use super::super::{choice, route_index, stack, upstream};
@@ -31,6 +32,7 @@ use std::sync::Arc;
 /// The routes of a namespace by name.
 pub(super) type Routes = SharedMap<Arc<str>, RouteArtifact>;
 
+/// A compiled route, with the dependencies that determine when it must be recompiled.
 #[derive(Clone)]
 pub(super) struct RouteArtifact {
     pub(super) stored: Arc<Stored>,
@@ -189,7 +191,7 @@ fn watch_service_plugins(
     };
     if service.hide_client {
         order.wrap_plugins(members, |member| {
-            is_transform(member).then(|| note_intended(member, &service.name))?
+            is_transform(member).then(|| track_upstream_headers(member, &service.name))?
         });
     }
     if inputs.namespace_services.is_some() {
@@ -493,6 +495,7 @@ impl Compilation<'_> {
             route: spec,
         };
 
+        // Create the plugins and validate the route's references.
         let plugins = self.create_route_plugins(key, &specs, global);
         let mut service_name = None;
         if let Some(service) = service {
@@ -534,6 +537,7 @@ impl Compilation<'_> {
             .iter()
             .any(|service| service.require_auth.is_enabled());
         let mut compares_credentials = may_require_auth && inputs.namespace_services.is_some();
+        // Order the plugins, and add the layers that `require_auth` and `hide_client` need.
         let consumers = plugins.iter().filter_map(|p| p.consumer.clone()).collect();
         let mut order = PluginOrder::new(&self.compiler.registry, &lists, plugins, &spec.modules);
         let mut active_plugins = Vec::new();
@@ -546,7 +550,7 @@ impl Compilation<'_> {
                 compares_credentials |= order.watch_supplied_credentials(&members, false);
             }
             if may_hide_client {
-                order.wrap_plugins(&members, note_credentials);
+                order.wrap_plugins(&members, track_client_credentials);
             }
             if let Some(service) = service {
                 watch_service_plugins(&mut order, &members, service, inputs);
@@ -559,6 +563,7 @@ impl Compilation<'_> {
             .iter()
             .any(|member| member.declares(&Behavior::IgnoresPreflights));
 
+        // Build the metadata for hooks, logs and metrics.
         let mut info = specs.route_info(key, paths);
         let host_groups = HostGroups::from_hosts(&spec.hosts);
         info.internals
@@ -588,6 +593,7 @@ impl Compilation<'_> {
             info.internals.choosable_services = Some(Arc::new(finder));
         }
 
+        // Assemble the stack from the inside out.
         let upstream = self.route_upstream(spec, inputs, &info);
         let mut modules = self.module_hooks(spec, &order);
         watch_limited_headers(&mut modules, &active_plugins);

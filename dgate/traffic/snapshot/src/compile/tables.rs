@@ -73,7 +73,7 @@ impl Compilation<'_> {
             .unwrap_or_default();
         let no_routes = Routes::default();
         let consumers = self.artifacts.consumers.get(namespace).cloned();
-        // A candidate starts from the live table or from its own, whichever has fewer differences.
+        // Select the table to update. A rollout's candidate can start from the live table or from its own previous table, whichever has fewer differences. An unchanged table is reused as it is.
         let mut previous = None;
         let mut changed = Vec::new();
         for version in self.old.into_iter().chain(self.older_candidate) {
@@ -96,8 +96,8 @@ impl Compilation<'_> {
                     .insert(namespace.to_owned(), table.clone());
                 return;
             }
-            let is_nearest = previous.is_none() || differences.len() < changed.len();
-            if is_nearest && !needs_new_table(&differences, &routes) {
+            let has_fewest_changes = previous.is_none() || differences.len() < changed.len();
+            if has_fewest_changes && !needs_new_table(&differences, &routes) {
                 previous = Some(table);
                 changed = differences;
             }
@@ -105,6 +105,7 @@ impl Compilation<'_> {
         if previous.is_none() {
             changed = changed_routes(&no_routes, &routes);
         }
+        // Convert the route changes into router entries to remove and add.
         let mut removed = Vec::new();
         let mut added = Vec::new();
         let mut plugin_paths = PluginPaths::default();

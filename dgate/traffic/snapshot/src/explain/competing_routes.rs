@@ -52,7 +52,7 @@ impl<'a> CompetingRoutes<'a> {
         req: &'a Request,
         path: &'a str,
     ) -> Self {
-        let found = table.and_then(|table| winner(table, host, client, req, path));
+        let found = table.and_then(|table| find_winner(table, host, client, req, path));
         let is_preflight = found
             .as_ref()
             .is_some_and(|(_, is_preflight)| *is_preflight);
@@ -88,7 +88,7 @@ impl<'a> CompetingRoutes<'a> {
             if mismatches.is_empty()
                 && let Some(winner) = &self.winner
             {
-                mismatches.push(outranked(&entry, winner));
+                mismatches.push(explain_lower_precedence(&entry, winner));
             }
             self.add(&entry, mismatches);
         }
@@ -197,7 +197,7 @@ impl<'a> CompetingRoutes<'a> {
 
     /// Adds the route that wins in the other version of a rollout.
     pub(super) fn add_version(&mut self, other: &Table, name: &str) {
-        if let Some((entry, _)) = winner(other, self.host, self.client, self.req, self.path) {
+        if let Some((entry, _)) = find_winner(other, self.host, self.client, self.req, self.path) {
             let detail = format!("it gets this request in {name}");
             self.add(&entry, vec![(Reason::Rollout, detail)]);
         }
@@ -290,7 +290,7 @@ impl<'a> CompetingRoutes<'a> {
     fn mismatches(&self, entry: &RouteCandidate<'_>) -> Vec<Mismatch> {
         let mut mismatches = Vec::new();
         if let Some((pattern, false)) = entry.host {
-            let detail = format!("it is only for {}", hosts(entry.value, pattern));
+            let detail = format!("it is only for {}", format_hosts(entry.value, pattern));
             mismatches.push((Reason::Host, detail));
         }
         if !self.accepts_method(entry.methods) {
@@ -311,10 +311,10 @@ impl<'a> CompetingRoutes<'a> {
         }
         // The expected values are not shown, because a condition may be a shared secret.
         for condition in &matchers.headers {
-            let mut one = Matchers::default();
-            one.headers.push(condition.clone());
+            let mut single_condition = Matchers::default();
+            single_condition.headers.push(condition.clone());
             let name = &condition.0;
-            if self.meets(&one) {
+            if self.meets(&single_condition) {
                 continue;
             }
             let detail = if self.req.headers().contains_key(name) {
@@ -325,10 +325,10 @@ impl<'a> CompetingRoutes<'a> {
             mismatches.push((Reason::Header, detail));
         }
         for condition in &matchers.query {
-            let mut one = Matchers::default();
-            one.query.push(condition.clone());
+            let mut single_condition = Matchers::default();
+            single_condition.query.push(condition.clone());
             let name = &condition.0;
-            if self.meets(&one) {
+            if self.meets(&single_condition) {
                 continue;
             }
             let detail = if self.has_parameter(name) {
@@ -382,7 +382,7 @@ impl<'a> CompetingRoutes<'a> {
 }
 
 /// The entry that the router chooses, and whether it does so for a preflight.
-fn winner<'t>(
+fn find_winner<'t>(
     table: &'t Table,
     host: &str,
     client: &Client,
@@ -399,7 +399,7 @@ fn winner<'t>(
 }
 
 /// Formats a route's first few hosts. For a route defined in code, only `pattern` is available.
-fn hosts(route: &CompiledRoute, pattern: &str) -> String {
+fn format_hosts(route: &CompiledRoute, pattern: &str) -> String {
     let declared = route
         .resources
         .as_ref()
@@ -417,7 +417,7 @@ fn hosts(route: &CompiledRoute, pattern: &str) -> String {
 
 /// Explains why a matching route has lower precedence than the winner. The criteria follow the
 /// router's order.
-fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatch {
+fn explain_lower_precedence(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatch {
     let name = &winner.value.info.name;
     let path = winner.path;
     if loser.priority < winner.priority {
@@ -468,8 +468,8 @@ fn outranked(loser: &RouteCandidate<'_>, winner: &RouteCandidate<'_>) -> Mismatc
 }
 
 /// Returns whether two patterns differ only in parameter names or in the kind of catch-all.
-fn is_same_path(one: &str, other: &str) -> bool {
-    let both = Pattern::parse(one).ok().zip(Pattern::parse(other).ok());
+fn is_same_path(pattern: &str, other: &str) -> bool {
+    let both = Pattern::parse(pattern).ok().zip(Pattern::parse(other).ok());
     both.is_some_and(|(a, b)| {
         a.segments == b.segments && a.rest.is_some() == b.rest.is_some() && a.regex == b.regex
     })

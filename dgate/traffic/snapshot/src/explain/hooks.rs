@@ -1,5 +1,6 @@
-//! Explains a route's plugins and modules: where each is configured and what it may do at runtime.
-//! Their settings are never read, because they may contain secrets.
+//! Adds a route's plugins and modules to a request explanation, the report on how the gateway would handle a request. The report shows where each is configured and what it may do at runtime. Their settings are never read, because they may contain secrets.
+//!
+//! Two kinds of plugins also run for requests that are rejected before the route's stack: plugins with *outer layers*, such as error pages, and *exclusive* plugins such as `cors`, of which only the most specific instance runs.
 
 use super::super::CompiledRoute;
 use super::super::compile::{Artifacts, ListedPlugin};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 pub(super) struct StackExplainer<'a> {
     pub(super) artifacts: &'a Artifacts,
     registry: &'a Registry,
-    /// Global ones first, then those of the namespace, the service and the route.
+    /// The global plugins, followed by the namespace, service and route plugins.
     listed: Vec<ListedPlugin<'a>>,
 }
 
@@ -106,7 +107,9 @@ impl<'a> StackExplainer<'a> {
             match entry {
                 // An exclusive plugin such as `cors` responds only to preflights.
                 Some(entry) if entry.decides_alone() => {}
+                // A plugin that looks up consumers authenticates requests.
                 Some(entry) if entry.consumers() => capabilities.authenticators.push(title),
+                // A handler that normally forwards requests, such as a cache, does not replace the service.
                 Some(entry) if entry.passes_on() => capabilities.request_modifiers.push(title),
                 None if is_authenticating_module(instance) => {
                     report.notes.extend(credentials_note(instance));
@@ -210,7 +213,7 @@ fn effective_hooks(instance: &ListedPlugin<'_>) -> HookSet {
     let Some(mut hooks) = instance.settings.module_hooks else {
         return points;
     };
-    // Static assets add a handler, and the entry enables the completion hook.
+    // `module_hooks` covers only the module's code. Add the handler that serves static assets, and the completion hook that only a `module/NAME` entry enables.
     for added in [HookSet::REQUEST_HANDLER, HookSet::REQUEST_COMPLETE] {
         if points.contains(added) {
             hooks = hooks | added;

@@ -62,7 +62,7 @@ pub(super) fn explain(
     let explained = ExplainedService {
         name: service.name.clone(),
         source: source_from_tags(&service.tags),
-        load_balancer: config_text(&service.load_balancer.policy),
+        load_balancer: format_config_value(&service.load_balancer.policy),
         sticky: service.load_balancer.sticky.clone(),
         slow_start: slow_start.map(|time| units::Duration::from(time).to_string()),
         active_check: active_check(service),
@@ -73,7 +73,7 @@ pub(super) fn explain(
         timeouts: timeouts(route, &upstream),
         retries: retries(&upstream, req.method()),
     };
-    let note = warning(&explained, service).or_else(|| failover_note(&explained));
+    let note = availability_note(&explained, service).or_else(|| failover_note(&explained));
     report.notes.extend(note);
     let template = spec.upstream_path.as_deref().unwrap_or_default();
     if template.contains("{consumer.") {
@@ -238,7 +238,7 @@ fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, S
 }
 
 /// Returns a note if the service has no endpoints, an open circuit or no healthy endpoint.
-fn warning(explained: &ExplainedService, service: &Service) -> Option<String> {
+fn availability_note(explained: &ExplainedService, service: &Service) -> Option<String> {
     let name = &explained.name;
     let endpoints = &explained.endpoints;
     if endpoints.is_empty() {
@@ -319,7 +319,7 @@ fn retries(upstream: &Upstream, method: &Method) -> ExplainedRetries {
     };
     let unlisted = format!("because {method} is not in `retry.methods`");
     let detail = if upstream.retries_method(method) {
-        let conditions: Vec<_> = retry.on.iter().map(config_text).collect();
+        let conditions: Vec<_> = retry.on.iter().map(format_config_value).collect();
         format!("after {}", conditions.join(", "))
     } else if retry.on.contains(&Condition::ConnectFailure) {
         format!("only after connect_failure, {unlisted}")
@@ -333,7 +333,7 @@ fn retries(upstream: &Upstream, method: &Method) -> ExplainedRetries {
 }
 
 /// Formats a value as it appears in the configuration.
-fn config_text(value: &impl Serialize) -> String {
+fn format_config_value(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).unwrap_or_default();
     json.trim_matches('"').to_owned()
 }

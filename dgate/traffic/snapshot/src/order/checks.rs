@@ -1,6 +1,8 @@
-//! Determines how a route's plugins and modules treat an unauthenticated client, which has no
-//! credential, certificate or allowlisted IP address. Only their declarations are read. `access`
-//! adds the requirements of the route and its domains.
+//! Determines how a route's plugins and modules treat an unauthenticated client, which has no credential, certificate or allowlisted IP address.
+//!
+//! `Checks::new` simulates such a client passing through the plugins in order. It runs no plugin code, and reads only what each plugin declared at setup. Every plugin that takes part in access control becomes a `Check`, whose `Restriction` maps to an `AccessLevel`. The `access` module combines these levels with the requirements of the route and its domains.
+//!
+//! A *consumer* is a configured client identity. Instead of rejecting a request without a credential, an authentication plugin may assign it an *anonymous consumer*. That consumer's groups and allowed routes then decide whether the request passes.
 
 use super::constants::constants_for;
 use super::member::{ChainMember, ConfigSummary};
@@ -46,7 +48,7 @@ impl AccessLevel {
 }
 
 /// How one check treats an unauthenticated client.
-enum Barrier {
+enum Restriction {
     /// The check allows the client, or an earlier check already rejected it.
     None,
     /// The check rejects every request.
@@ -79,7 +81,7 @@ pub(crate) struct Check {
     /// `None` for a module.
     pub(crate) declared: Option<Arc<Declarations>>,
     pub(crate) settings: ConfigSummary,
-    barrier: Barrier,
+    restriction: Restriction,
     /// Whether the check distinguishes between clients, so that bypassing it grants extra access.
     controls_access: bool,
 }
@@ -93,16 +95,16 @@ impl Check {
         consumers: Option<&Consumers>,
         has_app_layers: bool,
     ) -> AccessLevel {
-        match &self.barrier {
-            Barrier::RejectsAll => AccessLevel::Nobody,
-            Barrier::MissingConsumer if !has_app_layers => AccessLevel::Nobody,
-            Barrier::Authentication => AccessLevel::Authentication,
-            Barrier::AnonymousGroups(anonymous_consumer)
+        match &self.restriction {
+            Restriction::RejectsAll => AccessLevel::Nobody,
+            Restriction::MissingConsumer if !has_app_layers => AccessLevel::Nobody,
+            Restriction::Authentication => AccessLevel::Authentication,
+            Restriction::AnonymousGroups(anonymous_consumer)
                 if self.rejects_consumer(anonymous_consumer, consumers) =>
             {
                 AccessLevel::Authentication
             }
-            Barrier::AnonymousRoutes(anonymous_consumer) => {
+            Restriction::AnonymousRoutes(anonymous_consumer) => {
                 match consumers.and_then(|all| all.by_name(anonymous_consumer)) {
                     Some(anonymous_consumer)
                         if anonymous_consumer.is_disabled()
@@ -113,11 +115,12 @@ impl Check {
                     _ => AccessLevel::Everyone,
                 }
             }
-            Barrier::IpAllowlist => AccessLevel::Address,
-            Barrier::MissingConsumer | Barrier::UncertainAuth | Barrier::Code | Barrier::Module => {
-                AccessLevel::Code
-            }
-            Barrier::AnonymousGroups(_) | Barrier::None => AccessLevel::Everyone,
+            Restriction::IpAllowlist => AccessLevel::Address,
+            Restriction::MissingConsumer
+            | Restriction::UncertainAuth
+            | Restriction::Code
+            | Restriction::Module => AccessLevel::Code,
+            Restriction::AnonymousGroups(_) | Restriction::None => AccessLevel::Everyone,
         }
     }
 
@@ -172,18 +175,18 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// `members` are in the order in which they run.
+    /// Derives the checks from a route's plugins, which must be in execution order.
     pub(crate) fn new(members: &[ChainMember<'_>]) -> Self {
         let mut checks = Self::default();
         let mut client = UnauthenticatedClient::default();
         for (position, member) in members.iter().enumerate() {
-            if let Some(barrier) = client.simulate(member, &members[..position]) {
+            if let Some(restriction) = client.simulate(member, &members[..position]) {
                 checks.all.push(Check {
                     name: member.name().into(),
                     owner: member.listing.owner,
                     declared: Some(member.declared.clone()),
                     settings: member.settings,
-                    barrier,
+                    restriction,
                     controls_access: member.controls_access()
                         || member.is_module() && member.is_opaque,
                 });
@@ -210,7 +213,7 @@ impl Checks {
             owner: Some(Kind::Route),
             declared: None,
             settings: ConfigSummary::default(),
-            barrier: Barrier::Module,
+            restriction: Restriction::Module,
             controls_access: is_modifier,
         });
     }
@@ -222,9 +225,9 @@ impl Checks {
     /// Returns whether the checks require a credential. An allowlisted IP address does not count as
     /// one.
     pub(crate) fn require_credential(&self, consumers: &Consumers) -> bool {
-        let is_auth = |check: &Check| match &check.barrier {
-            Barrier::Authentication | Barrier::UncertainAuth => true,
-            Barrier::AnonymousGroups(anonymous_consumer) => {
+        let is_auth = |check: &Check| match &check.restriction {
+            Restriction::Authentication | Restriction::UncertainAuth => true,
+            Restriction::AnonymousGroups(anonymous_consumer) => {
                 check.rejects_consumer(anonymous_consumer, Some(consumers))
             }
             _ => false,
@@ -240,7 +243,7 @@ impl Checks {
     /// Whether a module or a plugin without declarations sees the requests.
     pub(crate) fn has_code(&self) -> bool {
         self.iter()
-            .any(|check| matches!(check.barrier, Barrier::Code | Barrier::Module))
+            .any(|check| matches!(check.restriction, Restriction::Code | Restriction::Module))
     }
 
     /// Returns whether a request that passes these checks may satisfy `require_auth`.
@@ -249,18 +252,18 @@ impl Checks {
             let declared = check.declared.as_ref();
             declared.is_some_and(|declared| declared.role.login.is_some())
                 || matches!(
-                    check.barrier,
-                    Barrier::UncertainAuth | Barrier::IpAllowlist)
+                    check.restriction,
+                    Restriction::UncertainAuth | Restriction::IpAllowlist)
                 // A native plugin may verify requests without declaring it. A module cannot.
-                || matches!(check.barrier, Barrier::Code) && !check.is_module()
+                || matches!(check.restriction, Restriction::Code) && !check.is_module()
         })
     }
 
     /// Returns the anonymous consumers whose groups or routes determine unauthenticated access.
     pub(crate) fn anonymous_consumers(&self) -> impl Iterator<Item = &str> {
-        self.iter().filter_map(|check| match &check.barrier {
-            Barrier::AnonymousGroups(anonymous_consumer)
-            | Barrier::AnonymousRoutes(anonymous_consumer) => Some(anonymous_consumer.as_str()),
+        self.iter().filter_map(|check| match &check.restriction {
+            Restriction::AnonymousGroups(anonymous_consumer)
+            | Restriction::AnonymousRoutes(anonymous_consumer) => Some(anonymous_consumer.as_str()),
             _ => None,
         })
     }
@@ -297,44 +300,48 @@ impl UnauthenticatedClient {
         &mut self,
         member: &ChainMember<'_>,
         earlier: &[ChainMember<'_>],
-    ) -> Option<Barrier> {
+    ) -> Option<Restriction> {
         let role = member.role;
         if role.always_refuses {
-            return Some(Barrier::RejectsAll);
+            return Some(Restriction::RejectsAll);
         }
-        let mut barrier = None;
+        let mut restriction = None;
         if member.auth.is_some() {
-            barrier = Some(self.simulate_auth(member, earlier));
+            restriction = Some(self.simulate_auth(member, earlier));
         }
-        let passes = |barrier: &Option<Barrier>| matches!(barrier, None | Some(Barrier::None));
+        let passes = |restriction: &Option<Restriction>| {
+            matches!(restriction, None | Some(Restriction::None))
+        };
         if let Some(rule) = &role.address_rule
-            && passes(&barrier)
+            && passes(&restriction)
         {
-            barrier = Some(if rule.is_effective_allowlist {
-                Barrier::IpAllowlist
+            restriction = Some(if rule.is_effective_allowlist {
+                Restriction::IpAllowlist
             } else {
-                Barrier::None
+                Restriction::None
             });
         }
-        if role.group_rule.is_some() && passes(&barrier) {
-            barrier = Some(self.group_barrier());
+        if role.group_rule.is_some() && passes(&restriction) {
+            restriction = Some(self.group_restriction());
         }
-        if barrier.is_none() && (member.may_reject || member.controls_access()) {
+        if restriction.is_none() && (member.may_reject || member.controls_access()) {
             // A module sets the consumer only through `authenticate`.
             self.may_have_consumer |= !member.is_module();
-            barrier = Some(Barrier::Code);
+            restriction = Some(Restriction::Code);
         }
-        barrier
+        restriction
     }
 
+    /// Simulates an authentication plugin. The client sends no credential, but one of the `earlier` plugins may add a configured (constant) credential to the request.
     fn simulate_auth(
         &mut self,
         authenticator: &ChainMember<'_>,
         earlier: &[ChainMember<'_>],
-    ) -> Barrier {
+    ) -> Restriction {
         self.may_have_consumer = true;
         let constants = constants_for(earlier, authenticator);
         let may_receive_moved = may_receive_moved_constant(authenticator, earlier);
+        // An earlier plugin adds a valid credential, so every client passes as that credential's consumer.
         if let Some(constant) = constants.iter().find(|constant| constant.is_accepted()) {
             if !self.has_supplied_credential {
                 self.anonymous_consumer = constant.consumer().map(str::to_owned);
@@ -342,7 +349,7 @@ impl UnauthenticatedClient {
             self.has_supplied_credential = true;
             let is_only_credential =
                 authenticator.requires_credential() && constants.len() == 1 && !may_receive_moved;
-            return routes_barrier(
+            return allowed_routes_restriction(
                 authenticator,
                 constant.consumer().filter(|_| is_only_credential),
             );
@@ -355,48 +362,51 @@ impl UnauthenticatedClient {
                 || may_receive_moved
                 || may_admit_anonymous
             {
-                return Barrier::UncertainAuth;
+                return Restriction::UncertainAuth;
             }
             self.is_rejected = true;
-            return Barrier::Authentication;
+            return Restriction::Authentication;
         }
+        // From here on, authentication is optional, so the only question is which consumer the client gets.
         if self.has_supplied_credential {
-            return Barrier::None;
+            return Restriction::None;
         }
         if may_receive_moved {
             // The consumer of that credential would replace the anonymous one.
             self.anonymous_consumer = None;
             self.has_supplied_credential = true;
-            return Barrier::None;
+            return Restriction::None;
         }
         let anonymous = authenticator.plugged.consumer.as_deref();
         if self.anonymous_consumer.is_none() {
             self.anonymous_consumer = anonymous.map(str::to_owned);
         }
-        routes_barrier(authenticator, anonymous)
+        allowed_routes_restriction(authenticator, anonymous)
     }
 
-    fn group_barrier(&self) -> Barrier {
+    /// Returns the restriction for a plugin that authorizes by consumer group, such as `acl`.
+    fn group_restriction(&self) -> Restriction {
         match &self.anonymous_consumer {
-            _ if self.is_rejected => Barrier::None,
-            Some(anonymous_consumer) => Barrier::AnonymousGroups(anonymous_consumer.clone()),
-            None if self.may_have_consumer => Barrier::Code,
-            None => Barrier::MissingConsumer,
+            _ if self.is_rejected => Restriction::None,
+            Some(anonymous_consumer) => Restriction::AnonymousGroups(anonymous_consumer.clone()),
+            None if self.may_have_consumer => Restriction::Code,
+            None => Restriction::MissingConsumer,
         }
     }
 }
 
-/// Returns the barrier for an authentication plugin that assigns an anonymous consumer. An
-/// application's plugin may ignore the consumer's `routes`.
-fn routes_barrier(authenticator: &ChainMember<'_>, consumer: Option<&str>) -> Barrier {
+/// Returns the restriction for an authentication plugin that assigns `consumer` to unauthenticated clients. Only built-in plugins are known to enforce the consumer's `routes` allowlist, so other plugins count as unrestricted.
+fn allowed_routes_restriction(
+    authenticator: &ChainMember<'_>,
+    consumer: Option<&str>,
+) -> Restriction {
     match consumer {
-        Some(name) if authenticator.is_built_in => Barrier::AnonymousRoutes(name.to_owned()),
-        _ => Barrier::None,
+        Some(name) if authenticator.is_built_in => Restriction::AnonymousRoutes(name.to_owned()),
+        _ => Restriction::None,
     }
 }
 
-/// Returns whether a plugin may move another plugin's constant to where credentials are read, as
-/// `rename` does.
+/// Returns whether one earlier plugin sets a constant value and a second one may move it to a credential location of `authenticator`, for example by renaming a header.
 fn may_receive_moved_constant(
     authenticator: &ChainMember<'_>,
     earlier: &[ChainMember<'_>],

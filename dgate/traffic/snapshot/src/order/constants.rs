@@ -1,8 +1,6 @@
-//! Constant values that a plugin writes where an authentication plugin reads its credential.
+//! Finds constant credentials: fixed values that a plugin writes to a header or query parameter from which a later authentication plugin reads its credential. An example is `request-transform` setting `Authorization`.
 //!
-//! Such a value is either meant for the upstream (a provider's API key) or for the authentication
-//! plugin (a consumer's key). Telling them apart requires a consumer lookup, which is the only
-//! reason why the plugin order depends on consumers.
+//! Such a value is meant either for the upstream (a provider's API key) or for the authentication plugin (a consumer's key). To tell them apart, an authentication plugin declares a `Recognizer`, a callback that reports whether the plugin would accept, reject or ignore a value. The callback looks the value up among the consumers, which is the only reason why the plugin order depends on consumers.
 
 use super::member::ChainMember;
 use dgate_core::consumer::Consumers;
@@ -10,9 +8,11 @@ use dgate_core::plugin::{Fact, Recognition, Recognizer};
 
 /// A constant credential value, and whether one authentication plugin accepts it.
 pub(super) struct ConstantCredential {
+    /// The header or query parameter that contains the value.
     location: Fact,
     value: String,
     recognizer: Recognizer,
+    /// The result of `recognizer` when the route was compiled.
     pub(super) recognition: Recognition,
 }
 

@@ -1,5 +1,6 @@
-//! Classifies how a plugin affects the credential that a later authentication plugin reads.
-//! `repair` uses the result to decide whether to reorder the two.
+//! Classifies how a plugin affects the credential that a later authentication plugin reads. `repair.rs` uses the result to decide whether to reorder the two.
+//!
+//! A *location* is a header, cookie or query parameter in which the authentication plugin looks for a credential. Other plugins declare an `Effect` on each location that they write: `SetsConstant` always writes a fixed value, `SetsDefault` writes one only if the location is empty, and `Overwrites` discards the client's value. `Recognition` describes how the authentication plugin would treat a fixed value.
 
 use super::constants::{ConstantCredential, constants_for};
 use super::member::ChainMember;
@@ -36,14 +37,14 @@ impl CredentialEffect {
     }
 }
 
-/// Returns the effect of `member` on the credential of `later`, if `later` is an authentication
+/// Returns the effect of `member` on the credential of `authenticator`, if `authenticator` is an authentication
 /// plugin. `earlier` contains the plugins that run before both.
 pub(super) fn credential_effect(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
-    later: &ChainMember<'_>,
+    authenticator: &ChainMember<'_>,
 ) -> Option<CredentialEffect> {
-    let auth = later.auth?;
+    let auth = authenticator.auth?;
     let locations = &auth.credentials;
     let has_effect = |location: &Fact, effect| {
         // A credential that an earlier authentication plugin has hidden is saved outside the
@@ -58,7 +59,7 @@ pub(super) fn credential_effect(
             .iter()
             .any(|location| has_effect(location, effect))
     };
-    let constants = constants_for(&[*member], later);
+    let constants = constants_for(&[*member], authenticator);
     let has_constant = |recognition| {
         constants
             .iter()
@@ -72,7 +73,7 @@ pub(super) fn credential_effect(
         if is_accepted {
             return Some(CredentialEffect::Impersonates);
         }
-        if is_ignored && !later.requires_credential() {
+        if is_ignored && !authenticator.requires_credential() {
             return Some(CredentialEffect::RemovesFromPrimary);
         }
         return Some(CredentialEffect::Replaces);
@@ -82,7 +83,7 @@ pub(super) fn credential_effect(
     }
     if has_effect_anywhere(Effect::Overwrites) {
         let is_removed = |location: &Fact| has_effect(location, Effect::Overwrites);
-        if later.requires_credential() && locations.iter().all(is_removed) {
+        if authenticator.requires_credential() && locations.iter().all(is_removed) {
             return Some(CredentialEffect::Removes);
         }
         if primary_locations(locations).all(is_removed) {
@@ -90,12 +91,13 @@ pub(super) fn credential_effect(
         }
         return Some(CredentialEffect::RemovesFromSecondary);
     }
-    let is_always_consumed = later.requires_credential() && locations.len() == 1;
+    // The remaining case is a default value. If the authentication plugin strips credentials, the default is lost when it is rejected or occupies the only location of a required credential.
+    let is_always_consumed = authenticator.requires_credential() && locations.len() == 1;
     let is_lost = auth.hides_credentials && (is_rejected || is_always_consumed);
     if !is_lost || !has_effect_anywhere(Effect::SetsDefault) {
         return None;
     }
-    if is_rejected && later.requires_credential() {
+    if is_rejected && authenticator.requires_credential() {
         return Some(CredentialEffect::RejectedDefault);
     }
     Some(CredentialEffect::IneffectiveDefault)

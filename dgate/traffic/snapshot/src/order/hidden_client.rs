@@ -1,5 +1,6 @@
-//! Layers that support a service's `hide_client` setting. They wrap individual plugins and record
-//! which headers came from the client and which were set deliberately for the upstream.
+//! Supports a service's `hide_client` setting, which withholds the client's credentials and identifying headers from the upstream.
+//!
+//! Headers that a plugin sets for the upstream, such as a provider's API key, must still be forwarded. The layers in this module therefore record the source of each header in `ClientHeaders`. A `LoginWatch` is a pair of layers that run directly before and after one plugin.
 
 use super::ChainMember;
 use crate::on_request::on_request;
@@ -9,11 +10,11 @@ use http::HeaderName;
 
 /// Returns layers that record the client's credential headers, if `member` is an authentication
 /// plugin that leaves them in the request.
-pub(crate) fn note_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
+pub(crate) fn track_client_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
     let auth = member.auth.filter(|auth| !auth.hides_credentials)?;
-    let names: Vec<_> = auth.credentials.iter().filter_map(header_name).collect();
+    let header_names: Vec<_> = auth.credentials.iter().filter_map(header_name).collect();
     let before = on_request(move |ctx, req| {
-        for name in &names {
+        for name in &header_names {
             ClientHeaders::note_credentials(ctx, req.headers(), name);
         }
     });
@@ -24,12 +25,15 @@ pub(crate) fn note_credentials(member: &ChainMember<'_>) -> Option<LoginWatch> {
 /// Returns layers that mark the headers set by `member` as intended for `service`. The client's
 /// values are removed before the plugin runs. A transform's `add` leaves an existing header
 /// unchanged, so the client's value would otherwise be marked and forwarded.
-pub(crate) fn note_intended(member: &ChainMember<'_>, service: &str) -> Option<LoginWatch> {
+pub(crate) fn track_upstream_headers(
+    member: &ChainMember<'_>,
+    service: &str,
+) -> Option<LoginWatch> {
     let outputs = member.role.outputs.iter();
-    let names: Vec<_> = outputs
+    let header_names: Vec<_> = outputs
         .filter_map(|output| header_name(&output.fact))
         .collect();
-    if names.is_empty() || member.auth.is_some() {
+    if header_names.is_empty() || member.auth.is_some() {
         return None;
     }
     let is_read = |name: &HeaderName| {
@@ -37,19 +41,19 @@ pub(crate) fn note_intended(member: &ChainMember<'_>, service: &str) -> Option<L
             .inputs()
             .any(|input| input.fact.includes(&Fact::header(name)))
     };
-    let mut unread = names.clone();
-    unread.retain(|name| !is_read(name));
+    let mut write_only_headers = header_names.clone();
+    write_only_headers.retain(|name| !is_read(name));
     let before = on_request({
         let service = service.to_owned();
         move |ctx, req| {
             ClientHeaders::remove(ctx, &service, req.headers_mut(), |name| {
-                unread.contains(name)
+                write_only_headers.contains(name)
             })
         }
     });
     let service = service.to_owned();
     let after = on_request(move |ctx, req| {
-        for name in &names {
+        for name in &header_names {
             ClientHeaders::note_intended(ctx, &service, req.headers(), name);
         }
     });

@@ -1,6 +1,6 @@
-//! A member of a route's plugin chain, with the queries on its declarations that ordering and the
-//! access audit need. A `Fact` is something that plugins read or write, such as a header or the
-//! consumer.
+//! Describes one plugin in a route's plugin chain, for plugin ordering and the access audit.
+//!
+//! At setup, a plugin declares a `Role`, which lists its inputs, its outputs and how it authenticates (`Login`). Inputs and outputs refer to a `Fact`: a part of the request or its context, such as a header or the authenticated consumer. `ChainMember` combines these declarations with the plugin's registry entry, and provides queries on them.
 
 use dgate_core::Registry;
 use dgate_core::consumer::Consumers;
@@ -89,15 +89,19 @@ impl ConfigSummary {
 /// A plugin instance on a route, with the properties that determine its position.
 #[derive(Clone, Copy)]
 pub(crate) struct ChainMember<'a> {
+    /// The plugin's hooks and layer.
     pub(crate) plugged: &'a Plugged,
     pub(crate) listing: ListPosition,
+    /// Everything that the plugin declared at setup.
     pub(crate) declared: &'a Arc<Declarations>,
+    /// Shorthand for `declared.role`.
     pub(crate) role: &'a Role,
     pub(crate) settings: ConfigSummary,
     /// The consumers in the route's namespace.
     pub(super) consumers: &'a Consumers,
     /// How the plugin authenticates requests, if it does.
     pub(super) auth: Option<&'a Login>,
+    /// Whether the plugin identifies the request's consumer.
     pub(super) sets_consumer: bool,
     pub(super) is_built_in: bool,
     /// Whether this is a custom plugin without declarations, which may change a request in any way.
@@ -128,6 +132,7 @@ impl<'a> ChainMember<'a> {
         let reads_consumer = role.inputs.iter().any(|input| {
             input.fact == Fact::Consumer && input.dependence != Dependence::ReadsLater
         });
+        // A plugin that needs the consumer index without reading the current consumer is assumed to authenticate.
         let searches_consumers = entry.is_some_and(|entry| entry.consumers());
         let sets_consumer = provides_consumer || searches_consumers && !reads_consumer;
         let hooks = settings
@@ -204,6 +209,7 @@ impl<'a> ChainMember<'a> {
             .filter(|output| output.affects(fact))
         {
             result = match (result, output.effect) {
+                // A default always applies after the value was removed, and never applies after a value was set.
                 (Some(Effect::Overwrites), Effect::SetsDefault) => Some(Effect::SetsConstant),
                 (Some(earlier), Effect::SetsDefault) => Some(earlier),
                 (_, effect) => Some(effect),
@@ -220,6 +226,7 @@ impl<'a> ChainMember<'a> {
                 .is_some_and(|effect| effect != Effect::Overwrites)
     }
 
+    /// Returns whether the plugin reads a credential from `fact`.
     pub(super) fn has_credential(&self, fact: &Fact) -> bool {
         let mut credentials = self.auth.iter().flat_map(|auth| &auth.credentials);
         credentials.any(|credential| credential.overlaps(fact))

@@ -1,6 +1,10 @@
-//! Determines the execution order of a route's plugins and modules. The compiler stores the result
-//! in the route, where the layer stack, rollouts, request explanations and the Admin API's sandbox
-//! read it.
+//! Determines the execution order of a route's plugins and modules. The compiler builds a `PluginOrder` in three steps:
+//!
+//! 1. `new` concatenates the global, namespace, service and route plugins. *Exclusive* plugins such as `cors` move to the front, and only their most specific instance is kept.
+//! 2. `repair` moves plugins that cannot work in their listed position, such as `acl` before `key-auth`.
+//! 3. `wrap_plugins` surrounds individual plugins with a *wrapper* (`LoginWatch`), a pair of layers that run directly before and after the plugin.
+//!
+//! The route stores the result for its layer stack, rollouts, request explanations and the Admin API's sandbox.
 
 mod checks;
 mod constants;
@@ -13,7 +17,7 @@ mod repair;
 mod supplied_credentials;
 
 pub(crate) use checks::{AccessLevel, Check, Checks};
-pub(crate) use hidden_client::{note_credentials, note_intended};
+pub(crate) use hidden_client::{track_client_credentials, track_upstream_headers};
 pub(crate) use late_headers::watch_limited_headers;
 pub(crate) use member::{ChainMember, ConfigSummary, ListPosition};
 pub(crate) use plugin_problems::{PluginProblem, find_plugin_problems};
@@ -40,7 +44,7 @@ pub struct PluginOrder {
     /// The positions of the `module/NAME` entries among the plugins.
     module_positions: Box<[usize]>,
     checks: Checks,
-    /// Constants set by plugins that are listed before the authentication plugin that reads them.
+    /// The fixed credentials that plugins set before an authentication plugin. They are rechecked when consumers change.
     constants: Box<[ConstantCredential]>,
     moves: Box<[Move]>,
     /// Extra layers placed directly around plugins, with each plugin's position.
@@ -51,6 +55,7 @@ pub struct PluginOrder {
 struct Move {
     listing: ListPosition,
     explanation: String,
+    /// Lets the moved plugin observe the authentication that now precedes it, so that a rate limit still counts failed attempts.
     wrapper: Option<LoginWatch>,
     /// The positions of the authentication plugins that this plugin was moved past.
     passed_auth_positions: Vec<usize>,
@@ -91,7 +96,7 @@ impl Layer<Pipeline> for PluginLayer<'_> {
 /// The instance of an exclusive plugin that applies.
 struct Exclusive<'a> {
     name: &'a str,
-    /// The index of its list.
+    /// The index of the plugin list that contains this instance. Higher is more specific.
     specificity: usize,
     plugged: Plugged,
 }
@@ -153,6 +158,7 @@ impl PluginOrder {
         let mut members = listed.clone();
         let mut moves = Vec::new();
         for (listing, explanation) in repair::repair(&mut members) {
+            // Find the authentication plugins that were listed after the moved plugin but now run before it.
             let mut from_moved = listed.iter().skip_while(|member| member.listing != listing);
             let wrapper = from_moved
                 .next()

@@ -1,5 +1,6 @@
-//! Finds the plugin configuration problems that remain on a route after
-//! [reordering](super::repair). The compiler reports them as warnings.
+//! Finds the plugin configuration problems that remain on a route after [reordering](super::repair), such as an `acl` without any authentication. The compiler reports them as warnings.
+//!
+//! The checks compare the inputs and outputs that each plugin (`ChainMember`) declares. A `Fact` is one such value, for example a header or the authenticated consumer. The *responder* is the first plugin that responds to every request, so the plugins after it never run.
 
 use super::member::{ChainMember, ListPosition};
 use super::repair::misplacement;
@@ -82,23 +83,23 @@ pub(crate) fn find_plugin_problems(
         problems.extend(
             member
                 .inputs()
-                .find_map(|input| hidden_input(earlier, member, input)),
+                .find_map(|input| check_stripped_credential(earlier, member, input)),
         );
         problems.extend(
-            module_before_authentication(active_plugins, member)
-                .or_else(|| consumer_read_too_early(active_plugins, position)),
+            check_module_before_auth(active_plugins, member)
+                .or_else(|| check_early_consumer_read(active_plugins, position)),
         );
-        problems.extend(forgeable_placeholder(active_plugins, member));
+        problems.extend(check_forgeable_placeholder(active_plugins, member));
         let mut inputs = member
             .role
             .inputs
             .iter()
             .filter(|input| !may_be_provided(input));
         problems
-            .extend(inputs.find_map(|input| input_without_provider(active_plugins, member, input)));
+            .extend(inputs.find_map(|input| check_missing_input(active_plugins, member, input)));
         let mut inputs = member.role.inputs.iter();
         problems
-            .extend(inputs.find_map(|input| usage_without_provider(active_plugins, member, input)));
+            .extend(inputs.find_map(|input| check_unmeasured_usage(active_plugins, member, input)));
         if let Some((pointer, detail)) = &member.role.warning_if_authenticated
             && active_plugins.iter().any(ChainMember::requires_credential)
         {
@@ -109,18 +110,18 @@ pub(crate) fn find_plugin_problems(
         }
     }
     if let Some(responder) = active_plugins.last() {
-        problems.extend(skipped_access_check(responder, skipped));
+        problems.extend(check_skipped_access_control(responder, skipped));
         problems.extend(
             skipped
                 .iter()
-                .filter_map(|member| skipped_transform(responder, member)),
+                .filter_map(|member| check_skipped_transform(responder, member)),
         );
     }
     problems
 }
 
 /// Returns the top-level configuration field that requires `input`, as the subject of a warning.
-fn subject(input: &Input) -> String {
+fn format_field_name(input: &Input) -> String {
     match input.pointer.split('/').nth(1) {
         Some(field) => format!("`{field}`"),
         None => "it".to_owned(),
@@ -129,7 +130,7 @@ fn subject(input: &Input) -> String {
 
 /// Detects a placeholder for a header that an authentication plugin sets. The placeholder expands
 /// to the client's value, so it looks more trustworthy than it is.
-fn forgeable_placeholder(
+fn check_forgeable_placeholder(
     active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
@@ -151,7 +152,7 @@ fn forgeable_placeholder(
 
 /// Detects a service's module that sees unauthenticated requests. Native plugins are reordered in
 /// this case, but modules never are.
-fn module_before_authentication(
+fn check_module_before_auth(
     active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
 ) -> Option<PluginProblem> {
@@ -173,7 +174,7 @@ fn module_before_authentication(
 }
 
 /// Detects a module that reads the consumer before any plugin has identified one.
-fn consumer_read_too_early(
+fn check_early_consumer_read(
     active_plugins: &[ChainMember<'_>],
     position: usize,
 ) -> Option<PluginProblem> {
@@ -192,7 +193,7 @@ fn consumer_read_too_early(
 }
 
 /// Detects a plugin that reads a credential after an authentication plugin has stripped it.
-fn hidden_input(
+fn check_stripped_credential(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
     input: &Input,
@@ -214,14 +215,14 @@ fn hidden_input(
     };
     let detail = format!(
         "{} never finds the credential, because `{}` has removed it: set `{setting}: false` there",
-        subject(input),
+        format_field_name(input),
         last.name()
     );
     Some(PluginProblem::new(member, &input.pointer, &detail))
 }
 
 /// Detects a required input, or a use of the consumer, that no plugin provides.
-fn input_without_provider(
+fn check_missing_input(
     active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
     input: &Input,
@@ -237,7 +238,7 @@ fn input_without_provider(
     } else {
         return None;
     };
-    let detail = format!("{} needs {missing}", subject(input));
+    let detail = format!("{} needs {missing}", format_field_name(input));
     Some(PluginProblem {
         is_acceptable_on_some_routes: !is_needed,
         ..PluginProblem::new(member, &input.pointer, &detail)
@@ -245,7 +246,7 @@ fn input_without_provider(
 }
 
 /// Detects a token or cost quota on a route where no plugin measures that usage.
-fn usage_without_provider(
+fn check_unmeasured_usage(
     active_plugins: &[ChainMember<'_>],
     member: &ChainMember<'_>,
     input: &Input,
@@ -267,7 +268,7 @@ fn usage_without_provider(
 }
 
 /// Detects an access check that never runs, because an earlier plugin always responds.
-fn skipped_access_check(
+fn check_skipped_access_control(
     responder: &ChainMember<'_>,
     skipped: &[ChainMember<'_>],
 ) -> Option<PluginProblem> {
@@ -288,7 +289,7 @@ fn skipped_access_check(
 }
 
 /// Detects a response transform that misses the responses from an earlier plugin in the same list.
-fn skipped_transform(
+fn check_skipped_transform(
     responder: &ChainMember<'_>,
     skipped: &ChainMember<'_>,
 ) -> Option<PluginProblem> {

@@ -5,6 +5,8 @@
 //! plugins never move, so a plugin listed after one always runs after it. No plugin moves past one
 //! that always responds, because it would never run.
 //!
+//! `repair` calls `misplacement` for each plugin to find a later plugin that must run first, either because it provides an input or because this plugin would break its authentication. `MovePlan` then determines which dependent plugins must move too, or that moving is unsafe.
+//!
 //! Explanations omit header and parameter names, because these come from settings that may be
 //! secret.
 
@@ -81,7 +83,7 @@ impl<'a> MovePlan<'a> {
         let mut staying = Vec::new();
         for other in others {
             let has_to_stay = |member: &ChainMember<'_>| {
-                may_prepare(earlier, member, other)
+                may_prepare_request_for(earlier, member, other)
                     || must_precede_auth(earlier, member, other, others)
             };
             if moving.iter().any(has_to_stay) {
@@ -101,7 +103,7 @@ impl<'a> MovePlan<'a> {
 }
 
 /// Returns whether `member` may prepare the request for a later plugin that cannot move with it.
-fn may_prepare(
+fn may_prepare_request_for(
     earlier: &[ChainMember<'_>],
     member: &ChainMember<'_>,
     later: &ChainMember<'_>,
@@ -136,6 +138,7 @@ fn must_precede_auth(
         Some(CredentialEffect::RemovesFromPrimary | CredentialEffect::RemovesFromSecondary) => true,
         _ => erases_identity(member, authenticator),
     };
+    // If the listed order already makes authentication impossible, there is no working behaviour to preserve.
     position_matters
         && !later.iter().any(|other| {
             credential_effect(earlier, member, other).is_some_and(CredentialEffect::is_fatal)
@@ -180,16 +183,16 @@ fn reachable_end(members: &[ChainMember<'_>], position: usize) -> usize {
 pub(super) fn misplacement(members: &[ChainMember<'_>], position: usize) -> Option<Misplacement> {
     let members = &members[..reachable_end(members, position)];
     let inputs = members[position].inputs();
-    let missing = inputs.filter_map(|input| missing_input(members, position, input));
+    let missing = inputs.filter_map(|input| find_later_provider(members, position, input));
     let later = position + 1..members.len();
-    let broken = later.filter_map(|at| auth_conflict(members, position, at));
+    let broken = later.filter_map(|at| find_auth_conflict(members, position, at));
     missing
         .chain(broken)
-        .max_by_key(|found| (found.may_be_intentional, found.after))
+        .max_by_key(|conflict| (conflict.may_be_intentional, conflict.after))
 }
 
 /// Finds the later plugin that provides an input.
-fn missing_input(
+fn find_later_provider(
     members: &[ChainMember<'_>],
     position: usize,
     input: &Input,
@@ -236,7 +239,7 @@ fn missing_input(
 }
 
 /// Checks whether the plugin at `position` interferes with the authentication plugin at `after`.
-fn auth_conflict(
+fn find_auth_conflict(
     members: &[ChainMember<'_>],
     position: usize,
     after: usize,
@@ -248,7 +251,7 @@ fn auth_conflict(
     }
     let name = members[after].name();
     let is_same_list = member.listing.owner == members[after].listing.owner;
-    let found = |reason: String, may_be_intentional| {
+    let conflict = |reason: String, may_be_intentional| {
         Some(Misplacement {
             after,
             reason,
@@ -256,11 +259,12 @@ fn auth_conflict(
         })
     };
     if breaks_signature(member, auth, is_same_list) {
-        return found(
+        return conflict(
             format!("it changes what the signature of `{name}` covers"),
             false,
         );
     }
+    // There is no conflict if a plugin in between provides the credential.
     let is_available = |credential: &Fact| {
         members[position..after]
             .iter()
@@ -275,29 +279,28 @@ fn auth_conflict(
         return None;
     }
     match credential_effect(&members[..position], member, &members[after])? {
-        CredentialEffect::Replaces => found(
+        CredentialEffect::Replaces => conflict(
             format!("it replaces the credential that `{name}` checks"),
             is_same_list,
         ),
-        CredentialEffect::Removes | CredentialEffect::RemovesFromPrimary => found(
+        CredentialEffect::Removes | CredentialEffect::RemovesFromPrimary => conflict(
             format!("it removes the credential that `{name}` checks"),
             false,
         ),
-        // Someone who reads only the list with the authentication plugin would assume that the
-        // route is protected.
+        // Warn if the credential is set in a different plugin list, because someone who reads only the list with the authentication plugin would assume that the route is protected.
         CredentialEffect::SuppliesDefault | CredentialEffect::Impersonates if !is_same_list => {
-            found(
+            conflict(
                 format!(
                     "it sets a credential that lets every client pass `{name}` (if this is intended, use `anonymous` instead)"
                 ),
                 true,
             )
         }
-        CredentialEffect::RejectedDefault if is_for_upstream => found(
+        CredentialEffect::RejectedDefault if is_for_upstream => conflict(
             format!("it adds the upstream's key where `{name}` looks for a credential"),
             false,
         ),
-        CredentialEffect::IneffectiveDefault if is_for_upstream => found(
+        CredentialEffect::IneffectiveDefault if is_for_upstream => conflict(
             format!(
                 "it adds a value where `{name}` looks for a credential, and the upstream never gets it"
             ),
@@ -307,6 +310,7 @@ fn auth_conflict(
     }
 }
 
+/// Returns whether `member` modifies a part of the request that the client's signature covers.
 fn breaks_signature(member: &ChainMember<'_>, auth: &Login, is_same_list: bool) -> bool {
     member.role.outputs.iter().any(|output| {
         // The plugin may undo a downstream proxy's change, such as a rewritten `Host` or an added

@@ -1,8 +1,6 @@
-//! Keeps a credential that a transform or a module supplies from satisfying `require_auth`.
+//! Prevents a credential injected by a transform or module from satisfying a service's `require_auth` setting.
 //!
-//! A credential is the client's own if the client sent the same value in any header, cookie or
-//! parameter. A transform may therefore move a token from a cookie to `Authorization`, but a
-//! default key for all clients does not count.
+//! `require_auth` admits only requests that were marked as verified. Without this check, a transform that adds a default key would make every request pass. Authentication plugins are therefore wrapped in two layers (`LoginWatch`) that suspend the marking if the credential is *supplied*, meaning that the client did not send that value in any header, cookie or parameter. A transform may still move a token from a cookie to `Authorization`.
 //!
 //! `forward-auth`, and modules that do not export `credentials`, may read a credential from any
 //! header or query parameter. For those plugins, every header and parameter is checked.
@@ -22,7 +20,7 @@ use std::sync::Arc;
 
 /// Headers that describe the message or its path through proxies. They are credentials only if a
 /// plugin declares them.
-const NEUTRAL_HEADERS: [&str; 22] = [
+const NON_CREDENTIAL_HEADERS: [&str; 22] = [
     "accept",
     "accept-encoding",
     "accept-language",
@@ -94,14 +92,15 @@ fn credential_locations(member: &ChainMember<'_>) -> Vec<Fact> {
     locations
 }
 
+/// Returns whether the plugin authenticates without declaring every location from which it reads credentials.
 fn has_unknown_credential(member: &ChainMember<'_>) -> bool {
     member
         .auth
         .is_some_and(|auth| auth.is_delegated || member.role.login.is_none())
 }
 
-fn is_neutral(header: &str) -> bool {
-    NEUTRAL_HEADERS
+fn is_non_credential_header(header: &str) -> bool {
+    NON_CREDENTIAL_HEADERS
         .iter()
         .any(|name| header.eq_ignore_ascii_case(name))
 }
@@ -157,7 +156,9 @@ pub(crate) fn find_supplied_values(members: &[ChainMember<'_>]) -> Vec<PluginPro
 fn sets_generated_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
     writer.role.outputs.iter().any(|output| {
         let computes = match &output.fact {
-            Fact::Header(name) if !is_neutral(name) => Behavior::ComputesHeader(name.clone()),
+            Fact::Header(name) if !is_non_credential_header(name) => {
+                Behavior::ComputesHeader(name.clone())
+            }
             Fact::Query(name) => Behavior::ComputesQuery(name.clone()),
             _ => return false,
         };
@@ -168,6 +169,7 @@ fn sets_generated_value(writer: &ChainMember<'_>, locations: &[Fact]) -> bool {
     })
 }
 
+/// Returns whether `writer` may put a value at `location` that the authentication plugin `reader` treats as a credential.
 fn may_supply(writer: &ChainMember<'_>, location: &Fact, reader: &ChainMember<'_>) -> bool {
     let is_ignored = |fact: &Fact, value: &str| {
         let recognizer = reader.role.recognizer.as_ref();
@@ -312,18 +314,20 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
     };
     let names: Vec<HeaderName> = if pattern.ends_with('*') {
         let all = req.headers().keys();
-        all.filter(|name| location.includes(&Fact::header(name)) && !is_neutral(name.as_str()))
-            // An earlier plugin has set these for the anonymous consumer.
-            .filter(|name| ctx.identity().is_none() || !claims_identity(name))
-            .cloned()
-            .collect()
+        all.filter(|name| {
+            location.includes(&Fact::header(name)) && !is_non_credential_header(name.as_str())
+        })
+        // An earlier plugin has set these for the anonymous consumer.
+        .filter(|name| ctx.identity().is_none() || !claims_identity(name))
+        .cloned()
+        .collect()
     } else {
         pattern.parse::<HeaderName>().into_iter().collect()
     };
     let mut values = Vec::new();
     for name in &names {
         for value in shown(ctx, req.headers(), name) {
-            let parts = secret_parts(name, &value).into_iter();
+            let parts = extract_credential_values(name, &value).into_iter();
             values.extend(parts.map(|part| FieldValue {
                 field: name.to_string(),
                 value: String::from_utf8_lossy(part).into_owned(),
@@ -335,7 +339,7 @@ fn values_at(location: &Fact, ctx: &Exchange, req: &Request) -> Vec<FieldValue> 
 
 /// Strips the parts that a transform adds when it moves a credential into a header: the
 /// authentication scheme or cookie names.
-fn secret_parts<'a>(name: &HeaderName, value: &'a HeaderValue) -> Vec<&'a [u8]> {
+fn extract_credential_values<'a>(name: &HeaderName, value: &'a HeaderValue) -> Vec<&'a [u8]> {
     if name == header::COOKIE {
         return cookie::in_line(value)
             .map(|cookie| cookie.value.unwrap_or(cookie.raw))

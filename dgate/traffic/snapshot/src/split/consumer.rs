@@ -1,5 +1,4 @@
-//! Implements `sticky: consumer` for rollouts. The version depends on the authenticated consumer,
-//! so the stack forks after authentication:
+//! Implements `sticky: consumer`, which keeps each authenticated consumer on one version during a rollout: the live configuration or the new one (the *candidate*). The consumer is unknown when the request is routed, so the route's layer stack forks after authentication:
 //!
 //! ```text
 //! plugins of the live route, up to its last authentication ─┬─ the rest of the live route
@@ -31,14 +30,16 @@ struct PendingAssignment {
     params: Params,
 }
 
+/// The service that assigns an authenticated request to a version and calls that version's branch.
 struct Fork {
     live: Branch,
     candidate: Branch,
 }
 
+/// One version's route, and the part of its stack that follows the shared plugins.
 struct Branch {
     route: Arc<CompiledRoute>,
-    rest: Pipeline,
+    remaining_stack: Pipeline,
 }
 
 impl Split {
@@ -77,13 +78,13 @@ impl Split {
         {
             return None;
         }
-        // The outer layers of the live version would also change the responses of the candidate.
+        // Outer layers wrap the whole forked stack. Do not fork if the live route has one that the candidate lacks, because it would also modify the candidate's responses.
         if !live.outer.without(&candidate.outer).is_empty() {
             return None;
         }
         let key = (route_id(Some(&live)), route_id(Some(&candidate)), max_body);
-        let forked = self.forks.load().get(&key).cloned().unwrap_or_else(|| {
-            let route = Arc::new(forked(&live, &candidate, max_body));
+        let forked_route = self.forks.load().get(&key).cloned().unwrap_or_else(|| {
+            let route = Arc::new(build_forked_route(&live, &candidate, max_body));
             self.forks.rcu(|known| {
                 let mut all = BTreeMap::clone(known);
                 all.insert(key, route.clone());
@@ -93,11 +94,12 @@ impl Split {
         });
         let split = self.clone();
         ctx.locals().insert(PendingAssignment { split, params });
-        Some(Resolved::Route(forked, live_params))
+        Some(Resolved::Route(forked_route, live_params))
     }
 }
 
-fn forked(
+/// Builds a route that runs the shared plugins and then a `Fork`.
+fn build_forked_route(
     live: &Arc<CompiledRoute>,
     candidate: &Arc<CompiledRoute>,
     max_body: Option<u64>,
@@ -107,14 +109,14 @@ fn forked(
     let branch = |route: &Arc<CompiledRoute>| {
         let steps = route.order.steps();
         let limit = BodyLimitLayer::of_route(route.max_body);
-        let rest = stack::route(
+        let remaining_stack = stack::route(
             &steps[shared_count..],
             0,
             limit,
             route.inside_plugins.clone(),
         );
         Branch {
-            rest: route.outer.without(&live.outer).around(rest),
+            remaining_stack: route.outer.without(&live.outer).around(remaining_stack),
             route: route.clone(),
         }
     };
@@ -123,8 +125,8 @@ fn forked(
         candidate: branch(candidate),
     };
     // Until the version is known, the larger limit applies.
-    let bytes = |route: &CompiledRoute| route.max_body.or(max_body).unwrap_or(u64::MAX);
-    let larger_limit = bytes(live).max(bytes(candidate));
+    let body_limit = |route: &CompiledRoute| route.max_body.or(max_body).unwrap_or(u64::MAX);
+    let larger_limit = body_limit(live).max(body_limit(candidate));
     let limit = BodyLimitLayer::of_route(live.max_body).raised_to(larger_limit);
     // The live version's outer layers handle authentication errors, which occur before a version is
     // selected.
@@ -167,6 +169,6 @@ impl Answer for Fork {
             let candidate = Some(&self.candidate.route);
             split.observe(&ctx, &mut req, assignment, live, candidate);
         }
-        branch.rest.answer_in(ctx, req)
+        branch.remaining_stack.answer_in(ctx, req)
     }
 }

@@ -1,5 +1,6 @@
-//! Collects this node's request statistics during one round of a rollout. Each worker writes to its
-//! own shard, and readers drain the shards into a total.
+//! Collects this node's request statistics during one round of a rollout, for comparing the live version with the candidate. Each worker writes to its own shard, and readers drain the shards into a total.
+//!
+//! Besides completed requests, the statistics include the elapsed time of in-flight requests, so that a hanging candidate is detected. They also include recent cache misses on the live routes, as a latency baseline for a candidate whose cache starts empty.
 
 use super::stopwatch::Stopwatch;
 use dgate_core::exchange::CacheScope;
@@ -14,20 +15,21 @@ use std::time::{Duration, Instant};
 
 /// Sharded request statistics for both versions of a rollout.
 pub struct Counters {
-    shards: Box<[Padded]>,
+    shards: Box<[PaddedShard]>,
     /// The total drained from the shards. Workers never lock it.
-    sum: Mutex<RolloutStats>,
+    completed_stats: Mutex<RolloutStats>,
     created: Instant,
 }
 
 /// Aligns a shard to its own cache lines, to prevent false sharing between workers.
 #[derive(Default)]
 #[repr(align(128))]
-struct Padded(Mutex<Shard>);
+struct PaddedShard(Mutex<Shard>);
 
 #[derive(Default)]
 struct Shard {
     stats: RolloutStats,
+    /// The in-flight requests.
     waiting: Slab<Arc<CountedRequest>>,
     /// The live routes' caches. These are not drained.
     live_caches: BTreeMap<RouteKey, Weak<CacheScope>>,
@@ -64,7 +66,7 @@ impl CountedRequest {
     /// Returns an event with the request's latency so far. A cache miss is included only once it is
     /// slower than all sampled live misses, because it is not yet known whether the response is
     /// cacheable.
-    fn waiting_event(&self, live_misses: Option<&MissSample>) -> Option<Event<'_>> {
+    fn in_flight_event(&self, live_misses: Option<&MissSample>) -> Option<Event<'_>> {
         let elapsed = self.stopwatch.elapsed()?;
         let event = self.event(Status::Waiting);
         let slowest_micros = live_misses.and_then(|sample| sample.latency.quantile(1.0));
@@ -100,8 +102,8 @@ impl Counters {
     pub(super) fn new() -> Self {
         let shards = 0..dgate_core::upstream::workers().max(1);
         Self {
-            shards: shards.map(|_| Padded::default()).collect(),
-            sum: Mutex::default(),
+            shards: shards.map(|_| PaddedShard::default()).collect(),
+            completed_stats: Mutex::default(),
             created: Instant::now(),
         }
     }
@@ -172,7 +174,7 @@ impl Counters {
     /// Drains the shards into the total. Returns the statistics for in-flight requests and the live
     /// version's recent cache misses.
     pub fn collect(&self) -> RolloutStats {
-        let mut sum = self.sum.lock();
+        let mut completed_stats = self.completed_stats.lock();
         let mut done = RolloutStats::default();
         let mut in_flight = RolloutStats::default();
         in_flight.live_misses = self.live_misses();
@@ -184,19 +186,19 @@ impl Counters {
             done.add(&stats);
             for request in waiting {
                 let live_misses = in_flight.live_misses.get(&request.route);
-                if let Some(event) = request.waiting_event(live_misses) {
+                if let Some(event) = request.in_flight_event(live_misses) {
                     in_flight.record(&request.route, request.version, request.slot, &event);
                 }
             }
         }
-        sum.add(&done);
+        completed_stats.add(&done);
         in_flight
     }
 
     /// Returns the statistics for completed and in-flight requests.
     pub fn read(&self) -> RolloutStats {
         let in_flight = self.collect();
-        let mut all = self.sum.lock().clone();
+        let mut all = self.completed_stats.lock().clone();
         all.add(&in_flight);
         all
     }

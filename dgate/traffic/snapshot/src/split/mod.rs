@@ -1,6 +1,6 @@
-//! Splits a namespace's traffic between the live version and a rollout's candidate. Requests are
-//! assigned by a hash of the sticky key, or at random. Requests that reach the same route in both
-//! versions are excluded from the statistics.
+//! Splits a namespace's traffic during a rollout (canary release) between the live configuration and the new one, called the *candidate*.
+//!
+//! Each request maps to a point on a hash ring (`ClientPoint`), based on its sticky key or at random. The candidate serves the points within the rollout's current traffic share. A *preview* request selects the candidate explicitly with a configured header. Requests that reach the same route in both versions are excluded from the statistics.
 
 mod consumer;
 mod counters;
@@ -25,15 +25,18 @@ use pairing::Pairing;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The candidate of a rollout, compiled on top of the live version.
+/// The traffic split for one rollout, with both versions' routing tables and the statistics that compare them.
 pub struct Split {
     pub rollout: Arc<Rollout>,
     pub counters: Arc<Counters>,
+    /// Set by `suspend`, and never cleared.
     suspended: AtomicBool,
+    /// Set and cleared by `stop`.
     stopped: AtomicBool,
     pairing: Pairing,
     pub(super) live: Arc<Table>,
     pub candidate: Site,
+    /// The request header and value that select the candidate.
     preview: Option<(HeaderName, HeaderValue)>,
     /// The value of `X-DGate-Rollout`.
     header: HeaderValue,
@@ -98,18 +101,18 @@ impl Split {
         req: &mut Request,
         max_body: Option<u64>,
     ) -> Result<Resolved, Error> {
-        let previewed = self.is_previewed(req);
+        let is_preview = self.is_previewed(req);
         // During the `shadow` step, a live request is recorded later, together with its copy.
-        if self.is_suspended() || self.is_shadowing() && !previewed {
+        if self.is_suspended() || self.is_shadowing() && !is_preview {
             return live.resolve(ctx, req);
         }
-        if !previewed
+        if !is_preview
             && self.sticky() == Some(&HashKey::Consumer)
             && let Some(routed) = self.fork(live, ctx, req, max_body)
         {
             return Ok(routed);
         }
-        let assignment = if previewed {
+        let assignment = if is_preview {
             Assignment {
                 version: Version::Candidate,
                 // Statistics are grouped by client. At 0%, previews are the candidate's only
@@ -119,7 +122,7 @@ impl Split {
                     0 => ClientPoint::any(),
                     _ => self.choose(ctx, req).point,
                 },
-                previewed,
+                is_preview,
             }
         } else {
             self.choose(ctx, req)
@@ -197,7 +200,7 @@ impl Split {
                 Version::Live
             },
             point,
-            previewed: false,
+            is_preview: false,
         }
     }
 }

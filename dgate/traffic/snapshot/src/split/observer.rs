@@ -1,8 +1,9 @@
-//! Tracks each request during a rollout, records its result in the statistics, and adds
-//! `X-DGate-Rollout` to the candidate's responses.
+//! Tracks each request during a rollout, and records its result for the version that served it: live or candidate. Also adds `X-DGate-Rollout` to the candidate's responses.
+//!
+//! A request is counted when its response head is ready. A `Fault` is a failure that counts against the version. Faults that occur later, such as a broken body or a gRPC error in the trailers, are recorded as separate events.
 
 use super::counters::{CountedRequest, InFlightId};
-use super::pairing::{FaultRule, Pair};
+use super::pairing::{FaultClassifier, RoutePair};
 use super::{CompiledRoute, Split, grpc, route_id, stopwatch};
 use dgate_core::exchange::Observer;
 use dgate_core::internal::ExchangeInternals;
@@ -29,8 +30,10 @@ const CACHE_OVERRIDE_HEADERS: [&str; 4] = [
 #[derive(Clone, Copy)]
 pub(super) struct Assignment {
     pub(super) version: Version,
+    /// The client's position on the hash ring, which also determines its statistics bucket.
     pub(super) point: ClientPoint,
-    pub(super) previewed: bool,
+    /// Whether the request selected the candidate with the preview header.
+    pub(super) is_preview: bool,
 }
 
 /// Observes one exchange. The state is shared with a gRPC response's body.
@@ -42,10 +45,10 @@ struct ObservedRequest {
     in_flight_id: InFlightId,
     /// The [`route_id`] of the route.
     route: usize,
-    rule: FaultRule,
+    classifier: FaultClassifier,
     /// Whether the response gets [`X_DGATE_ROLLOUT`].
     adds_rollout_header: bool,
-    previewed: bool,
+    is_preview: bool,
     /// The response status, or 0 before there is a response.
     status: AtomicU16,
     /// Whether the client has caused the failure of the request, which then counts as abandoned.
@@ -71,7 +74,11 @@ impl Split {
         if ctx.has_rollout_observer() {
             return;
         }
-        let Some(Pair { route: key, rule }) = self.pairing.pair(live, candidate) else {
+        let Some(RoutePair {
+            route: key,
+            classifier,
+        }) = self.pairing.pair(live, candidate)
+        else {
             return;
         };
         let route = match assignment.version {
@@ -96,9 +103,9 @@ impl Split {
             in_flight_id: self.counters.begin(request.clone()),
             request,
             route: route_id(route),
-            rule,
+            classifier,
             adds_rollout_header: assignment.version == Version::Candidate && !hides_headers,
-            previewed: assignment.previewed,
+            is_preview: assignment.is_preview,
             status: AtomicU16::new(0),
             is_client_at_fault: AtomicBool::new(false),
             finished: AtomicBool::new(false),
@@ -119,7 +126,7 @@ impl Split {
 
     /// Records a request and its shadow copy. The sample is not attributed to a client, because
     /// both versions handled the same request.
-    pub(super) fn count_copy(
+    pub(super) fn record_shadow_pair(
         &self,
         request: &HeaderValue,
         live: Option<&Arc<CompiledRoute>>,
@@ -127,7 +134,7 @@ impl Split {
         live_result: &Outcome,
         candidate_result: &Outcome,
     ) {
-        let Some(Pair { route, rule }) = self.pairing.pair(live, candidate) else {
+        let Some(RoutePair { route, classifier }) = self.pairing.pair(live, candidate) else {
             return;
         };
         let id = request.to_str().unwrap_or_default();
@@ -139,7 +146,7 @@ impl Split {
         ];
         let events = both.into_iter().flat_map(|(version, ended)| {
             let base_event = Event::new(id, Status::Http(ended.status.as_u16()));
-            let fault = rule.fault(ended.status, ended.error);
+            let fault = classifier.fault(ended.status, ended.error);
             let is_miss = match version {
                 Version::Live => live_result.is_cache_miss,
                 // Copies bypass the cache, so use the original request to tell whether the cache
@@ -166,13 +173,14 @@ impl Split {
     }
 }
 
+/// Sets the flag, and returns `true` only for the first caller.
 fn set_once(flag: &AtomicBool) -> bool {
     !flag.load(Relaxed) && !flag.swap(true, Relaxed)
 }
 
 /// Prevents caches from serving a preview to other clients. `Vary` is not enough, because many CDNs
 /// ignore it.
-fn forbid_storing(headers: &mut HeaderMap) {
+fn disable_caching(headers: &mut HeaderMap) {
     let overrides = |name: &&HeaderName| {
         name.as_str().ends_with("-cache-control") || CACHE_OVERRIDE_HEADERS.contains(&name.as_str())
     };
@@ -213,7 +221,7 @@ impl ObservedRequest {
     }
 
     /// Counts a fault that does not show in the response head.
-    fn fail(&self, status: Status, fault: Fault) {
+    fn record_late_fault(&self, status: Status, fault: Fault) {
         let flag = match fault {
             Fault::ModuleLimit => &self.hit_module_limit,
             Fault::Error | Fault::ClientError => &self.failed,
@@ -251,7 +259,7 @@ impl Observer for RolloutObserver {
         let state = &self.0;
         if set_once(&state.finished) {
             state.status.store(response.status().as_u16(), Relaxed);
-            let fault = state.rule.fault(response.status(), error);
+            let fault = state.classifier.fault(response.status(), error);
             let is_abandoned = error == Some(ErrorKind::ClientClosed);
             match grpc::failure(response.headers()) {
                 Some((status, grpc_fault)) if fault.is_none() => {
@@ -264,11 +272,13 @@ impl Observer for RolloutObserver {
             }
             if grpc::is_pending(response) {
                 let state = state.clone();
-                grpc::watch_trailers(response, move |status, fault| state.fail(status, fault));
+                grpc::watch_trailers(response, move |status, fault| {
+                    state.record_late_fault(status, fault)
+                });
             }
         }
-        if state.previewed {
-            forbid_storing(response.headers_mut());
+        if state.is_preview {
+            disable_caching(response.headers_mut());
         }
         if state.adds_rollout_header {
             // Fails only if the map is full.
@@ -287,7 +297,8 @@ impl Observer for RolloutObserver {
     }
 
     fn module_limit(&self) {
-        self.0.fail(self.0.status(), Fault::ModuleLimit);
+        self.0
+            .record_late_fault(self.0.status(), Fault::ModuleLimit);
     }
 
     fn ended(&self, error: Option<ErrorKind>) {
@@ -299,8 +310,8 @@ impl Observer for RolloutObserver {
                 error == Some(ErrorKind::ClientClosed),
             );
         }
-        if let Some(fault) = state.rule.fault(StatusCode::OK, error) {
-            state.fail(state.status(), fault);
+        if let Some(fault) = state.classifier.fault(StatusCode::OK, error) {
+            state.record_late_fault(state.status(), fault);
         }
         if error == Some(ErrorKind::ModuleLimit) {
             self.module_limit();

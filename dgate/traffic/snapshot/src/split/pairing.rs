@@ -1,5 +1,4 @@
-//! Pairs a request's live and candidate routes during a rollout. The pair determines which route's
-//! statistics the request belongs to, and which errors count against a version.
+//! Pairs the routes that a request matches in a rollout's two versions: the live configuration and the candidate. The pair determines under which route name the request is counted, and which errors count as a `Fault` of the version.
 
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
@@ -18,17 +17,17 @@ pub(super) struct Pairing {
 }
 
 /// The statistics key and error classification for a request.
-pub(super) struct Pair {
+pub(super) struct RoutePair {
     pub(super) route: RouteKey,
-    pub(super) rule: FaultRule,
+    pub(super) classifier: FaultClassifier,
 }
 
 /// Distinguishes errors caused by a version from errors caused by clients.
 #[derive(Clone, Copy)]
-pub(super) struct FaultRule {
+pub(super) struct FaultClassifier {
     /// Whether the rollout could cause gateway rejections such as 401 or 413. If not, these are
     /// attributed to the client.
-    strict: bool,
+    counts_rejections: bool,
 }
 
 impl Pairing {
@@ -56,12 +55,12 @@ impl Pairing {
         &self,
         live: Option<&Arc<CompiledRoute>>,
         candidate: Option<&Arc<CompiledRoute>>,
-    ) -> Option<Pair> {
+    ) -> Option<RoutePair> {
         let name = candidate.or(live)?.info.name.clone();
         let is_removed = live.is_some_and(|route| self.removed.contains(&route.info.name));
         // An added route that replaces a removed one is treated as renamed.
         let new = live.is_none() || self.added.contains(&name) && !is_removed;
-        let strict = match (live, candidate) {
+        let counts_rejections = match (live, candidate) {
             (Some(a), Some(b)) => {
                 a.max_body != b.max_body || !same_plugins(a.order.plugins(), b.order.plugins())
             }
@@ -70,17 +69,17 @@ impl Pairing {
             (Some(_), None) => !is_removed,
             (None, _) => false,
         };
-        Some(Pair {
+        Some(RoutePair {
             route: RouteKey { name, new },
-            rule: FaultRule { strict },
+            classifier: FaultClassifier { counts_rejections },
         })
     }
 }
 
-impl FaultRule {
+impl FaultClassifier {
     /// Classifies a response. `error` is set if the gateway generated the response or its body
     /// failed.
     pub(super) fn fault(self, status: StatusCode, error: Option<ErrorKind>) -> Option<Fault> {
-        Fault::from_outcome(status, error, self.strict)
+        Fault::from_outcome(status, error, self.counts_rejections)
     }
 }

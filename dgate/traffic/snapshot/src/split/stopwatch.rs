@@ -11,30 +11,31 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// The value of [`Stopwatch::skipped`] while waiting for the client to send more data.
-const STOPPED: u64 = u64::MAX;
+/// The value of [`Stopwatch::excluded_micros`] while waiting for the client to send more data.
+const PAUSED: u64 = u64::MAX;
 
 pub(super) struct Stopwatch {
     started: Instant,
     /// The excluded upload time, in microseconds.
-    skipped: AtomicU64,
+    excluded_micros: AtomicU64,
 }
 
 impl Stopwatch {
     pub(super) fn since(started: Instant) -> Self {
         Self {
             started,
-            skipped: AtomicU64::new(0),
+            excluded_micros: AtomicU64::new(0),
         }
     }
 
     /// Returns the latency so far, or `None` while waiting for the client.
     pub(super) fn elapsed(&self) -> Option<Duration> {
-        let skipped = Some(self.skipped.load(Relaxed)).filter(|micros| *micros != STOPPED)?;
+        let excluded_micros =
+            Some(self.excluded_micros.load(Relaxed)).filter(|micros| *micros != PAUSED)?;
         Some(
             self.started
                 .elapsed()
-                .saturating_sub(Duration::from_micros(skipped)),
+                .saturating_sub(Duration::from_micros(excluded_micros)),
         )
     }
 }
@@ -47,7 +48,7 @@ where
     if !req.body().is_end_stream() {
         let body = std::mem::take(req.body_mut());
         let request = request.clone();
-        *req.body_mut() = Body::new(Upload {
+        *req.body_mut() = Body::new(TimedBody {
             body,
             request,
             first_read: None,
@@ -55,13 +56,13 @@ where
     }
 }
 
-struct Upload<R> {
+struct TimedBody<R> {
     body: Body,
     request: Arc<R>,
     first_read: Option<Instant>,
 }
 
-impl<R: AsRef<Stopwatch>> http_body::Body for Upload<R> {
+impl<R: AsRef<Stopwatch>> http_body::Body for TimedBody<R> {
     type Data = Bytes;
     type Error = axum_core::Error;
 
@@ -71,15 +72,17 @@ impl<R: AsRef<Stopwatch>> http_body::Body for Upload<R> {
     ) -> Poll<Option<Result<Frame<Bytes>, axum_core::Error>>> {
         let first_read = *self.first_read.get_or_insert_with(Instant::now);
         let polled = Pin::new(&mut self.body).poll_frame(cx);
-        let skipped = match polled {
-            Poll::Pending => STOPPED,
+        let excluded_micros = match polled {
+            Poll::Pending => PAUSED,
             Poll::Ready(_) => first_read
                 .elapsed()
                 .as_micros()
                 .try_into()
-                .unwrap_or(STOPPED),
+                .unwrap_or(PAUSED),
         };
-        R::as_ref(&self.request).skipped.store(skipped, Relaxed);
+        R::as_ref(&self.request)
+            .excluded_micros
+            .store(excluded_micros, Relaxed);
         polled
     }
 

@@ -44,7 +44,7 @@ const VOLATILE_PARTS: &[&str] = &[
     "trace",
 ];
 
-enum Bodies {
+enum BodyComparison {
     Same,
     /// The bodies differ, and at least one is not a JSON object or array.
     Different,
@@ -55,7 +55,7 @@ enum Bodies {
 
 /// Compares two responses. `params` contains the path parameter values, which are redacted from
 /// JSON keys. Large comparisons wait for one of the `permits`.
-pub(super) async fn responses(
+pub(super) async fn compare_responses(
     live: Outcome,
     copy: Outcome,
     params: Vec<String>,
@@ -75,30 +75,36 @@ pub(super) async fn responses(
         .map(HeaderName::as_str);
     let headers = headers.filter(|name| !is_volatile(name));
     found.headers = headers
-        .map(|name| (names::header(name).to_owned(), 1))
+        .map(|name| (names::redact_header_name(name).to_owned(), 1))
         .collect();
     let is_small = |outcome: &Outcome| {
         !is_encoded(outcome) && outcome.body().is_some_and(|b| b.len() <= MAX_INLINE_BYTES)
     };
     let bodies = match live.body().zip(copy.body()) {
-        None => Bodies::NotCompared,
-        Some((a, b)) if a == b => Bodies::Same,
-        Some((a, b)) if is_small(&live) && is_small(&copy) => plain_bodies(a, b, &params),
+        None => BodyComparison::NotCompared,
+        Some((a, b)) if a == b => BodyComparison::Same,
+        Some((a, b)) if is_small(&live) && is_small(&copy) => compare_decoded_bodies(a, b, &params),
         Some(_) => {
             let _permit = permits.acquire().await;
             let compared = tokio::task::spawn_blocking(move || {
                 let a = decoded(&live)?;
                 let b = decoded(&copy)?;
-                Some(plain_bodies(&a, &b, &params))
+                Some(compare_decoded_bodies(&a, &b, &params))
             });
-            compared.await.ok().flatten().unwrap_or(Bodies::NotCompared)
+            compared
+                .await
+                .ok()
+                .flatten()
+                .unwrap_or(BodyComparison::NotCompared)
         }
     };
     match bodies {
-        Bodies::Same => {}
-        Bodies::Different => found.other_bodies = 1,
-        Bodies::Paths(paths) => found.paths = paths.into_iter().map(|path| (path, 1)).collect(),
-        Bodies::NotCompared => found.bodies_not_compared = 1,
+        BodyComparison::Same => {}
+        BodyComparison::Different => found.other_bodies = 1,
+        BodyComparison::Paths(paths) => {
+            found.paths = paths.into_iter().map(|path| (path, 1)).collect()
+        }
+        BodyComparison::NotCompared => found.bodies_not_compared = 1,
     }
     found
 }
@@ -129,19 +135,19 @@ fn decoded(outcome: &Outcome) -> Option<Cow<'_, [u8]>> {
     None
 }
 
-fn plain_bodies(a: &[u8], b: &[u8], params: &[String]) -> Bodies {
+fn compare_decoded_bodies(a: &[u8], b: &[u8], params: &[String]) -> BodyComparison {
     if a == b {
-        return Bodies::Same;
+        return BodyComparison::Same;
     }
     let json = |bytes: &[u8]| {
         let value = serde_json::from_slice::<Value>(bytes).ok();
         value.filter(|value| value.is_object() || value.is_array())
     };
     let Some(a) = json(a) else {
-        return Bodies::Different;
+        return BodyComparison::Different;
     };
     let Some(b) = json(b) else {
-        return Bodies::Different;
+        return BodyComparison::Different;
     };
     let mut diff = JsonDiff {
         params,
@@ -149,7 +155,7 @@ fn plain_bodies(a: &[u8], b: &[u8], params: &[String]) -> Bodies {
         found: BTreeSet::new(),
     };
     diff.compare(Some(&a), Some(&b));
-    Bodies::Paths(diff.found)
+    BodyComparison::Paths(diff.found)
 }
 
 /// Walks two JSON values in parallel and collects the paths that differ.
@@ -168,9 +174,9 @@ impl<'a> JsonDiff<'a> {
                 let added = b.keys().filter(|key| !a.contains_key(*key));
                 for key in a.keys().chain(added) {
                     let name = if is_map || self.params.contains(key) {
-                        names::HIDDEN
+                        names::REDACTED
                     } else {
-                        names::field(key)
+                        names::redact_key(key)
                     };
                     self.compare_child(name, a.get(key), b.get(key));
                 }

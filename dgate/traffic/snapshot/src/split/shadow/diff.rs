@@ -3,7 +3,7 @@
 //!
 //! The same merge operation adds a single comparison or another node's whole diff.
 
-use super::names::HIDDEN;
+use super::names::REDACTED;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +79,7 @@ impl RouteDiff {
             self.truncated |= !increment(&mut self.headers, name, count);
         }
         for map in other.maps {
-            self.hide_keys(map);
+            self.redact_keys(map);
         }
         for (path, count) in other.paths {
             let path = self.redact(&path);
@@ -88,7 +88,7 @@ impl RouteDiff {
             if self.paths.len() > known
                 && let Some(map) = self.oversized_object(&path)
             {
-                self.hide_keys(map.to_owned());
+                self.redact_keys(map.to_owned());
             }
         }
         // Redaction may have merged several keys from one response into the same path.
@@ -109,7 +109,7 @@ impl RouteDiff {
     }
 
     /// Redacts an object's keys in existing and future paths.
-    fn hide_keys(&mut self, map: String) {
+    fn redact_keys(&mut self, map: String) {
         if self.maps.len() >= MAX_NAMES || !self.maps.insert(map) {
             return;
         }
@@ -128,7 +128,7 @@ impl RouteDiff {
             if !shown.is_empty() {
                 shown.push('.');
             }
-            shown.push_str(if is_key { HIDDEN } else { segment });
+            shown.push_str(if is_key { REDACTED } else { segment });
         }
         shown
     }

@@ -1,6 +1,4 @@
-//! A rollout's `shadow` step. The candidate receives copies of GET and HEAD requests, which
-//! [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's
-//! statistics, and `compare` adds its differences to the [`Diff`].
+//! Implements a rollout's `shadow` step (traffic mirroring). The live version responds to clients, while the new version (the *candidate*) receives copies of GET and HEAD requests, which [`dgate_core::shadow`] creates and limits. Each pair of responses is recorded in the rollout's statistics, and `compare` adds its differences to the [`Diff`].
 
 mod compare;
 pub mod diff;
@@ -20,10 +18,11 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// The number of ended rollouts whose diff is kept.
-const MAX_ENDED: usize = 10;
+const MAX_ENDED_ROLLOUTS: usize = 10;
 
 /// A rollout's mirroring state and diff on this node, kept across all of its steps.
 pub(super) struct Shadow {
+    /// Creates the mirrored requests and limits their number.
     copies: Arc<Copies>,
     diff: Mutex<Diff>,
     /// Allows one large comparison at a time, because each is CPU- and memory-intensive.
@@ -44,8 +43,8 @@ impl Shadow {
 #[derive(Default)]
 pub struct Shadows {
     by_rollout: BTreeMap<u64, Arc<Shadow>>,
-    /// In-flight copies are cancelled when the last snapshot in the `shadow` step is dropped.
-    _owners: Vec<Owner>,
+    /// Guards that cancel in-flight copies once the last snapshot in the `shadow` step is dropped.
+    _cancel_guards: Vec<Owner>,
 }
 
 impl Shadows {
@@ -53,7 +52,7 @@ impl Shadows {
         let older = older.into_iter().flat_map(|older| &older.by_rollout).rev();
         let ended = older.filter(|(id, _)| splits.iter().all(|split| split.rollout.id != **id));
         let ended = ended
-            .take(MAX_ENDED)
+            .take(MAX_ENDED_ROLLOUTS)
             .map(|(id, shadow)| (*id, shadow.clone()));
         let active = splits
             .iter()
@@ -62,7 +61,7 @@ impl Shadows {
         let copying = splits.iter().filter(|split| split.is_shadowing());
         Self {
             by_rollout: ended.chain(active).collect(),
-            _owners: copying.map(|split| split.shadow.copies.owner()).collect(),
+            _cancel_guards: copying.map(|split| split.shadow.copies.owner()).collect(),
         }
     }
 
@@ -101,7 +100,7 @@ impl Split {
         if route_id(live) == route_id(candidate) {
             return None;
         }
-        let pair = Pair {
+        let pair = MirroredRequest {
             split: self.clone(),
             live: live.cloned(),
             candidate: candidate.cloned(),
@@ -111,8 +110,8 @@ impl Split {
     }
 }
 
-/// The routes of one request in both versions.
-struct Pair {
+/// Routes one mirrored request to the candidate, and records how its response differs from the original.
+struct MirroredRequest {
     split: Arc<Split>,
     live: Option<Arc<CompiledRoute>>,
     candidate: Option<Arc<CompiledRoute>>,
@@ -120,7 +119,7 @@ struct Pair {
     params: Vec<String>,
 }
 
-impl Destination for Pair {
+impl Destination for MirroredRequest {
     fn route(&mut self, ctx: &Exchange, req: &mut Request) -> Result<Pipeline, Error> {
         let site = &self.split.candidate;
         let error = match site.resolve(ctx, req) {
@@ -153,7 +152,8 @@ impl Destination for Pair {
         let copy =
             copy.filter(|copy| !has_same_upstream || copy.status != StatusCode::TOO_MANY_REQUESTS);
         if let Some(copy) = &copy {
-            self.split.count_copy(id, live, candidate, &original, copy);
+            self.split
+                .record_shadow_pair(id, live, candidate, &original, copy);
         }
         let route = candidate.or(live).map(|route| route.info.name.clone());
         let shadow = self.split.shadow.clone();
@@ -164,7 +164,7 @@ impl Destination for Pair {
                 shadow.diff.lock().route(&route).discarded += 1;
                 return;
             };
-            let found = compare::responses(original, copy, params, &shadow.permits).await;
+            let found = compare::compare_responses(original, copy, params, &shadow.permits).await;
             shadow.diff.lock().route(&route).add(found);
         })
     }
