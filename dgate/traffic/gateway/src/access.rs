@@ -38,10 +38,11 @@ impl HttpsSettings {
         self.public.store(port.unwrap_or(0), Ordering::Relaxed);
     }
 
+    /// Sets the first TLS listener's port.
     #[cfg(feature = "tls")]
-    pub(super) fn set(&self, port: u16, direct: bool) {
+    pub(super) fn set(&self, port: u16, listens_on_port_80: bool) {
         self.listener.store(port, Ordering::Relaxed);
-        let for_port_80 = if direct { port } else { 443 };
+        let for_port_80 = if listens_on_port_80 { port } else { 443 };
         self.for_port_80.store(for_port_80, Ordering::Relaxed);
     }
 
@@ -164,7 +165,7 @@ mod tests {
 
     #[test]
     fn redirects_keep_host_path_and_query() {
-        for (host, port, direct, target, expected) in [
+        for (host, port, listens_on_port_80, target, expected) in [
             ("a.test", 443, false, "/", "https://a.test/"),
             (
                 "a.test:8080",
@@ -182,7 +183,7 @@ mod tests {
             let mut req = Request::new(Body::empty());
             *req.uri_mut() = target.parse().unwrap();
             let https = HttpsSettings::default();
-            https.set(port, direct);
+            https.set(port, listens_on_port_80);
             assert_eq!(location(host, &https, &req), expected);
         }
     }

@@ -1,5 +1,4 @@
-//! Applies the resources declared in a configuration file, and maps their errors to positions in
-//! the file.
+//! Applies the resources declared in a configuration file, and maps their errors to positions in the file. A *bundle* is a document that lists resources such as routes and services.
 
 use dgate_control::{Applied, ChangeSet, Control, Options, Rejection};
 use dgate_model::StartError;
@@ -22,7 +21,7 @@ pub struct DeclaredBundle<'a> {
 }
 
 impl DeclaredBundle<'_> {
-    fn invalid(&self, found: Vec<Diagnostic>) -> StartError {
+    fn to_start_error(&self, found: Vec<Diagnostic>) -> StartError {
         let mut text = None;
         let mut locate = |diagnostic| {
             // Read only if there is an error, and only once. If the file no longer exists, the
@@ -43,6 +42,7 @@ impl DeclaredBundle<'_> {
     fn locate(&self, mut found: Diagnostic, text: &str) -> Problem {
         let mut file = None;
         let node = self.bundle.at(&found.pointer);
+        // `within` is a position inside a string value, such as a module's source code.
         if let Some(within) = &found.within {
             if let Some(path) = self.files.get(&found.pointer) {
                 file = Some(path.clone());
@@ -121,7 +121,7 @@ pub fn apply_file_resources(
 
 /// Applies a bundle as one changeset. Other resources in its namespaces are deleted.
 pub fn apply_bundle(control: &Control, declared: &DeclaredBundle<'_>) -> Result<(), StartError> {
-    let read = read_bundle(declared.bundle).map_err(|found| declared.invalid(found))?;
+    let read = read_bundle(declared.bundle).map_err(|found| declared.to_start_error(found))?;
     let change = ChangeSet {
         author: "config file".to_owned(),
         ..ChangeSet::bundle(read)
@@ -143,6 +143,6 @@ fn into_start_result(
         Err(error @ (Rejection::NoQuorum | Rejection::Unconfirmed | Rejection::Detached(_))) => {
             Err(StartError::Storage(error.to_string()))
         }
-        Err(rejection) => Err(declared.invalid(rejection.into_diagnostics())),
+        Err(rejection) => Err(declared.to_start_error(rejection.into_diagnostics())),
     }
 }

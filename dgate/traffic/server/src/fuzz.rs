@@ -92,30 +92,30 @@ fn check(input: &[u8]) {
     if values.any(|value| value.as_bytes().windows(2).any(is_method_end)) {
         return;
     }
-    let is_encoded = |b: &u8| matches!(b, b'"' | b'<' | b'>' | b'`' | 0x80..);
+    let needs_escape = |b: &u8| matches!(b, b'"' | b'<' | b'>' | b'`' | 0x80..);
     let all = cuts(input).map(|reads| serve_with_dgate(&reads, input.len().is_multiple_of(2)));
-    for found in &all {
-        assert_eq!(found.first(), all[0].first());
-        let common_len = found.len().min(expected.len());
-        assert_eq!(found[..common_len], expected[..common_len]);
+    for actual in &all {
+        assert_eq!(actual.first(), all[0].first());
+        let common_len = actual.len().min(expected.len());
+        assert_eq!(actual[..common_len], expected[..common_len]);
         // Whether a connection survives an unread body depends on how much of it has arrived.
-        if found
+        if actual
             .iter()
             .all(|recorded| recorded.method != Method::DELETE)
         {
             // hyper stops at a target that DGate encodes.
-            let more = found.len() > common_len && input.iter().any(is_encoded);
+            let has_extra_requests = actual.len() > common_len && input.iter().any(needs_escape);
             assert!(
-                found.len() == expected.len() || more,
-                "{found:?}\n{expected:?}"
+                actual.len() == expected.len() || has_extra_requests,
+                "{actual:?}\n{expected:?}"
             );
         }
     }
 }
 
-fn serve_with_dgate(reads: &[&[u8]], pauses: bool) -> Vec<RecordedRequest> {
+fn serve_with_dgate(reads: &[&[u8]], yields_between_reads: bool) -> Vec<RecordedRequest> {
     let _entered = RUNTIME.enter();
-    let client = Client::new(reads, pauses);
+    let client = Client::new(reads, yields_between_reads);
     let recorder = Recorder::default();
     let drain = Drain::new();
     let received = client.received.clone();
@@ -229,12 +229,14 @@ struct Client {
 }
 
 impl Client {
-    fn new(reads: &[&[u8]], pauses: bool) -> Self {
+    fn new(reads: &[&[u8]], yields_between_reads: bool) -> Self {
         let reads = reads
             .iter()
             .flat_map(|read| [Bytes::copy_from_slice(read), Bytes::new()]);
         Self {
-            reads: reads.filter(|read| pauses || !read.is_empty()).collect(),
+            reads: reads
+                .filter(|read| yields_between_reads || !read.is_empty())
+                .collect(),
             received: Arc::default(),
         }
     }

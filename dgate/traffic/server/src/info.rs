@@ -36,6 +36,7 @@ pub struct ConnInfo {
     pub(super) state: Arc<ConnState>,
     forwarded_for: OnceLock<HeaderValue>,
     forwarded_port: OnceLock<HeaderValue>,
+    /// Storage for values that live as long as the connection.
     belongings: Belongings,
     /// Set when the connection is served.
     pub(super) drain: OnceLock<super::drain::Drain>,

@@ -44,6 +44,7 @@ impl<S> ResetReporter<S> {
         }
     }
 
+    /// Inspects the header of each frame in the written bytes, and skips its payload.
     fn scan_frames(&mut self, mut bytes: &[u8]) {
         while let Some(rest) = bytes.get(self.skip..).filter(|rest| !rest.is_empty()) {
             self.skip = 0;
@@ -59,6 +60,7 @@ impl<S> ResetReporter<S> {
                         .copy_from_slice(&rest[..self.filled - filled_before]);
                 }
             }
+            // A frame header contains a 24-bit length, the type, the flags and a 32-bit stream ID (RFC 9113 §4.1).
             let [high, middle, low, kind, _, a, b, c, d, code @ ..] = self.start;
             let needed = if kind == RST_STREAM {
                 RESET_LENGTH

@@ -13,8 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::io::AsyncWrite;
 
-/// The phase of an HTTP/1 connection. The numbers matter: `Call + 1 = Response`,
-/// `Response + 1 = Done`.
+/// The phase of an HTTP/1 connection. `Call`, `Response` and `Done` must be consecutive, because the phase advances with an atomic increment that preserves `INTERIM_FLAG`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Phase {
@@ -87,8 +86,10 @@ pub(super) struct ConnState {
     forwarded: AtomicU32,
     /// Whether the current request is the last, so that its response carries `Connection: close`.
     closing: AtomicBool,
+    /// The number of requests started on this connection.
     requests: AtomicU32,
     progress: AtomicU32,
+    /// The number of open HTTP/2 or HTTP/3 streams and uploads.
     streams: AtomicU32,
     /// The ID of the last HTTP/2 stream accepted from h2.
     last_stream: AtomicU32,
@@ -316,7 +317,7 @@ impl ConnState {
     }
 
     /// Returns and clears the flag for a scheduled probe.
-    pub(super) fn take_probe(&self) -> bool {
+    pub(super) fn take_probe_request(&self) -> bool {
         self.probe_due.swap(false, Relaxed)
     }
 

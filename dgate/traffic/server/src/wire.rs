@@ -5,6 +5,8 @@
 //! responses, and intercepts hyper's empty error responses so that they can be replaced. It also
 //! detects client disconnects. `LingeringClose` eventually closes the connection.
 //!
+//! A client that half-closes may have disconnected or may still be waiting. To find out, `Wire` sends a *probe*: one predictable byte of the response, sent early. A fully closed socket responds with a TCP reset.
+//!
 //! This costs a few relaxed loads and stores per request, and no extra system calls or wake-ups. A
 //! single read receives the head and detects the protocol. Those bytes are replayed if hyper or h2
 //! serves the request.
@@ -88,13 +90,15 @@ pub(super) struct Wire<S> {
     unread: Bytes,
     eof: bool,
     /// The HTTP/2 request count when EOF was last deferred.
-    eof_at: Option<u32>,
-    withheld_status: Option<StatusCode>,
+    requests_at_deferred_eof: Option<u32>,
+    /// The status of an error response that hyper generated and that was not sent.
+    intercepted_status: Option<StatusCode>,
     target_encoder: TargetEncoder,
     /// How many bytes of [`STATUS_LINE`] were sent as probes before the response.
     status_bytes_sent: usize,
     /// How many of [`ZEROS`] were sent.
     zeros_sent: usize,
+    /// Detects a client that has stopped acknowledging TCP data.
     ack_watch: Option<Watch>,
     resets_on_drop: bool,
 }
@@ -108,8 +112,8 @@ impl<S> Wire<S> {
             info,
             unread: Bytes::new(),
             eof: false,
-            eof_at: None,
-            withheld_status: None,
+            requests_at_deferred_eof: None,
+            intercepted_status: None,
             target_encoder: TargetEncoder::at(LinePart::Outside),
             status_bytes_sent: 0,
             zeros_sent: 0,
@@ -119,8 +123,8 @@ impl<S> Wire<S> {
     }
 
     /// Returns the status of an intercepted error response from hyper.
-    pub(super) fn withheld_status(&self) -> Option<StatusCode> {
-        self.withheld_status
+    pub(super) fn intercepted_status(&self) -> Option<StatusCode> {
+        self.intercepted_status
     }
 
     pub(super) fn is_eof(&self) -> bool {
@@ -182,13 +186,13 @@ impl<S: Transport> Wire<S> {
             // A carriage return may be the first half of an empty line.
             if !matches!(self.unread[..], [] | [b'\r']) {
                 self.info.state.set_phase(Phase::Head);
-                if let Some(begin) = protocol(&self.unread, expect) {
-                    if begin == DetectedProtocol::Http1 {
+                if let Some(detected) = protocol(&self.unread, expect) {
+                    if detected == DetectedProtocol::Http1 {
                         self.target_encoder = TargetEncoder::at(LinePart::Method);
-                    } else if begin == DetectedProtocol::Http2 {
+                    } else if detected == DetectedProtocol::Http2 {
                         self.stream.coalesce_frames();
                     }
-                    return Poll::Ready(Ok(begin));
+                    return Poll::Ready(Ok(detected));
                 }
             }
             let new = ready!(buffer::poll_read(&mut self.stream, ReadSize::Small, cx))?;
@@ -241,7 +245,7 @@ impl<S: Transport> Wire<S> {
             && first.len() == total
             && let Some(status) = refusal::hyper_error_status(first)
         {
-            self.withheld_status = Some(status);
+            self.intercepted_status = Some(status);
             return Poll::Ready(Ok(Some(total)));
         }
         Poll::Ready(Ok(None))
@@ -258,7 +262,7 @@ impl<S: Transport> Wire<S> {
         }
         self.info.state.record_write(result.is_ready());
         if result.is_pending() {
-            self.while_blocked(cx)?;
+            self.check_while_blocked(cx)?;
         }
         result
     }
@@ -266,7 +270,7 @@ impl<S: Transport> Wire<S> {
     /// Checks for an unreachable client while a write is blocked, because no flush calls
     /// [`Self::check_liveness`] in that state.
     #[cold]
-    fn while_blocked(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn check_while_blocked(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.info.state.phase() == Phase::Tunnel {
             return self.watch_tunnel(cx);
         }
@@ -382,8 +386,8 @@ impl<S: Transport> Wire<S> {
             return Ok(());
         }
         self.read_ahead(cx)?;
-        if self.info.state.take_probe() {
-            self.probe(cx)?;
+        if self.info.state.take_probe_request() {
+            self.send_probe(cx)?;
         }
         if self.info.state.has_ended()
             && let Some(tcp) = self.stream.tcp()
@@ -396,7 +400,7 @@ impl<S: Transport> Wire<S> {
 
     /// Sends a byte that does not alter the response: the next byte of the status line, or a
     /// leading zero of the next chunk size. This is safe because flushes occur only between chunks.
-    fn probe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn send_probe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let state = &self.info.state;
         let (bytes, sent) = match state.phase() {
             Phase::Call => (STATUS_LINE, &mut self.status_bytes_sent),
@@ -435,7 +439,8 @@ impl<S: Transport> AsyncRead for Wire<S> {
                 // Defer EOF, because it makes h2 drop requests that have not been accepted yet.
                 let state = &this.info.state;
                 let requests = this.info.state.requests();
-                if state.phase() == Phase::Http2 && this.eof_at.replace(requests) != Some(requests)
+                if state.phase() == Phase::Http2
+                    && this.requests_at_deferred_eof.replace(requests) != Some(requests)
                 {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
@@ -454,8 +459,11 @@ impl<S: Transport> AsyncRead for Wire<S> {
         }
         let state = &this.info.state;
         // The rest of a request body may arrive after the response, and so may an empty line.
-        let is_text = |byte: &u8| !matches!(byte, b'\r' | b'\n');
-        if state.is_idle() && state.has_read_body() && buf.filled()[before..].iter().any(is_text) {
+        let is_not_line_break = |byte: &u8| !matches!(byte, b'\r' | b'\n');
+        if state.is_idle()
+            && state.has_read_body()
+            && buf.filled()[before..].iter().any(is_not_line_break)
+        {
             state.set_phase(Phase::Head);
             this.target_encoder = TargetEncoder::at(LinePart::MaybeStart);
         }
@@ -466,8 +474,8 @@ impl<S: Transport> AsyncRead for Wire<S> {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let (fits, rest) = encoded.split_at(encoded.len().min(buf.remaining()));
-            buf.put_slice(fits);
+            let (prefix, rest) = encoded.split_at(encoded.len().min(buf.remaining()));
+            buf.put_slice(prefix);
             if !rest.is_empty() {
                 this.target_encoder.put_back(rest.len());
                 this.unread = [rest, &this.unread].concat().into();

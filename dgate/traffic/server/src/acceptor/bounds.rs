@@ -1,7 +1,7 @@
 //! Limits listener connections, in total and per client IP address.
 
 use super::balance::Assignment;
-use super::idle::{IdleOffer, IdleOffers};
+use super::idle::{EvictionHandle, EvictionQueue};
 use crate::report::{Details, OPEN_FILES_HINT, Reason};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -44,7 +44,7 @@ pub struct ConnectionLimiter {
     open: AtomicUsize,
     /// Wakes the accept loops when a connection closes or a limit changes.
     freed: Notify,
-    idle_offers: Arc<IdleOffers>,
+    eviction_queue: Arc<EvictionQueue>,
     /// When a client last waited for a slot.
     last_wait: Mutex<Option<Instant>>,
     /// When `accept` last failed, and why.
@@ -250,7 +250,7 @@ impl ConnectionLimiter {
 
     /// Closes the oldest idle connection, if there is one.
     pub(super) fn close_idle(&self) {
-        self.idle_offers.take_oldest();
+        self.eviction_queue.evict_oldest();
     }
 
     fn shard(&self, ip: &IpAddr) -> &Mutex<HashMap<IpAddr, u32>> {
@@ -281,9 +281,9 @@ impl Permit {
         counted.is_some()
     }
 
-    /// Offers this idle connection's slot to new clients. `task` is woken when the slot is needed.
-    pub(crate) fn offer(&self, task: &Waker) -> IdleOffer {
-        self.limiter.idle_offers.add(task)
+    /// Queues this idle connection for eviction. `task` is woken when a new client needs its slot.
+    pub(crate) fn mark_evictable(&self, task: &Waker) -> EvictionHandle {
+        self.limiter.eviction_queue.add(task)
     }
 }
 

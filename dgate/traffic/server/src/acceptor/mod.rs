@@ -19,7 +19,9 @@ pub(crate) use bounds::Permit;
 #[cfg(feature = "tls")]
 pub(super) use handshake::handshake_until;
 pub use handshake::{TlsConfig, secure};
-pub(super) use idle::{IdleOffer, OFFER_DELAY, OFFER_DELAY_HTTP2, OFFER_DELAY_UNUSED};
+pub(super) use idle::{
+    EVICTION_DELAY, EVICTION_DELAY_HTTP2, EVICTION_DELAY_UNUSED, EvictionHandle,
+};
 pub use listener::{Address, Listener};
 pub(super) use unix::SocketFile;
 

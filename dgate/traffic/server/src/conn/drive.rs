@@ -256,7 +256,7 @@ where
             return;
         };
         let wire = parts.io.into_inner();
-        if let Some(status) = wire.withheld_status() {
+        if let Some(status) = wire.intercepted_status() {
             if self.is_before_first_request() && is_proxy_header(&parts.read_buf) {
                 Reason::ProxyUnlisted.report_for(self.info.peer);
             }

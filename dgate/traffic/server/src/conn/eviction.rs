@@ -1,8 +1,7 @@
-//! Evicts idle connections at the connection limit. An idle connection offers its slot to new
-//! clients (see `acceptor/idle.rs`), and closes if the acceptor takes the offer.
+//! Evicts idle connections at the connection limit. After a delay, an idle connection joins the eviction queue (`acceptor/idle.rs`). It closes if the acceptor selects it to make room for a new client.
 
 use super::{Driver, Handler, Stage};
-use crate::acceptor::{OFFER_DELAY, OFFER_DELAY_HTTP2, OFFER_DELAY_UNUSED};
+use crate::acceptor::{EVICTION_DELAY, EVICTION_DELAY_HTTP2, EVICTION_DELAY_UNUSED};
 use crate::report::Reason;
 use crate::state::Phase;
 use crate::wire::Transport;
@@ -15,61 +14,67 @@ where
     S: Transport,
     H: Handler,
 {
-    /// Offers the connection's slot once it has been idle long enough. Called on each timer tick.
-    /// Returns the time of the next tick, which is no later than `next`.
-    pub(super) fn offer_slot_if_idle(
+    /// Queues the connection for eviction once it has been idle long enough. Called on each timer tick. Returns the time of the next tick, which is no later than `next`.
+    pub(super) fn mark_evictable_if_idle(
         &mut self,
         now: Instant,
         next: Instant,
         task: &Waker,
     ) -> Instant {
         let requests = self.info.state.requests();
-        let withdrawn = self.offer.take_if(|offer| offer.is_withdrawn()).is_some();
-        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames
-        // while it reads, and a closed socket would respond to them with a reset.
+        let was_cancelled = self
+            .eviction_handle
+            .take_if(|eviction_handle| eviction_handle.is_cancelled())
+            .is_some();
+        // The kernel may still be sending the end of a response. An HTTP/2 client sends frames while it reads, and a closed socket would respond with a reset that truncates the response. Acknowledged data therefore counts as activity.
         let may_still_read = requests > 0 && matches!(self.stage, Stage::Http2(_));
         let progress = self.info.state.progress();
         let has_progressed = mem::replace(&mut self.idle_progress, progress) != progress;
-        let is_still_reading = has_progressed && may_still_read && self.offer.is_none();
-        if withdrawn || is_still_reading || self.idle_requests != requests || !self.is_idle() {
-            self.offer = None;
+        let is_still_reading = has_progressed && may_still_read && self.eviction_handle.is_none();
+        // Any activity restarts the idle period.
+        if was_cancelled || is_still_reading || self.idle_requests != requests || !self.is_idle() {
+            self.eviction_handle = None;
             self.idle_since = None;
         }
-        if self.offer.is_some() || !self.is_idle() {
+        if self.eviction_handle.is_some() || !self.is_idle() {
             return next;
         }
         self.idle_requests = requests;
         let since = *self.idle_since.get_or_insert(now);
         let due = match requests {
-            0 => since + OFFER_DELAY_UNUSED,
-            _ if may_still_read => since + OFFER_DELAY_HTTP2,
-            _ => since + OFFER_DELAY,
+            0 => since + EVICTION_DELAY_UNUSED,
+            _ if may_still_read => since + EVICTION_DELAY_HTTP2,
+            _ => since + EVICTION_DELAY,
         };
+        // Keep checking for TCP acknowledgements, which update the progress counter.
         if now < due && may_still_read {
             self.info.state.request_liveness_check();
-            return next.min(due).min(now + OFFER_DELAY);
+            return next.min(due).min(now + EVICTION_DELAY);
         }
         if now < due {
             return next.min(due);
         }
-        self.offer = self.info.permit.as_ref().map(|permit| permit.offer(task));
+        self.eviction_handle = self
+            .info
+            .permit
+            .as_ref()
+            .map(|permit| permit.mark_evictable(task));
         next
     }
 
-    /// Closes the connection and returns `true` if a new client needs its slot. Withdraws the offer
-    /// instead if a request has arrived.
+    /// Closes the connection and returns `true` if a new client needs its slot. Cancels the eviction instead if a request has arrived.
     #[cold]
-    pub(super) fn close_if_offer_taken(&mut self) -> bool {
-        let Some(offer) = &self.offer else {
+    pub(super) fn close_if_evicted(&mut self) -> bool {
+        let Some(eviction_handle) = &self.eviction_handle else {
             return false;
         };
         if self.idle_requests != self.info.state.requests() || !self.is_idle() {
-            offer.withdraw();
+            eviction_handle.cancel();
         }
-        if !offer.is_taken() {
+        if !eviction_handle.is_evicted() {
             return false;
         }
-        self.offer = None;
+        self.eviction_handle = None;
         Reason::IdleEviction.report_for(self.info.peer);
         match &mut self.stage {
             Stage::Http2(conn) => {

@@ -1,7 +1,7 @@
 //! Waits for the first byte of a new connection, before TLS or HTTP starts.
 
 use super::timers::DRAIN_GRACE;
-use crate::acceptor::{OFFER_DELAY_UNUSED, Permit};
+use crate::acceptor::{EVICTION_DELAY_UNUSED, Permit};
 use crate::drain::Guard;
 use crate::report::Reason;
 use std::future::poll_fn;
@@ -26,10 +26,10 @@ pub(crate) async fn first_byte(
     };
     let evicted = async {
         // Boxed, because it would otherwise enlarge the task for the connection's entire lifetime.
-        Box::pin(sleep(OFFER_DELAY_UNUSED)).await;
-        let offer = poll_fn(|cx| Poll::Ready(permit.offer(cx.waker()))).await;
+        Box::pin(sleep(EVICTION_DELAY_UNUSED)).await;
+        let eviction_handle = poll_fn(|cx| Poll::Ready(permit.mark_evictable(cx.waker()))).await;
         poll_fn(|_| {
-            if offer.is_taken() {
+            if eviction_handle.is_evicted() {
                 Poll::Ready(())
             } else {
                 Poll::Pending

@@ -29,7 +29,7 @@ pub(super) use first_read::first_byte;
 #[cfg(feature = "http3")]
 pub(super) use timers::DRAIN_GRACE;
 
-use super::acceptor::IdleOffer;
+use super::acceptor::EvictionHandle;
 use super::call::HandlerService;
 use super::direct::Direct;
 use super::drain::{Guard, Level};
@@ -100,7 +100,7 @@ where
             idle_since: None,
             idle_requests: 0,
             idle_progress: 0,
-            offer: None,
+            eviction_handle: None,
         },
         was_polled: false,
         sleep: sleep_until(now + tick),
@@ -153,7 +153,7 @@ where
             if driver.drive(cx).is_ready() {
                 return Poll::Ready(());
             }
-            if driver.offer.is_some() && driver.close_if_offer_taken() {
+            if driver.eviction_handle.is_some() && driver.close_if_evicted() {
                 continue;
             }
             if driver.info.state.is_half_closed() && driver.half_close.is_none() {
@@ -171,7 +171,7 @@ where
             }
             let now = Instant::now();
             let next = driver.on_timer(now);
-            let next = driver.offer_slot_if_idle(now, next, cx.waker());
+            let next = driver.mark_evictable_if_idle(now, next, cx.waker());
             // A millisecond is the timer's resolution, and keeps this loop from spinning.
             let next = next.max(now + Duration::from_millis(1));
             arm(this.sleep.as_mut(), Some(next), cx);
@@ -225,7 +225,7 @@ struct Driver<S, H: Handler> {
     /// The progress counter at the last idle check.
     idle_progress: u32,
     /// Set while this idle connection may be evicted at the connection limit.
-    offer: Option<IdleOffer>,
+    eviction_handle: Option<EvictionHandle>,
 }
 
 type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, HandlerService<H>>;

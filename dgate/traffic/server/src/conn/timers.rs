@@ -58,6 +58,7 @@ where
             self.request_seen_at = now;
         }
         let phase = self.info.state.phase();
+        // Check busy connections and long exchanges less often, by doubling the interval.
         self.tick = if new_requests > BUSY_REQUESTS || !matches!(phase, Phase::Idle | Phase::Head) {
             (self.tick * 2).min(self.tick_at_most(MAX_TICK))
         } else {
@@ -203,7 +204,7 @@ where
         now + self.tick_at_most(MAX_TICK)
     }
 
-    /// Returns the idle deadline. The idle period starts at `begin` unless it is already running.
+    /// Returns the idle deadline. The idle period starts at `begin` unless it has already started.
     fn idle_deadline(&mut self, now: Instant, begin: Instant) -> Instant {
         let since = *self.inactive_since.get_or_insert(begin);
         self.limits

@@ -6,7 +6,7 @@
 
 use super::request::{self, Shared};
 use super::transport::{Stream, Transport, code};
-use crate::acceptor::{IdleOffer, OFFER_DELAY_HTTP2, OFFER_DELAY_UNUSED};
+use crate::acceptor::{EVICTION_DELAY_HTTP2, EVICTION_DELAY_UNUSED, EvictionHandle};
 use crate::conn::DRAIN_GRACE;
 use crate::drain::{Guard, Level};
 use crate::handler::Handler;
@@ -75,7 +75,7 @@ pub(super) async fn serve<H: Handler>(
         stage: Stage::Serving,
         requests: 0,
         idle_since: None,
-        offer: None,
+        eviction_handle: None,
         last_received: None,
     };
     // h3 closes the connection when it is dropped.
@@ -100,7 +100,7 @@ struct Connection<H> {
     requests: u32,
     /// The first tick that found the connection idle.
     idle_since: Option<Instant>,
-    offer: Option<IdleOffer>,
+    eviction_handle: Option<EvictionHandle>,
     /// While closing, the number of received packets and when that number last changed.
     last_received: Option<(u64, Instant)>,
 }
@@ -121,16 +121,21 @@ impl<H: Handler> Connection<H> {
         let quic = self.shared.quic.clone();
         let mut accept = pin!(quic.accept_bi());
         let mut tick = pin!(sleep_until(self.next_tick()));
-        // Set while a stream waits in `next_stream`.
+        // Streams are accepted from quinn here, and passed to h3 through `next_stream`. While a stream waits there, this holds quinn's `stopped` future for it, and only the h3 branch below is enabled.
         let mut stopped = None;
         loop {
             let guard = &self.guard;
-            let offer = &self.offer;
+            let eviction_handle = &self.eviction_handle;
             let stage = self.stage;
             let close_requested = poll_fn(|_| match guard.level() {
                 Level::Forced => Poll::Ready(()),
                 Level::Draining if stage == Stage::Serving => Poll::Ready(()),
-                _ if offer.as_ref().is_some_and(IdleOffer::is_taken) => Poll::Ready(()),
+                _ if eviction_handle
+                    .as_ref()
+                    .is_some_and(EvictionHandle::is_evicted) =>
+                {
+                    Poll::Ready(())
+                }
                 _ => Poll::Pending,
             });
             tokio::select! {
@@ -159,8 +164,8 @@ impl<H: Handler> Connection<H> {
                 }
                 accepted = self.h3.accept(), if stage < Stage::Finished => match (accepted, stopped.take()) {
                     (Ok(Some(resolver)), Some(stopped)) => {
-                        if let Some(offer) = &self.offer {
-                            offer.withdraw();
+                        if let Some(eviction_handle) = &self.eviction_handle {
+                            eviction_handle.cancel();
                         }
                         let running = InFlight::begin(&self.shared.info, false);
                         tokio::spawn(request::serve(self.shared.clone(), resolver, stopped, running));
@@ -180,7 +185,11 @@ impl<H: Handler> Connection<H> {
         if self.guard.level() == Level::Forced {
             return Break(());
         }
-        if self.offer.take().is_some_and(|offer| offer.is_taken()) {
+        if self
+            .eviction_handle
+            .take()
+            .is_some_and(|eviction_handle| eviction_handle.is_evicted())
+        {
             Reason::IdleEviction.report_for(self.shared.info.peer);
             self.send_final_goaway().await?;
             // Closing discards what quinn has not sent.
@@ -197,26 +206,26 @@ impl<H: Handler> Connection<H> {
         let stage = self.stage;
         match stage {
             Stage::Serving if self.shared.has_too_many_failed_streams() => {
-                self.offer = None;
+                self.eviction_handle = None;
                 self.send_first_goaway().await
             }
             Stage::Serving => {
                 let Some(idle) = idle else {
-                    self.offer = None;
+                    self.eviction_handle = None;
                     return Continue(());
                 };
                 let idle_timeout = self.shared.limits.idle_timeout;
                 if idle_timeout.is_some_and(|limit| idle >= limit) {
-                    self.offer = None;
+                    self.eviction_handle = None;
                     return self.send_first_goaway().await;
                 }
                 let due = match self.requests {
-                    0 => OFFER_DELAY_UNUSED,
-                    _ => OFFER_DELAY_HTTP2,
+                    0 => EVICTION_DELAY_UNUSED,
+                    _ => EVICTION_DELAY_HTTP2,
                 };
-                if idle >= due && self.offer.is_none() {
+                if idle >= due && self.eviction_handle.is_none() {
                     let permit = self.shared.info.permit.as_ref();
-                    self.offer = permit.map(|permit| permit.offer(&self.task));
+                    self.eviction_handle = permit.map(|permit| permit.mark_evictable(&self.task));
                 }
                 Continue(())
             }
@@ -260,7 +269,8 @@ impl<H: Handler> Connection<H> {
 
     fn next_tick(&self) -> Instant {
         let now = Instant::now();
-        let can_tick_slowly = self.offer.is_some() || self.shared.info.state.streams() > 0;
+        let can_tick_slowly =
+            self.eviction_handle.is_some() || self.shared.info.state.streams() > 0;
         let tick = if can_tick_slowly { LONG_TICK } else { TICK };
         match (self.stage, self.shared.limits.idle_timeout) {
             (Stage::Serving, Some(idle)) => {
@@ -289,6 +299,7 @@ impl<H: Handler> Connection<H> {
         self.go_away(1).await
     }
 
+    /// Sends a GOAWAY whose stream ID lies `after_last` requests beyond the last accepted one.
     async fn go_away(&mut self, after_last: usize) -> ControlFlow<()> {
         match Box::pin(timeout(CONTROL_TIMEOUT, self.h3.shutdown(after_last))).await {
             Ok(Ok(())) => Continue(()),

@@ -75,7 +75,7 @@ impl<S> CheckedStream<S> {
             is_request,
             limit,
             buffered: Vec::new(),
-            ignored: 0,
+            ignored_frames: 0,
             section: Section::Head,
         };
         Self {
@@ -131,7 +131,7 @@ struct FrameParser {
     limit: usize,
     /// The received part of a frame that must be passed to h3 in one chunk.
     buffered: Vec<u8>,
-    ignored: u32,
+    ignored_frames: u32,
     /// What the next HEADERS frame contains.
     section: Section,
 }
@@ -163,14 +163,16 @@ impl FrameParser {
                     self.buffered.push(input.get_u8());
                     self.begin_frame()?
                 }
-                ReadState::Data(left) => return Ok(Some(self.take(input, left, ReadState::Data))),
-                ReadState::Buffering(left) => {
-                    let piece = self.take(input, left, ReadState::Buffering);
+                ReadState::Data(remaining) => {
+                    return Ok(Some(self.take(input, remaining, ReadState::Data)));
+                }
+                ReadState::Buffering(remaining) => {
+                    let piece = self.take(input, remaining, ReadState::Buffering);
                     self.buffered.extend_from_slice(&piece);
                     matches!(self.state, ReadState::Header)
                 }
-                ReadState::Skipping(left) => {
-                    self.take(input, left, ReadState::Skipping);
+                ReadState::Skipping(remaining) => {
+                    self.take(input, remaining, ReadState::Skipping);
                     false
                 }
             };
@@ -194,18 +196,18 @@ impl FrameParser {
         Ok(())
     }
 
-    /// Consumes up to `left` bytes of the current frame.
-    fn take(&mut self, input: &mut Bytes, left: u64, state: fn(u64) -> ReadState) -> Bytes {
-        let length = left.min(input.len() as u64);
-        self.expect(left - length, state);
+    /// Consumes up to `remaining` bytes of the current frame.
+    fn take(&mut self, input: &mut Bytes, remaining: u64, state: fn(u64) -> ReadState) -> Bytes {
+        let length = remaining.min(input.len() as u64);
+        self.set_remaining(remaining - length, state);
         input.split_to(length as usize)
     }
 
-    fn expect(&mut self, left: u64, state: fn(u64) -> ReadState) {
-        self.state = if left == 0 {
+    fn set_remaining(&mut self, remaining: u64, state: fn(u64) -> ReadState) {
+        self.state = if remaining == 0 {
             ReadState::Header
         } else {
-            state(left)
+            state(remaining)
         };
     }
 
@@ -235,17 +237,17 @@ impl FrameParser {
         }
         if !is_known_type || (kind == DATA && length == 0) {
             // The control stream is exempt, because browsers keep sending priority updates on it.
-            self.ignored += u32::from(self.is_request);
-            if self.ignored > MAX_IGNORED_FRAMES {
+            self.ignored_frames += u32::from(self.is_request);
+            if self.ignored_frames > MAX_IGNORED_FRAMES {
                 return Err(Violation::Flood);
             }
             self.buffered.clear();
-            self.expect(length, ReadState::Skipping);
+            self.set_remaining(length, ReadState::Skipping);
             return Ok(false);
         }
-        self.ignored = 0;
+        self.ignored_frames = 0;
         if kind == DATA {
-            self.expect(length, ReadState::Data);
+            self.set_remaining(length, ReadState::Data);
             return Ok(true);
         }
         let size = length.saturating_add(self.buffered.len() as u64);
@@ -256,7 +258,7 @@ impl FrameParser {
         if !self.is_request {
             self.limit = rest as usize;
         }
-        self.expect(length, ReadState::Buffering);
+        self.set_remaining(length, ReadState::Buffering);
         Ok(length == 0)
     }
 

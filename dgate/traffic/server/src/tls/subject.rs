@@ -37,7 +37,7 @@ pub(super) fn format_name(name: &X509Name<'_>) -> String {
 fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let kind = short_name(attribute.attr_type());
     match attribute.as_str() {
-        Ok(value) => format!("{kind}={}", escaped(value)),
+        Ok(value) => format!("{kind}={}", escape_value(value)),
         // Values that are not text are written as hex bytes (§2.4).
         Err(_) => format!("{kind}=#{}", HEXLOWER.encode(attribute.as_slice())),
     }
@@ -51,7 +51,7 @@ fn short_name(oid: &Oid<'_>) -> String {
 
 /// Escapes a value (RFC 4514 §2.4). Control characters are escaped too, so that the result is one
 /// line.
-fn escaped(value: &str) -> String {
+fn escape_value(value: &str) -> String {
     let last = value.chars().count().saturating_sub(1);
     let mut text = String::with_capacity(value.len());
     for (index, c) in value.chars().enumerate() {

@@ -33,22 +33,22 @@ struct Slot {
 pub(crate) struct BodyFeed {
     slot: Arc<Mutex<Slot>>,
     /// Number of bytes that are still expected.
-    missing: u64,
+    remaining_bytes: u64,
     /// Whether the client waits for `100 Continue`.
     expects_continue: bool,
 }
 
 impl BodyFeed {
-    pub(crate) fn new(missing: u64, expects_continue: bool) -> Self {
+    pub(crate) fn new(remaining_bytes: u64, expects_continue: bool) -> Self {
         Self {
             slot: Arc::default(),
-            missing,
+            remaining_bytes,
             expects_continue,
         }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.missing == 0
+        self.remaining_bytes == 0
     }
 
     pub(crate) fn is_reader_dropped(&self) -> bool {
@@ -75,7 +75,7 @@ impl BodyFeed {
         let has_room = slot.data.is_empty() || state.is_idle();
         let may_read_ahead = has_room
             && !self.expects_continue
-            && self.missing + slot.data.len() as u64 <= MAX_SHORT_BODY;
+            && self.remaining_bytes + slot.data.len() as u64 <= MAX_SHORT_BODY;
         if !reader_waits && !slot.reader_dropped && !may_read_ahead {
             return Poll::Pending;
         }
@@ -84,12 +84,12 @@ impl BodyFeed {
             state.queue_interim(StatusCode::CONTINUE, &HeaderMap::new());
             return Poll::Ready(());
         }
-        let read = ready!(wire.poll_bytes(cx, self.missing));
+        let read = ready!(wire.poll_bytes(cx, self.remaining_bytes));
         let mut slot = self.slot.lock();
         match read {
             Ok(data) => {
-                self.missing -= data.len() as u64;
-                if self.missing == 0 {
+                self.remaining_bytes -= data.len() as u64;
+                if self.remaining_bytes == 0 {
                     state.set_body_progress(BodyProgress::Complete);
                 }
                 if reader_waits {
@@ -104,14 +104,14 @@ impl BodyFeed {
                 }
             }
             Err(error) => {
-                self.missing = 0;
+                self.remaining_bytes = 0;
                 slot.failed = Some(error.kind());
                 state.set_closing();
             }
         }
         let reader = slot.reader.take();
         drop(slot);
-        wake_other(reader, cx);
+        wake_if_other_task(reader, cx);
         Poll::Ready(())
     }
 }
@@ -119,7 +119,7 @@ impl BodyFeed {
 impl Drop for BodyFeed {
     fn drop(&mut self) {
         let mut slot = self.slot.lock();
-        if self.missing > 0 {
+        if self.remaining_bytes > 0 {
             slot.failed = Some(io::ErrorKind::UnexpectedEof);
         }
         let reader = slot.reader.take();
@@ -132,7 +132,7 @@ impl Drop for BodyFeed {
 }
 
 /// Wakes the other side, unless it runs in the same task.
-fn wake_other(other: Option<Waker>, cx: &Context<'_>) {
+fn wake_if_other_task(other: Option<Waker>, cx: &Context<'_>) {
     if let Some(other) = other
         && !other.will_wake(cx.waker())
     {
@@ -187,7 +187,7 @@ fn poll_slot(slot: &Mutex<Slot>, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>
     let _earlier = slot.reader.replace(cx.waker().clone());
     let connection = slot.connection.take();
     drop(slot);
-    wake_other(connection, cx);
+    wake_if_other_task(connection, cx);
     Poll::Pending
 }
 

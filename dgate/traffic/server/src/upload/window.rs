@@ -71,7 +71,7 @@ struct Measurements {
     step: usize,
     has_large_upload: bool,
     /// The shortest time in which a handler has read half a window of this size.
-    fastest: Option<Duration>,
+    min_half_window_time: Option<Duration>,
 }
 
 impl WindowTuner {
@@ -125,7 +125,7 @@ impl WindowTuner {
         conn.set_target_window_size(size.connection);
         let mut measurements = self.shared.measurements.lock();
         measurements.step = step;
-        measurements.fastest = None;
+        measurements.min_half_window_time = None;
         true
     }
 }
@@ -134,15 +134,20 @@ impl Measurements {
     /// Returns the index of a larger window size if it would help. h2 replenishes a window in
     /// thirds, so a client cannot use all of it.
     fn next_step(&self, round_trip: Duration) -> Option<usize> {
-        let fastest = self.fastest?;
+        let min_half_window_time = self.min_half_window_time?;
         let last = WINDOW_SIZES.len() - 1;
-        let is_window_limited = round_trip >= MIN_ROUND_TRIP && fastest <= round_trip * 3 / 2;
+        let is_window_limited =
+            round_trip >= MIN_ROUND_TRIP && min_half_window_time <= round_trip * 3 / 2;
         if !is_window_limited || self.step >= last {
             return None;
         }
         // At this speed, the next size would be used up too, and another step would cost another
         // round trip.
-        let steps = if fastest <= round_trip / 4 { 2 } else { 1 };
+        let steps = if min_half_window_time <= round_trip / 4 {
+            2
+        } else {
+            1
+        };
         Some(last.min(self.step + steps))
     }
 }
@@ -169,11 +174,14 @@ impl UploadMeter {
         if let Some(since) = self.since
             && self.bytes >= WINDOW_SIZES[measurements.step].stream as usize / 2
         {
-            let took = since.elapsed();
+            let elapsed = since.elapsed();
             self.bytes = 0;
             self.since = None;
-            if measurements.fastest.is_none_or(|fastest| took < fastest) {
-                measurements.fastest = Some(took);
+            if measurements
+                .min_half_window_time
+                .is_none_or(|min_half_window_time| elapsed < min_half_window_time)
+            {
+                measurements.min_half_window_time = Some(elapsed);
                 changed = true;
             }
         }
@@ -197,13 +205,13 @@ mod tests {
         meter.count(16 << 10);
         tokio::time::advance(Duration::from_millis(5)).await;
         meter.count(512 << 10);
-        let fastest = windows.shared.measurements.lock().fastest;
-        assert_eq!(fastest, Some(Duration::from_millis(5)));
+        let min_half_window_time = windows.shared.measurements.lock().min_half_window_time;
+        assert_eq!(min_half_window_time, Some(Duration::from_millis(5)));
     }
 
     #[test]
     fn grows_only_for_far_and_fast_uploads_and_up_to_a_limit() {
-        for (step, took, round_trip, expected) in [
+        for (step, elapsed, round_trip, expected) in [
             (0, Some(30), 50, Some(4)),
             (0, Some(6), 50, Some(12)),
             (1, Some(30), 50, Some(12)),
@@ -216,7 +224,7 @@ mod tests {
             let measurements = Measurements {
                 step,
                 has_large_upload: true,
-                fastest: took.map(Duration::from_millis),
+                min_half_window_time: elapsed.map(Duration::from_millis),
             };
             let next_step = measurements.next_step(Duration::from_millis(round_trip));
             assert_eq!(
